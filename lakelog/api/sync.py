@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 
 # Returns the part of a dump, and of the topic's current rows, that a sync is to compare.
 Narrow = Callable[[Request, "DataFrame"], tuple[Request, "DataFrame"]]
+# Returns the reason to suspect that an input is incomplete, if any.
+DescribeRisk = Callable[[TopicLog, Difference], "str | None"]
 MAX_DELETE_RATIO = "sync.max.delete.ratio"
 LATE_ROWS = "Rows were skipped because the table has a later version of their keys."
 
@@ -86,6 +88,7 @@ def sync_rows(
     advice: str = "",
     narrow: Narrow | None = None,
     skip_if_equal: bool = False,
+    describe_risk: DescribeRisk | None = None,
 ) -> tuple[Appended | None, Difference | None]:
     """Sync the rows of a source. Return the append, if there was one, and the differences, unless it was a repeat.
 
@@ -98,8 +101,9 @@ def sync_rows(
         advice: What to do if the guard against mass deletes stops the sync.
         narrow: Restricts the comparison to some keys, such as `restrict_to_listed_keys`. The guard is then off.
         skip_if_equal: Do not commit the token if nothing differs.
+        describe_risk: Replaces the guard's rule for a dump.
     """
-    comparer = _DumpComparer(context, narrow is not None, False, advice, narrow=narrow)
+    comparer = _DumpComparer(context, narrow is not None, False, advice, narrow=narrow, describe_risk=describe_risk)
 
     def rewrite(log: TopicLog, dump: Request, end: LogEnd, now: int) -> Request:
         request = comparer(log, dump, end, now)
@@ -136,6 +140,7 @@ class _DumpComparer:
     advice: str
     difference: Difference | None = None
     narrow: Narrow | None = None
+    describe_risk: DescribeRisk | None = None
 
     @property
     def counts(self) -> dict[str, int]:
@@ -149,7 +154,7 @@ class _DumpComparer:
             self.difference = compare_dump(log, dump, current, now)
         request = self.difference.request
         warnings = {**request.warnings, **({LATE_ROWS: self.counts["late"]} if self.counts["late"] else {})}
-        if not self.confirm and (risk := _describe_risk(log, self.difference)):
+        if not self.confirm and (risk := (self.describe_risk or _describe_risk)(log, self.difference)):
             if not self.dry_run:
                 raise Refused(
                     f"{log.name}: {risk} Nothing was written. {self.advice}",

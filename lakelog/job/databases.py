@@ -12,6 +12,7 @@ from lakelog.job.engines import Engines
 from lakelog.job.settings import Settings
 from lakelog.model.declarations import Applied
 from lakelog.sources.databases.planning import DatabasePlan, read_owners
+from lakelog.sources.jdbc import rebuild
 
 
 def list_plans(settings: Settings, engines: Engines, only: Collection[str] | None = None) -> list[DatabasePlan]:
@@ -39,6 +40,8 @@ def prepare_databases(
 
     With ``only``, nothing is created, and the result has just those of the databases' topics.
     """
+    if writes and settings.databases and rebuild.list_interrupted(engines.cheapest):
+        rebuild.finish_interrupted(engines.start_spark())
     plans, sources = list_plans(settings, engines, only), dict(settings.sources)
     for plan in plans:
         prepared = plan.prepare(only, lambda table, topic: say(f"{topic}: created for {table}"), writes=writes)
@@ -50,6 +53,8 @@ def apply_settings(lake: Lake, settings: Settings, topic: str | None, *, dry_run
     """Create or update the declared topics and those of the databases, or only one of them."""
     if not settings.databases or topic in settings.topics:
         return apply_declarations(lake, settings.select_topics(topic), dry_run=dry_run)
+    if not dry_run:
+        rebuild.finish_interrupted(lake)
     plans, declarations = list_plans(settings, Engines.of(lake)), dict(settings.topics)
     for plan in plans:
         plan.discover()

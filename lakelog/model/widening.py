@@ -79,6 +79,23 @@ def plan_type_changes(old: DataType, new: DataType, path: tuple[str, ...] = ("va
     return [Change(path, after, False)]
 
 
+def find_common_type(first: DataType, second: DataType) -> DataType | None:
+    """Return the narrowest type to which both widen, such as DECIMAL(12,4) for (10,2) and (10,4). None if none does."""
+    from pyspark.sql.types import ArrayType, DecimalType
+
+    if isinstance(first, ArrayType) and isinstance(second, ArrayType):
+        element = find_common_type(first.elementType, second.elementType)
+        return None if element is None else ArrayType(element)
+    if isinstance(first, DecimalType) and isinstance(second, DecimalType):
+        scale = max(first.scale, second.scale)
+        precision = scale + max(first.precision - first.scale, second.precision - second.scale)
+        return DecimalType(precision, scale) if precision <= 38 else None
+    names = (format_ddl(first), format_ddl(second))
+    if names in WIDENINGS:
+        return second
+    return first if names[0] == names[1] or names[::-1] in WIDENINGS else None
+
+
 def add_fields(declared: DataType, seen: DataType) -> DataType:
     """Append the fields that only ``seen`` has to ``declared``, at every depth. Declared types never change."""
     from pyspark.sql.types import ArrayType, MapType, NullType, StructType

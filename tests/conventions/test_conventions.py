@@ -34,6 +34,7 @@ CLASSIC = {
     ("storage.stopping", "sparkContext"),
     ("storage.stopping", "_jvm"),
     ("storage.session", "_jvm"),
+    ("storage.class_path", "_jvm"),
     ("storage.session", "_jsparkSession"),
     ("storage.object_store", "sparkContext"),
 }
@@ -51,7 +52,7 @@ BANNED_KEYWORDS = {
     "continuous": "trigger(availableNow=True)",
 }
 # Modules that may change session settings, because they tolerate a session that rejects the change.
-SETTERS = ("storage.statement", "storage.commits", "storage.session")
+SETTERS = ("storage.statement", "storage.commits", "storage.session", "storage.redaction")
 BANNED_NAMES = ("utils", "util", "helpers", "common", "base", "core", "manager", "misc")
 # Registry hosts and machine-specific paths, split so that this file does not match them.
 BANNED_LOCATIONS = [

@@ -1,4 +1,4 @@
-"""PostgreSQL and MariaDB as local processes on loopback. `USER` can read everything, with `PASSWORD`."""
+"""PostgreSQL, MariaDB and MySQL as local processes on loopback. `USER` can read everything, with `PASSWORD`."""
 
 import contextlib
 import getpass
@@ -13,6 +13,7 @@ from glob import glob
 from pathlib import Path
 
 import pyarrow
+import pytest
 
 from tests.api.kafka.broker import _free_port
 from tests.api.kafka.servers import wait_until
@@ -113,22 +114,33 @@ class PostgreSQL(Server):
 class MariaDB(Server):
     """A server with the database `shop`, for the length of a `with` block."""
 
+    SCHEME = "mariadb"
+
     def __enter__(self):
-        install, server, client = (
-            find_program(name, "mariadb-server", "/usr/sbin") for name in ("mariadb-install-db", "mariadbd", "mariadb")
-        )
-        self.folder, self.port = tempfile.mkdtemp(prefix="lakelog-mariadb-"), _free_port()
+        install, server, client = self._find_programs()
+        self.folder, self.port = tempfile.mkdtemp(prefix=f"lakelog-{self.SCHEME}-"), _free_port()
         options = ["--no-defaults", f"--datadir={self.folder}/data", f"--user={getpass.getuser()}"]
-        subprocess.run([install, *options, "--auth-root-authentication-method=normal"], check=True, capture_output=True)
+        subprocess.run([install[0], *options, *install[1:]], check=True, capture_output=True)
         options += [f"--port={self.port}", "--bind-address=127.0.0.1", f"--socket={self.folder}/socket"]
         options += ["--character-set-server=utf8mb4", "--default-time-zone=+05:30", "--skip-name-resolve"]
-        self.process = subprocess.Popen([server, *options], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        command = [server[0], *options, *server[1:]]
+        self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         self.client = [client, "--no-defaults", "-Nsrn", "-uroot", f"-S{self.folder}/socket"]
         self.client += ["--default-character-set=utf8mb4", "--init-command=SET time_zone = '+00:00', sql_mode = ''"]
         wait_until(lambda: not subprocess.run([*self.client, "-eSELECT 1"], capture_output=True).returncode, str)
-        self.execute(f"CREATE DATABASE shop; GRANT SELECT ON shop.* TO {USER}@'127.0.0.1' IDENTIFIED BY '{PASSWORD}'")
-        self.url, self.client = f"jdbc:mariadb://127.0.0.1:{self.port}/shop", [*self.client, "shop"]
+        self.execute(
+            f"CREATE DATABASE shop; CREATE USER {USER}@'127.0.0.1' IDENTIFIED BY '{PASSWORD}';"
+            f" GRANT SELECT ON shop.* TO {USER}@'127.0.0.1'"
+        )
+        self.url, self.client = f"jdbc:{self.SCHEME}://127.0.0.1:{self.port}/shop", [*self.client, "shop"]
         return self
+
+    def _find_programs(self):
+        """Return the commands that create and start a server, and the client."""
+        install, server, client = (
+            find_program(name, "mariadb-server", "/usr/sbin") for name in ("mariadb-install-db", "mariadbd", "mariadb")
+        )
+        return [install, "--auth-root-authentication-method=normal"], [server], client
 
     def __exit__(self, *error):
         self.process.kill()
@@ -141,3 +153,16 @@ class MariaDB(Server):
             return f"hex({name})" if pyarrow.types.is_binary(kind) else f"concat({name}, '')"
 
         return f"SELECT json_array({', '.join(itertools.starmap(build, columns))}) FROM {table}"
+
+
+class MySQL(MariaDB):
+    """MySQL 8, from the folder in MYSQL_BIN. The test is skipped without it."""
+
+    SCHEME = "mysql"
+
+    def _find_programs(self):
+        if "MYSQL_BIN" not in os.environ:
+            pytest.skip("Set MYSQL_BIN to the programs of conda-forge's mysql-server and mysql-client.")
+        server = Path(os.environ["MYSQL_BIN"], "mysqld")
+        options = ["--mysqlx=OFF", "--skip-log-bin", "--innodb-flush-log-at-trx-commit=0"]
+        return [server, "--initialize-insecure"], [server, *options], server.with_name("mysql")

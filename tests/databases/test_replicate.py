@@ -1,5 +1,6 @@
 """`lakelog replicate`, then `run --all` and `compare`, against a real PostgreSQL server."""
 
+import re
 import subprocess
 import threading
 
@@ -18,6 +19,7 @@ def test_two_commands_keep_a_database_replicated(postgres, spark, cli, here):
         """
         CREATE TABLE orders (id int PRIMARY KEY, total numeric(8, 2), updated_at timestamptz DEFAULT '2020-01-01');
         INSERT INTO orders SELECT i, i * 1.25 FROM generate_series(1, 5) i;
+        UPDATE orders SET updated_at = '2019-01-01' WHERE id = 5;
         CREATE TABLE events (what text);
         """
     )
@@ -125,7 +127,7 @@ def test_guards_and_their_advice(postgres, cli, here):
     postgres.execute(
         """
         CREATE TABLE a (id int PRIMARY KEY, n numeric(4, 1)); CREATE TABLE mine (id int PRIMARY KEY, n int);
-        INSERT INTO a VALUES (1, 1), (2, 2), (3, 3); INSERT INTO mine VALUES (1, 1);
+        INSERT INTO a SELECT i, 1 FROM generate_series(1, 1500) i; INSERT INTO mine VALUES (1, 1);
         """
     )
     run(cli, "--root ./lake topic create mine --key 'id INT' --value 'n INT' --config publish.table=true")
@@ -135,7 +137,8 @@ def test_guards_and_their_advice(postgres, cli, here):
 
     postgres.execute("TRUNCATE a; INSERT INTO a VALUES (4, 4)")
     result = run(cli, "run --all", 4)
-    assert read_rows("mine") == [(1, 1)] and len(read_rows("a")) == 3
+    assert read_rows("mine") == [(1, 1)] and len(read_rows("a")) == 1500
+    assert "the table has shrunk by 1,499 of 1,500 rows" in result.err
     assert "--confirm" in run(cli, "compare a --repair", 4).err
     run(cli, result.err.split("run `lakelog ")[1].split("`")[0])
     run(cli, "run a")
@@ -144,11 +147,12 @@ def test_guards_and_their_advice(postgres, cli, here):
     postgres.execute("INSERT INTO a VALUES (5, 'NaN'); DROP TABLE mine")
     result = run(cli, "run --all", 2)
     assert "n is NaN, which does not fit decimal(4,1)" in result.err and "public.mine no longer exists" in result.err
-    run(cli, "topic copy a a2 --value 'n STRING'")
+    assert 'Its key is {"id":5}' in result.err
+    setting, section = re.search(r"set (types = .*?) under (\[.*?\])", result.err).groups()
     with (here / "lakelog.toml").open("a") as file:
-        file.write('tables.a.topic = "a2"\n')
+        file.write(f"{section}\n{setting}\n")
     run(cli, "run --all")
-    assert read_rows("a2") == [(4, "4.0"), (5, "NaN")]
+    assert read_rows("a") == [(4, "4.0"), (5, "NaN")]
 
     postgres.execute("ALTER ROLE reader PASSWORD 'other'")
     summary = run_json(cli, "run --all", 2)

@@ -58,22 +58,25 @@ def test_mariadb(cli, here):
         schemas.create(server, schemas.MARIADB)
         server.execute(
             """
-            CREATE TABLE odd (id int PRIMARY KEY, a float, b bit(1), c bit(64), d date, e time(3), f point, g json);
-            INSERT INTO odd VALUES (1, 1.2345678, 1, 18446744073709551615, '0000-00-00', '1:02:03.500', NULL, '[1]');
+            CREATE TABLE later_odd (a float, b bit(1), c bit(64), d date, e time(3), f point, g json);
+            INSERT INTO later_odd
+            VALUES (1.2345678, 1, 18446744073709551615, '0000-00-00', '1:02:03.500', POINT(1, 2), '[1]');
             """
         )
         first = replicate_while_busy(server, schemas.MARIADB, cli, here)
-        assert 'unsupported type point. Set exclude_columns = ["f"]' in first.err
+        assert "later_odd is not replicated. It has no primary key" in first.err
 
         # MySQL's own driver gives the same rows.
         toml = here / "lakelog.toml"
-        toml.write_text(toml.read_text().replace("jdbc:mariadb", "jdbc:mysql") + 'tables.odd.exclude_columns = ["f"]\n')
+        toml.write_text(toml.read_text().replace("jdbc:mariadb", "jdbc:mysql") + 'tables.kept.types = {d = "STRING"}\n')
+        server.execute("ALTER TABLE later_odd ADD id int PRIMARY KEY DEFAULT 1, RENAME odd")
         server.execute("CREATE TABLE kept (id int PRIMARY KEY, d date); INSERT INTO kept VALUES (1, '0000-00-00')")
-        toml.write_text(toml.read_text() + 'tables.kept.types = {d = "STRING"}\n')
         summary = run_json(cli, "run --all")
     assert list_appended(summary) == {"odd": 1, "kept": 1} and read_rows("kept") == [(1, "0000-00-00")]
     assert re.findall(r"column (\w+) of \w+\.(\w+) has the zero date", str(summary)) == [("d", "odd")]
-    assert read_rows("odd") == [(1, 1.2345677614212036, True, Decimal(2**64 - 1), None, "01:02:03.5", "[1]")]
+    assert read_rows("odd") == [
+        (1, 1.2345677614212036, True, Decimal(2**64 - 1), None, "01:02:03.5", "POINT(1 2)", "[1]")
+    ]
 
 
 def test_tables_with_problems_load_once_fixed(postgres, cli, here):
@@ -85,7 +88,8 @@ def test_tables_with_problems_load_once_fixed(postgres, cli, here):
         INSERT INTO cased VALUES (1, 1, 2, true, 'infinity', 'x'), (2, 0, 0, false, NULL, 'y');
         """
     )
-    summary = run_json(cli, f"replicate {postgres.url} {LOGIN} --name shop --prefix s_")
+    summary = run_json(cli, f"replicate {postgres.url} {LOGIN} --name shop --prefix s_", 2)
+    assert "no table of" in summary["error"]["message"]
     assert summary["runs"] == [] and len(summary["databases"][0]["skipped"]) == 3
     with (here / "lakelog.toml").open("a") as file:
         file.write(
@@ -143,7 +147,7 @@ def test_parallel_reads_cover_each_row_once(postgres, spark, here, monkeypatch):
     source = parse_source(
         {"jdbc": postgres.url, "table": "V", "user": "reader", "password": "env:DB_PASSWORD"}, "s", "."
     )
-    reader = reading.TableReader(spark, source)
+    reader = reading.JdbcTableReader(spark, source)
     for key in ("n", "t"):
         rows = reader.read(reader.measure([key]), {}).selectExpr("t", "spark_partition_id()").collect()
         assert len(rows) == len({row[0] for row in rows}) == 99 and {row[1] for row in rows} == {0, 1, 2, 3}

@@ -16,7 +16,7 @@ from lakelog.model.names import RESERVED_SUFFIXES, check_topic_name
 from lakelog.model.toml_tables import NonEmpty, SettingType, flatten_table, validate_table
 from lakelog.sources.directory import DirectorySource
 from lakelog.sources.jdbc.connection import CONNECTION_SETTINGS, JdbcConnection
-from lakelog.sources.jdbc.source import READ_SETTINGS, JdbcSource, parse_read_settings
+from lakelog.sources.jdbc.source import READ_SETTINGS, JdbcSource, Replica, parse_read_settings
 from lakelog.sources.kafka_source import KafkaSource
 
 if TYPE_CHECKING:
@@ -109,13 +109,19 @@ class Database:
         """Return the value of ``replica.of`` for a table."""
         return f"{self.name}/{table}"
 
+    def format_section(self, table: Table) -> str:
+        """Return the header of a table's section in lakelog.toml."""
+        name = str(table).replace("\\", "\\\\").replace('"', '\\"')
+        return f'[databases.{self.name}.tables."{name}"]'
+
     def build_jdbc_source(self, table: Table) -> JdbcSource:
         """Return the source that reads a table through `connection`."""
         assert self.connection is not None
         options, name = self.resolve(table), ".".join(filter(None, (table.schema or table.database, table.name)))
         fields = parse_read_settings(options, f"databases.{self.name}")
         mapping = RowMapping.of(where=options.get("where"))
-        return JdbcSource(self.connection, name, f"{self.identity}/{name}", mapping=mapping, **fields)
+        replica = Replica(self.format_section(table), options.get("types", {}))
+        return JdbcSource(self.connection, name, f"{self.identity}/{name}", mapping=mapping, replica=replica, **fields)
 
 
 def matches(pattern: str, table: Table) -> bool:

@@ -22,12 +22,13 @@ from lakelog.model.databases import DatabaseReport
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import configure_hint
 from lakelog.model.mapping import DMS, RowMapping
-from lakelog.model.names import check_topic_name, quote_identifier
+from lakelog.model.names import check_topic_name, quote_identifier, quote_literal
 from lakelog.model.records import format_ddl
 from lakelog.model.results import Taken
 from lakelog.sources.databases.config import REPLICA_OF, TOPIC_DEFAULTS, Database, matches
 from lakelog.sources.databases.readers import DatabaseReader, DatabaseSource, DmsReader, JdbcReader, Lakes
 from lakelog.sources.databases.streams import StreamReader
+from lakelog.sources.jdbc import rebuild
 from lakelog.sources.protocol import ProgressCallback, Source, ignore_progress
 from lakelog.storage import frames
 
@@ -107,6 +108,7 @@ class DatabasePlan:
         self.declarations: dict[str, TopicDeclaration] = {}
         self._created: list[str] = []
         self._skipped: dict[str, str] = {}
+        self._unreadable: dict[str, LakelogError] = {}
         self._error: LakelogError | None = None
 
     def discover(self) -> None:
@@ -140,9 +142,15 @@ class DatabasePlan:
             return {name: FailedSource(error, self.database.name) for name in self._list_own_topics(only)}
         if only is None:
             self._warn_of_leftovers()
+            if not self.topics and self.database.stream is None:
+                self._error = InvalidConfig(
+                    f"{self.database.name}: no table of {self.database.connection} can be replicated. Follow the"
+                    " warnings, or check the URL, the user's privileges, include and exclude. Then run again."
+                )
         sources = {name: self._reader.open_source(table, name) for table, name in self.topics.items()}
-        changes = {name: self._find_key_change(table, name) for table, name in self.topics.items()}
-        return sources | {name: FailedSource(error, self.database.name) for name, error in changes.items() if error}
+        errors: dict[str, LakelogError | None] = {} if only is None else dict(self._unreadable)
+        errors |= {name: self._find_key_change(table, name) for table, name in self.topics.items()}
+        return sources | {name: FailedSource(error, self.database.name) for name, error in errors.items() if error}
 
     def _find_key_change(self, table: Table, name: str) -> InvalidConfig | None:
         """Return the error for ``key_columns`` that differ from the key of an existing topic."""
@@ -189,6 +197,7 @@ class DatabasePlan:
                 continue
             try:
                 self._require_free(table, name, [other for other in tables if other != table and names[other] == name])
+                self._require_access(table, name)
                 if name in self._owners:
                     self.declarations[name] = TopicDeclaration(settings=self._build_settings(table))
                 else:
@@ -199,6 +208,15 @@ class DatabasePlan:
                 self._skipped.pop(str(table), None)
                 self.topics[table] = name
 
+    def _require_access(self, table: Table, name: str) -> None:
+        try:
+            self._reader.require_access(table)
+        except InvalidRequest as error:
+            if name not in self._owners:
+                raise
+            self._unreadable[name] = InvalidRequest(f"{error} Until then, the topic {name} keeps its last rows.")
+            raise self._unreadable[name] from None
+
     def _require_free(self, table: Table, name: str, rivals: list[Table]) -> None:
         label, owner = self.database.label(table), self._owners.get(name)
         remedy = f'Set topic = "NAME" under {self._reader.format_section(table)}'
@@ -208,6 +226,8 @@ class DatabasePlan:
             raise InvalidConfig(f"Its name gives no valid topic name. {remedy}.") from None
         if name in self._declared:
             raise InvalidConfig(f"lakelog.toml also declares [topics.{name}]. {remedy}, or remove that section.")
+        if owner is None and rebuild.is_in_progress(name, self._owners):
+            raise InvalidConfig(f"Its topic {name} is being rebuilt. The next run loads it.")
         if owner is None and rivals:
             raise InvalidConfig(f"It would share the topic {name} with {rivals[0]}. {remedy}.")
         if owner is not None and owner != label:
@@ -219,17 +239,29 @@ class DatabasePlan:
 
     def _build_settings(self, table: Table) -> dict[str, Any]:
         own = self.database.resolve(table)["settings"]
-        return {**TOPIC_DEFAULTS, **self._defaults, **own, REPLICA_OF: self.database.label(table)}
+        return {
+            **TOPIC_DEFAULTS,
+            **self._reader.SETTINGS,
+            **self._defaults,
+            **own,
+            REPLICA_OF: self.database.label(table),
+        }
 
     def _declare(self, table: Table, name: str) -> TopicDeclaration:
         """Derive a new topic, and make the checks of its creation."""
         derived, options, lake = self._reader.describe(table), self.database.resolve(table), self._lakes.start_spark()
         overrides, sides, columns = options.get("types", {}), {}, list[str]()
+        comments = {
+            column: f" COMMENT {quote_literal(text)}" for column, text in self._reader.list_comments(table).items()
+        }
         for side in ("key", "value"):
             data_type = frames.parse_type(lake.spark, getattr(derived, side), what=side)
             types = {column: format_ddl(kind) for column, kind in flatten_type(side, data_type).items()}
             columns += types
-            fields = (f"{quote_identifier(column)} {overrides.get(column, ddl)}" for column, ddl in types.items())
+            fields = (
+                f"{quote_identifier(column)} {overrides.get(column, ddl)}{comments.get(column, '')}"
+                for column, ddl in types.items()
+            )
             sides[side] = ", ".join(fields) if data_type.typeName() == "struct" else overrides.get(side, types[side])
         if unknown := [column for column in overrides if column not in columns]:
             raise InvalidConfig(
@@ -270,10 +302,11 @@ class DatabasePlan:
         for name in self._list_own_topics(None):
             if self._owners[name] not in labels:
                 warnings[
-                    f"The table {self._owners[name].partition('/')[2]} no longer exists, so the topic {name} keeps its"
-                    f" last rows. Delete the topic, or keep it with {configure_hint(name, REPLICA_OF, '')}."
+                    f"The table {self._owners[name].partition('/')[2]} no longer exists, or the user may no longer read"
+                    f" it, so the topic {name} keeps its last rows. Check the user's grants. If the table was dropped,"
+                    f" delete the topic, or keep it with {configure_hint(name, REPLICA_OF, '')}."
                 ] = None
         for pattern in self.database.list_patterns():
             if not any(matches(pattern, table) for table in tables):
                 hint = did_you_mean(pattern, [table.name for table in tables])
-                warnings[f"No table matches {pattern}.{hint}"] = None
+                warnings[self._reader.explain_absence(pattern) or f"No table matches {pattern}.{hint}"] = None

@@ -21,11 +21,11 @@ from lakelog.model.names import quote_identifier
 from lakelog.model.records import UNUSED_FIELD, format_ddl
 from lakelog.model.text import format_count
 from lakelog.model.widening import build_struct
-from lakelog.sources.databases.config import FILE_TYPES, Database
+from lakelog.sources.databases.config import FILE_TYPES, Database, matches
 from lakelog.sources.directory import DirectorySource, sort_names
-from lakelog.sources.jdbc import catalog
-from lakelog.sources.jdbc.reading import TableReader
-from lakelog.sources.jdbc.source import JdbcSource
+from lakelog.sources.jdbc import access, catalog
+from lakelog.sources.jdbc.reading import JdbcTableReader
+from lakelog.sources.jdbc.source import REPLICA_SETTINGS, JdbcSource
 from lakelog.sources.listing import list_files
 from lakelog.sources.protocol import Source
 from lakelog.storage import frames
@@ -65,8 +65,11 @@ class DatabaseReader(ABC):
     """Finds and describes the tables of one database, during one command.
 
     Attributes:
+        SETTINGS: Topic settings that this kind of source needs, unless the user chooses others.
         warnings: What the user should know about the database as a whole.
     """
+
+    SETTINGS: ClassVar[Mapping[str, str]] = {}
 
     def __init__(self, database: Database, lakes: Lakes) -> None:
         self.database, self.lakes = database, lakes
@@ -88,6 +91,18 @@ class DatabaseReader(ABC):
     def open_source(self, table: Table, topic: str) -> Source:
         """Return the source that loads a table into its topic."""
 
+    def require_access(self, table: Table) -> None:
+        """Raise an `Invalid` error if the source would hide some of a table."""
+        return
+
+    def list_comments(self, table: Table) -> dict[str, str]:
+        """Return the comments of a table's columns, by their names in the topic."""
+        return {}
+
+    def explain_absence(self, name: str) -> str | None:
+        """Return why the source has something of this name that is not among its tables, or None."""
+        return None
+
     def discover(self, topics: Mapping[Table, str], *, writes: bool) -> Iterator[None]:
         """Yield each time that more tables may be known.
 
@@ -102,20 +117,22 @@ class DatabaseReader(ABC):
             spark, source = self.lakes.start_spark().spark, self.database.build_jdbc_source(table)
             key = catalog.find_table(spark, source.connection, source.table).key
         if not key:
+            lacking = "key in its source" if self.database.stream else "primary key or unique index on NOT NULL columns"
             raise InvalidRequest(
-                f"It has no {'primary key' if self.database.stream is None else 'key in its source'}. Name unique"
+                f"It has no {lacking}. Name unique"
                 f" columns with key_columns = [...] under {self.format_section(table)}, or list the table in exclude."
             )
         return [clean_name(name) for name in key]
 
     def format_section(self, table: Table) -> str:
         """Return the header of a table's section in lakelog.toml."""
-        name = str(table).replace("\\", "\\\\").replace('"', '\\"')
-        return f'[databases.{self.database.name}.tables."{name}"]'
+        return self.database.format_section(table)
 
 
 class JdbcReader(DatabaseReader):
     """Reads the catalog once. For a database with an unknown catalog, the tables are those named in ``include``."""
+
+    SETTINGS: ClassVar[Mapping[str, str]] = REPLICA_SETTINGS
 
     @cached_property
     def _tables(self) -> dict[Table, catalog.SourceTable]:
@@ -140,14 +157,36 @@ class JdbcReader(DatabaseReader):
         """Return whether a table is in PostgreSQL's public schema, or in the database of a MySQL URL."""
         return self._tables[table].is_default
 
+    def require_access(self, table: Table) -> None:
+        """Check the user's privileges and row-level security."""
+        access.require_access(self.open_source(table, ""), self._tables[table])
+
+    def list_comments(self, table: Table) -> dict[str, str]:
+        """Return the comments in the catalog."""
+        columns = JdbcTableReader(self.lakes.start_spark().spark, self.open_source(table, "")).columns
+        return {column.name: column.described.comment for column in columns if column.described.comment}
+
+    def explain_absence(self, name: str) -> str | None:
+        """Recognize views and partitions."""
+        assert self.database.connection is not None
+        found = catalog.list_tables(self.lakes.start_spark().spark, self.database.connection, name) or []
+        if not any(matches(name, item.table) for item in found):
+            return None
+        return (
+            f"{name} is a view, a partition or another relation that is not replicated as a table. Give it a topic"
+            " with a JDBC source of its own (see docs/guides/databases.md#one-table-or-view)."
+        )
+
     def describe(self, table: Table) -> DerivedTopic:
         """Derive the topic from the catalog."""
         try:
-            reader = TableReader(self.lakes.start_spark().spark, self.open_source(table, ""))
+            reader = JdbcTableReader(self.lakes.start_spark().spark, self.open_source(table, ""))
         except InvalidRequest as error:
             raise InvalidRequest(f"{str(error).removesuffix('.')}, under {self.format_section(table)}.") from None
         names = {clean_name(column.source): column.name for column in reader.columns}
-        key = [names.get(name, name) for name in self.choose_key(table, reader.table.key)]
+        read = {column.source for column in reader.columns}
+        unique = next((key for key in reader.table.keys if read.issuperset(key)), reader.table.key)
+        key = [names.get(name, name) for name in self.choose_key(table, unique)]
         types = {column.name: column.type.ddl for column in reader.columns}
         if unknown := [name for name in key if name not in types]:
             raise InvalidRequest(

@@ -1,13 +1,15 @@
-"""The tables of a database, with their columns and primary keys."""
+"""The tables of a database, with their columns and unique keys."""
 
 from __future__ import annotations
 
 import itertools
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lakelog.errors import NotFound
 from lakelog.ingest.messages.events import Table
+from lakelog.sources.jdbc.catalog_queries import ColumnRow, KeyRow
 from lakelog.sources.jdbc.connection import JdbcConnection
 from lakelog.sources.jdbc.dialects import ColumnType
 
@@ -17,37 +19,99 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class SourceColumn:
-    """A column's name, its type in the database, and how to read it. ``type`` is None if that is not supported."""
+    """A column of a table.
+
+    Attributes:
+        declared: Its type in the database.
+        type: How to read it, or None if that is not supported.
+        position: Its number in the table. In PostgreSQL, it never changes.
+        is_readable: Whether the user has the privileges to select it.
+    """
 
     name: str
     declared: str
     type: ColumnType | None
+    position: int = 0
+    comment: str | None = None
+    is_readable: bool = True
 
 
 @dataclass(frozen=True)
 class SourceTable:
-    """A table or view. ``is_default`` means that it is in the default schema, where its name alone identifies it."""
+    """A table or view.
+
+    Attributes:
+        is_default: Whether it is in the default schema, where its name alone identifies it.
+        keys: The columns of each unique index that allows no NULL: the primary key first, then the shortest.
+        has_row_security: Whether row-level security applies to the user.
+        has_children: Whether other tables inherit from it. A query includes their rows, and its keys do not.
+        identity: A value that stays the same until the table is dropped, if the database has one.
+        storage: A value that changes when the table is truncated or rewritten, if the database has one.
+    """
 
     table: Table
     is_default: bool
     columns: tuple[SourceColumn, ...]
-    key: tuple[str, ...]
+    keys: tuple[tuple[str, ...], ...] = ()
+    has_row_security: bool = False
+    has_children: bool = False
+    identity: str | None = None
+    storage: str | None = None
+
+    @property
+    def key(self) -> tuple[str, ...]:
+        """The columns that identify a row best, or none."""
+        return self.keys[0] if self.keys else ()
 
 
 def list_tables(spark: SparkSession, connection: JdbcConnection, name: str | None = None) -> list[SourceTable] | None:
-    """List all tables, or those that may have this name, in one query. Return None if the catalog is unknown."""
+    """List all tables, or those that may have this name, in two queries. Return None if the catalog is unknown."""
     dialect = connection.dialect
-    if (query := dialect.build_catalog_query(name)) is None:
+    if (queries := dialect.build_catalog_queries(name)) is None:
         return None
     with connection.translate_errors():
-        rows = sorted(map(tuple, connection.read(spark, query).collect()))
+        column_rows = sorted(ColumnRow(*row) for row in connection.read(spark, queries.columns).collect())
+        keys = _group_keys(KeyRow(*row) for row in connection.read(spark, queries.keys).collect())
     tables = []
-    for (schema, is_default, table), group in itertools.groupby(rows, lambda row: row[:3]):
-        described = [row[4:] for row in group]
-        columns = tuple(SourceColumn(column, kind, dialect.choose_type(kind)) for column, kind, _ in described)
-        key = tuple(column for column, _, rank in sorted(described, key=lambda row: row[2]) if rank)
-        tables.append(SourceTable(Table(None, schema, table), bool(is_default), columns, key))
+    for table, group in itertools.groupby(column_rows, lambda row: Table(None, row.schema, row.table)):
+        rows = list(group)
+        columns = tuple(
+            SourceColumn(
+                row.name,
+                row.declared,
+                dialect.choose_type(row.declared),
+                position=row.position,
+                comment=row.comment or None,
+                is_readable=bool(row.is_readable),
+            )
+            for row in rows
+        )
+        names = {row.name for row in rows}
+        tables.append(
+            SourceTable(
+                table,
+                is_default=bool(rows[0].is_default),
+                columns=columns,
+                keys=tuple(key for key in keys.get(table, ()) if names.issuperset(key)),
+                has_row_security=bool(rows[0].has_row_security),
+                has_children=bool(rows[0].has_children),
+                identity=rows[0].identity or None,
+                storage=rows[0].storage or None,
+            )
+        )
     return tables
+
+
+def _group_keys(rows: Iterable[KeyRow]) -> dict[Table, list[tuple[str, ...]]]:
+    """Return the usable keys of each table, the best first."""
+    grouped = itertools.groupby(sorted(rows), lambda row: (row.schema, row.table, row.index_name))
+    indexes = [list(parts) for _, parts in grouped]
+    keys: dict[Table, list[tuple[str, ...]]] = {}
+    for parts in sorted(indexes, key=lambda parts: (not parts[0].is_primary, len(parts))):
+        if all(part.column is not None for part in parts):
+            columns = tuple(dict.fromkeys(str(part.column) for part in parts))
+            keys.setdefault(Table(None, parts[0].schema, parts[0].table), []).append(columns)
+    return keys
 
 
 def find_table(spark: SparkSession, connection: JdbcConnection, name: str) -> SourceTable:
@@ -90,4 +154,4 @@ def _ask_spark(spark: SparkSession, connection: JdbcConnection, name: str) -> So
         text = field.dataType.simpleString()
         is_supported = text.startswith((*ATOMIC, "array"))
         columns.append(SourceColumn(field.name, text, ColumnType(format_ddl(field.dataType)) if is_supported else None))
-    return SourceTable(table, not schema, tuple(columns), ())
+    return SourceTable(table, not schema, tuple(columns))

@@ -29,14 +29,13 @@ from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.widening import widen_column
 from lakelog.sources.jdbc.dialects import fill
-from lakelog.sources.jdbc.loading import add_nulls, list_dropped_columns
-from lakelog.sources.jdbc.reading import Column, TableReader
+from lakelog.sources.jdbc.following import add_nulls, list_dropped_columns
+from lakelog.sources.jdbc.reading import JdbcColumn, JdbcTableReader
 from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
-    from pyspark.sql import Column as SparkColumn
-    from pyspark.sql import DataFrame
+    from pyspark.sql import Column, DataFrame
     from pyspark.sql.types import DataType
 
 KINDS = ("missing", "extra", "different")
@@ -55,7 +54,7 @@ class Comparison:
 
     def __init__(self, topic: Topic, source: JdbcSource, *, is_direct: bool) -> None:
         self.topic, self._source = topic, source
-        self._reader = reader = TableReader(topic.spark, replace(source, cursor=None))
+        self._reader = reader = JdbcTableReader(topic.spark, replace(source, cursor=None))
         reader.require_unique_keys(topic.name, list_names("key", topic.types.key))
         targets = {fold_name(name): kind for name, kind in flatten_type("value", topic.types.value).items()}
         self._unread = [
@@ -76,7 +75,7 @@ class Comparison:
             self._suspects = frames.checkpoint_lazily(self._find_suspects(self._read_table(), current))
             self._first_count = self.count = self._suspects.count()
 
-    def _is_comparable(self, column: Column, target: DataType | None) -> bool:
+    def _is_comparable(self, column: JdbcColumn, target: DataType | None) -> bool:
         kind = column.type
         if target is None or not kind.is_standard:
             return kind.is_standard
@@ -238,5 +237,5 @@ class Comparison:
         return replace(result, repaired=self.count - left, warnings=warnings)
 
 
-def _select_identity() -> SparkColumn:
+def _select_identity() -> Column:
     return F.struct("epoch", "partition", "offset").alias("seen")

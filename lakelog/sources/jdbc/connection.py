@@ -9,12 +9,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import Conflict, InvalidConfig, InvalidRequest, LakelogError, NotReady
+from lakelog.errors import InvalidConfig, LakelogError, NotReady
 from lakelog.ingest.messages.credentials import REFERENCE, require_references
-from lakelog.model.names import quote_literal
 from lakelog.model.toml_tables import NonEmpty, SettingType, flatten_table
 from lakelog.sources import secrets
-from lakelog.sources.jdbc.dialects import Dialect, find_dialect
+from lakelog.sources.jdbc import failures
+from lakelog.sources.jdbc.dialects import MAX_FETCH_ROWS, Dialect, find_dialect
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -27,17 +27,7 @@ CONNECTION_SETTINGS: Mapping[str, SettingType] = {
 INLINE_SECRET = re.compile(r"(password|pwd|secret|token)\w*\s*=|//[^/?;]*:[^?;]*@|:\w+/[^/@]+@", re.IGNORECASE)
 RESERVED_OPTIONS = ("url", "dbtable", "query", "user", "password", "driver", "partitioncolumn", "numpartitions")
 # Spark must evaluate the filters itself, because a database may compare text in another way.
-READ_OPTIONS = {"fetchsize": "10000", "preferTimestampNTZ": "true", "pushDownPredicate": "false"}
-
-DATABASE_ERROR = re.compile(r"\b\w*(?:SQL\w*|Communications|Sql\w*)Exception\)?:? ([^\n]{1,300})")
-MISSING_DRIVER = re.compile(r"ClassNotFoundException|No suitable driver")
-ACCESS_DENIED = re.compile(r"authentication|access denied|login failed|pg_hba|role .* does not exist", re.IGNORECASE)
-UNKNOWN_DATABASE = re.compile(r"database .* does not exist|unknown database", re.IGNORECASE)
-UNREACHABLE = re.compile(
-    r"connection.* refuse|communications link|connection attempt failed|timed out|socket|I/O error"
-    r"|terminating connection|starting up|shutting down|too many (clients|connections)|conflict with recovery",
-    re.IGNORECASE,
-)
+READ_OPTIONS = {"preferTimestampNTZ": "true", "pushDownPredicate": "false"}
 
 
 @dataclass(frozen=True)
@@ -96,10 +86,31 @@ class JdbcConnection:
         named = {"user": self.user, "password": self.password, "driver": self.driver or self.dialect.DRIVER}
         return {**self.options, **{name: text for name, text in named.items() if text is not None}}
 
-    def read(self, spark: SparkSession, query: str, predicates: Sequence[str] = ()) -> DataFrame:
-        """Return a query's rows, lazily. Each predicate is read by one task, on a connection of its own."""
-        resolved = secrets.resolve_options(self._list_options(), str(self))
-        options = {**READ_OPTIONS, **self.dialect.OPTIONS, **resolved.options}
+    def build_options(self, *, fetch_rows: int = MAX_FETCH_ROWS, allow_row_security: bool = False) -> dict[str, str]:
+        """Return the options of Spark's reader, with their secrets. The user's replace the defaults, in any case."""
+        own = secrets.resolve_options(self._list_options(), str(self)).options
+        statement = next((text for name, text in own.items() if name.lower() == "sessioninitstatement"), None)
+        defaults = {**READ_OPTIONS, **self.dialect.build_options(own.get("driver"), fetch_rows)}
+        session = self.dialect.build_session_options(statement, allow_row_security=allow_row_security)
+        options = {name.lower(): (name, text) for layer in (defaults, own, session) for name, text in layer.items()}
+        return dict(options.values())
+
+    def read(
+        self,
+        spark: SparkSession,
+        query: str,
+        predicates: Sequence[str] = (),
+        *,
+        fetch_rows: int = MAX_FETCH_ROWS,
+        allow_row_security: bool = False,
+    ) -> DataFrame:
+        """Return a query's rows, lazily. Each predicate is read by one task, on a connection of its own.
+
+        A connection holds up to ``fetch_rows`` rows in memory. Without ``allow_row_security``, the query fails if a
+        policy would hide rows.
+        """
+        options = self.build_options(fetch_rows=fetch_rows, allow_row_security=allow_row_security)
+        self._hide_secrets(spark)
 
         def load() -> DataFrame:
             split: dict[str, Any] = {"predicates": list(predicates)} if predicates else {}
@@ -112,12 +123,25 @@ class JdbcConnection:
             try:
                 return load()
             except Exception as error:
-                if not MISSING_DRIVER.search(_describe(error)) or not self._add_driver(spark):
+                if not failures.MISSING_DRIVER.search(failures.describe_error(error)) or not self._add_driver(spark):
                     raise
             return load()
 
+    def _list_references(self) -> dict[str, str]:
+        return {name: text for name, text in self._list_options().items() if REFERENCE.fullmatch(text)}
+
+    def _hide_secrets(self, spark: SparkSession) -> None:
+        """Have a Spark Connect server leave the secret options out of its logs and its UI, which show each request."""
+        from lakelog.storage.location import is_connect_session
+        from lakelog.storage.redaction import redact_from_logs
+
+        names = "|".join(map(re.escape, sorted(self._list_references())))
+        if names and is_connect_session(spark):
+            redact_from_logs(spark, rf'key: "(?:{names})"\s+value: "(?:[^"\\]|\\.)*+"')
+
     def _add_driver(self, spark: SparkSession) -> bool:
         """Fetch the usual driver and add it to a session that lakelog or the user started. Return whether it did."""
+        from lakelog.storage.class_path import add_jar
         from lakelog.storage.location import is_connect_session
         from lakelog.storage.prerequisites import fetch_driver_jars
         from lakelog.storage.session import has_launcher
@@ -128,7 +152,7 @@ class JdbcConnection:
         if has_launcher() or is_connect_session(spark):
             return False
         for jar in fetch_driver_jars(package, lambda line: print(line, file=sys.stderr)):  # noqa: T201
-            spark.sql(f"ADD JAR {quote_literal(jar.as_uri())}").collect()
+            add_jar(spark, jar)
         return True
 
     @contextlib.contextmanager
@@ -139,49 +163,31 @@ class JdbcConnection:
         except Exception as error:
             # An append may have translated the driver's error as one of its own tables.
             original = error.__cause__ if isinstance(error, LakelogError) else error
-            translation = None if original is None else self._translate(_describe(original))
+            translation = None if original is None else self._translate(failures.describe_error(original))
             if translation is None:
                 raise
             raise translation from None
 
     def _translate(self, text: str) -> LakelogError | None:
-        reasons = DATABASE_ERROR.findall(text)
-        if MISSING_DRIVER.search(text) and (not reasons or "No suitable driver" in text):
+        reasons = failures.DATABASE_ERROR.findall(text)
+        if failures.MISSING_DRIVER.search(text) and (not reasons or "No suitable driver" in text):
             driver, package = self.driver or self.dialect.DRIVER, self.dialect.PACKAGE or "GROUP:ARTIFACT:VERSION"
             return NotReady(
                 f"{self}: Spark has no JDBC driver {driver or 'for this URL'}. Nothing was written. Add its jar to the"
                 f' cluster, or set "spark.jars.packages" = "{package}" under [session.config]'
                 f"{'' if driver else ', and name its class with the setting driver'}."
             )
-        if not reasons:
-            return None
-        reason = self._redact(reasons[-1].strip().rstrip("."))
-        if ACCESS_DENIED.search(reason):
-            return InvalidConfig(
-                f"{self}: the database denies access: {reason}. Nothing was written. Check the user. Give its"
-                " password as env:NAME, where NAME is an environment variable, or as file:PATH."
+        if reasons:
+            return failures.translate_reason(str(self), self._redact(reasons[-1]))
+        if refusal := failures.PLATFORM_ERROR.search(text):
+            return NotReady(
+                f"{self}: the platform does not allow this JDBC read: {self._redact(refusal[0])}. Nothing was written."
+                " On Databricks, run it on dedicated compute."
             )
-        if UNKNOWN_DATABASE.search(reason):
-            return InvalidConfig(f"{self}: {reason}. Nothing was written. Correct the database's name in the URL.")
-        if UNREACHABLE.search(reason):
-            return Conflict(
-                f"{self}: the database is unreachable: {reason}. Nothing was written. Check the URL, or retry later.",
-                name="NETWORK_EXCEPTION",
-            )
-        return InvalidRequest(
-            f"{self}: the database rejected the query: {reason}. Nothing was written. Check the names in the source's"
-            " settings, and that its user may read the table."
-        )
+        return None
 
     def _redact(self, text: str) -> str:
-        references = {name: text for name, text in self._list_options().items() if REFERENCE.fullmatch(text)}
         with contextlib.suppress(InvalidConfig):
-            for secret in sorted(secrets.resolve_options(references, "").secrets, key=len, reverse=True):
+            for secret in sorted(secrets.resolve_options(self._list_references(), "").secrets, key=len, reverse=True):
                 text = text.replace(secret, "***")
-        return text
-
-
-def _describe(error: BaseException) -> str:
-    """Return an error with its Java causes, which PySpark leaves out of its message."""
-    stack = getattr(error, "_stackTrace", None) or getattr(error, "_stacktrace", None) or ""
-    return f"{error}\n{stack}"
+        return text.strip().rstrip(".")

@@ -8,14 +8,20 @@ from __future__ import annotations
 
 import datetime
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar, NamedTuple
 
 from lakelog.model.records import LTZ
+from lakelog.sources.jdbc.catalog_queries import CatalogQueries, build_mysql_queries, build_postgresql_queries
 
 INTEGERS = ("tinyint", "smallint", "int", "bigint")
 TIMES = ("date", "timestamp_ntz", LTZ)
+# How long to wait for a connection, for a lock, and for a server that sends nothing.
+CONNECT_SECONDS = 30
+LOCK_SECONDS = 300
+SILENCE_SECONDS = 1800
+MAX_FETCH_ROWS = 10_000
 NORMAL_JSON = "coalesce(to_json(try_parse_json(@)), @)"
 
 
@@ -58,6 +64,11 @@ def fill(template: str, column: str) -> str:
     return template.replace("@", column)
 
 
+def _join_statements(statements: Sequence[str | None]) -> str:
+    # The line break ends a trailing comment.
+    return "\n;".join(statement.strip().rstrip(";") for statement in statements if statement and statement.strip())
+
+
 def _cast_text(ddl: str, select: str) -> ColumnType:
     return ColumnType(ddl, select, f"try_cast(@ AS {ddl})")
 
@@ -74,7 +85,7 @@ class Dialect:
 
     Attributes:
         DRIVER: The class of the usual driver, and ``PACKAGE`` its Maven coordinates.
-        OPTIONS: Further options of Spark's reader.
+        OPTIONS: Further options of Spark's reader, which the user's replace.
         TEXT: The template that selects any column as text.
         HASH: The template that gives a non-negative hash of a column.
         EXACT: The template for a form of a value that is equal only to itself, whatever the column's collation.
@@ -95,11 +106,25 @@ class Dialect:
         """Format a time in UTC as a literal for a column of that Spark type."""
         return f"{{d '{time.date()}'}}" if ddl == "date" else f"{{ts '{time.isoformat(' ')}'}}"
 
-    def build_catalog_query(self, table: str | None) -> str | None:
-        """Build the query for the columns of all tables, or of the tables and views that may have this name.
+    def build_options(self, driver: str | None, fetch_rows: int) -> dict[str, str]:
+        """Return the default options for a read that may hold this many rows in memory."""
+        return {**self.OPTIONS, "fetchsize": str(fetch_rows)}
 
-        Its columns are the schema, whether that is the default one, the table, the column's position, name and type,
-        and its position in the primary key or 0. None means that the catalog is unknown.
+    def build_session_options(self, statement: str | None, *, allow_row_security: bool) -> dict[str, str]:
+        """Return the options that prepare each connection, given the user's ``sessionInitStatement``.
+
+        What exact values depend on is set after that statement, so that it cannot be undone.
+        """
+        return {} if statement is None else {"sessionInitStatement": statement}
+
+    def build_size_sql(self, column: str, declared: str) -> str | None:
+        """Return SQL for about the size of a value in bytes, or None if the type is small or needs no such care."""
+        return None
+
+    def build_catalog_queries(self, table: str | None) -> CatalogQueries | None:
+        """Build the queries for all tables, or for the tables and views that may have this name.
+
+        None means that the catalog is unknown.
         """
         return None
 
@@ -111,8 +136,12 @@ class Dialect:
 class PostgreSQL(Dialect):
     """PostgreSQL 12 or newer. Any type can be read, because each has a text form."""
 
-    DRIVER, PACKAGE = "org.postgresql.Driver", "org.postgresql:postgresql:42.7.8"
-    OPTIONS: ClassVar[Mapping[str, str]] = {"sessionInitStatement": "SET TIME ZONE 'UTC'; SET bytea_output = 'hex'"}
+    DRIVER, PACKAGE = "org.postgresql.Driver", "org.postgresql:postgresql:42.7.15"
+    OPTIONS: ClassVar[Mapping[str, str]] = {
+        "connectTimeout": str(CONNECT_SECONDS),
+        "socketTimeout": str(SILENCE_SECONDS),
+        "tcpKeepAlive": "true",
+    }
     TEXT, HASH = "@::text", "(hashtext(@::text) & 2147483647)"
     NATIVE: ClassVar[Mapping[str, str]] = {
         "smallint": "smallint",
@@ -130,31 +159,27 @@ class PostgreSQL(Dialect):
         """Format a literal without a type, which then takes that of the column."""
         return f"'{time.isoformat(' ')}+00'"
 
-    def build_catalog_query(self, table: str | None) -> str:
-        """Leave out partitions, which their parent includes, and the tables of extensions."""
-        chosen = (
-            "c.relkind IN ('r', 'p') AND NOT c.relispartition AND NOT EXISTS (SELECT FROM pg_depend d"
-            " WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')"
-        )
-        if table is not None:
-            name = f"lower(convert_from(decode('{table.encode().hex()}', 'hex'), 'UTF8'))"
-            chosen = (
-                "c.relkind IN ('r', 'p', 'v', 'm', 'f')"
-                f' AND {name} IN (lower(c.relname::text COLLATE "default"),'
-                " lower(n.nspname::text COLLATE \"default\" || '.' || c.relname::text))"
-            )
-        return f"""
-            SELECT n.nspname::text AS c0, (n.nspname = 'public')::int AS c1, c.relname::text AS c2,
-                a.attnum::int AS c3, a.attname::text AS c4,
-                CASE WHEN t.typtype = 'e' THEN 'enum' WHEN t.typtype = 'd' THEN format_type(t.typbasetype, t.typtypmod)
-                    ELSE format_type(a.atttypid, a.atttypmod) END || CASE WHEN a.attndims > 1 THEN '[]' ELSE '' END
-                    AS c5,
-                coalesce(array_position(k.conkey, a.attnum), 0) AS c6
-            FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-            JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
-            JOIN pg_type t ON t.oid = a.atttypid
-            LEFT JOIN pg_constraint k ON k.conrelid = c.oid AND k.contype = 'p'
-            WHERE n.nspname !~ '^pg_' AND n.nspname != 'information_schema' AND {chosen}"""
+    def build_session_options(self, statement: str | None, *, allow_row_security: bool) -> dict[str, str]:
+        """With ``row_security`` off, a query fails if a policy would hide rows from it."""
+        statements = [
+            f"SELECT set_config('lock_timeout', '{LOCK_SECONDS}s', false) WHERE current_setting('lock_timeout') = '0'",
+            statement,
+            "SET TIME ZONE 'UTC'; SET bytea_output = 'hex'; SET extra_float_digits = 3",
+            f"SET row_security = {'on' if allow_row_security else 'off'}",
+        ]
+        return {"sessionInitStatement": _join_statements(statements)}
+
+    def build_size_sql(self, column: str, declared: str) -> str | None:
+        """Use only functions that read a value's header. Most types tell no more than their compressed size."""
+        kind = self.choose_type(declared)
+        if kind.select == "@" and kind.ddl in ("string", "binary"):
+            return f"octet_length({column})::bigint * {2 if kind.ddl == 'binary' else 1}"
+        is_small = not kind.ddl.startswith(("string", "array")) or declared in ("uuid", "enum")
+        return None if is_small else f"pg_column_size({column})::bigint * 8"
+
+    def build_catalog_queries(self, table: str | None) -> CatalogQueries:
+        """Build the queries on ``pg_catalog``."""
+        return build_postgresql_queries(table)
 
     def choose_type(self, declared: str) -> ColumnType:
         """Read an array as JSON with its elements as text. One with several dimensions stays JSON."""
@@ -212,11 +237,12 @@ class PostgreSQL(Dialect):
 class MySQL(Dialect):
     """MySQL 5.7 or newer. A URL without a database covers all of the server's databases."""
 
-    DRIVER, PACKAGE = "com.mysql.cj.jdbc.Driver", "com.mysql:mysql-connector-j:9.4.0"
-    # Spark quotes with " for a URL that it does not know. Without a cursor, the driver would hold a whole table.
+    DRIVER, PACKAGE = "com.mysql.cj.jdbc.Driver", "com.mysql:mysql-connector-j:9.7.0"
     OPTIONS: ClassVar[Mapping[str, str]] = {
-        "sessionInitStatement": "SET time_zone = '+00:00', sql_mode = 'ANSI_QUOTES'",
-        "useCursorFetch": "true",
+        "connectTimeout": str(1000 * CONNECT_SECONDS),
+        "socketTimeout": str(1000 * SILENCE_SECONDS),
+        # The server would drop a streaming read that Spark pauses for a minute.
+        "sessionVariables": f"lock_wait_timeout={LOCK_SECONDS},net_write_timeout=600",
     }
     TEXT, HASH, EXACT = "CAST(@ AS CHAR)", "CRC32(@)", "CAST(@ AS BINARY)"
     # The Spark type of each integer type, if signed and if unsigned.
@@ -228,7 +254,7 @@ class MySQL(Dialect):
         "int": ("int", "bigint"),
         "bigint": ("bigint", "decimal(20,0)"),
     }
-    UNSUPPORTED = re.compile(r"geom\w*|(multi)?(point|linestring|polygon)|vector")
+    SPATIAL = re.compile(r"geom\w*|(multi)?(point|linestring|polygon)")
 
     def quote(self, name: str) -> str:
         """Quote an identifier with backticks, which work in every SQL mode."""
@@ -238,32 +264,22 @@ class MySQL(Dialect):
         """Format a string, which the server reads in the session's time zone."""
         return f"'{time.date() if ddl == 'date' else time.isoformat(' ')}'"
 
-    def build_catalog_query(self, table: str | None) -> str:
-        """Join by binary names, because the catalog's collation may ignore case where the server does not."""
-        chosen = (
-            "t.table_type IN ('BASE TABLE', 'SYSTEM VERSIONED') AND coalesce(c.table_schema = database(),"
-            " c.table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema'))"
-        )
-        if table is not None:
-            names = (
-                f"CONVERT({name} USING utf8mb4)"
-                for name in ("c.table_name", "concat(c.table_schema, '.', c.table_name)")
-            )
-            chosen = f"CONVERT(X'{table.encode().hex()}' USING utf8mb4) IN ({', '.join(names)})"
+    def build_options(self, driver: str | None, fetch_rows: int) -> dict[str, str]:
+        """Stream the rows. With a cursor, the server would first copy them all to a temporary table.
 
-        def join(alias: str) -> str:
-            names = ("table_schema", "table_name")
-            return " AND ".join(f"CAST({alias}.{name} AS BINARY) = CAST(c.{name} AS BINARY)" for name in names)
+        MySQL's driver streams at the lowest fetch size. MariaDB's does at any positive one, without a round trip.
+        """
+        is_mysql_driver = str(driver).startswith("com.mysql.")
+        return {**self.OPTIONS, "fetchsize": str(-(2**31) if is_mysql_driver else 16)}
 
-        return f"""
-            SELECT CAST(c.table_schema AS CHAR) AS c0, CAST(c.table_schema <=> database() AS SIGNED) AS c1,
-                CAST(c.table_name AS CHAR) AS c2, CAST(c.ordinal_position AS SIGNED) AS c3,
-                CAST(c.column_name AS CHAR) AS c4, CAST(c.column_type AS CHAR) AS c5,
-                CAST(coalesce(k.ordinal_position, 0) AS SIGNED) AS c6
-            FROM information_schema.columns c JOIN information_schema.tables t ON {join("t")}
-            LEFT JOIN information_schema.key_column_usage k
-                ON {join("k")} AND k.column_name = c.column_name AND k.constraint_name = 'PRIMARY'
-            WHERE {chosen}"""
+    def build_session_options(self, statement: str | None, *, allow_row_security: bool) -> dict[str, str]:
+        """Allow double quotes, which Spark uses for a URL that it does not know."""
+        statements = _join_statements([statement, "SET time_zone = '+00:00', sql_mode = 'ANSI_QUOTES'"])
+        return {"sessionInitStatement": statements, **({"allowMultiQueries": "true"} if statement else {})}
+
+    def build_catalog_queries(self, table: str | None) -> CatalogQueries:
+        """Build the queries on ``information_schema``."""
+        return build_mysql_queries(table)
 
     def choose_type(self, declared: str) -> ColumnType | None:
         """Read ``tinyint(1)`` as a number, because it can hold more than 0 and 1. A zero date is NULL."""
@@ -289,7 +305,10 @@ class MySQL(Dialect):
             return ColumnType("string", self.TEXT, "regexp_replace(@, '([.][0-9]*[1-9])0*$|[.]0*$', '$1')")
         if name.endswith(("binary", "blob")):
             return ColumnType("binary")
-        if self.UNSUPPORTED.fullmatch(name):
+        if self.SPATIAL.fullmatch(name):
+            text = "concat(if(ST_SRID(@) = 0, '', concat('SRID=', ST_SRID(@), ';')), ST_AsText(@))"
+            return ColumnType("string", fill(self.TEXT, text), is_standard=False)
+        if name == "vector":
             return None
         return ColumnType("string", self.TEXT, normalize=NORMAL_JSON if name == "json" else "@")
 
@@ -297,7 +316,7 @@ class MySQL(Dialect):
 class MariaDB(MySQL):
     """MariaDB, with its own driver."""
 
-    DRIVER, PACKAGE = "org.mariadb.jdbc.Driver", "org.mariadb.jdbc:mariadb-java-client:3.5.6"
+    DRIVER, PACKAGE = "org.mariadb.jdbc.Driver", "org.mariadb.jdbc:mariadb-java-client:3.5.11"
 
 
 DIALECTS: Mapping[str, type[Dialect]] = {"postgresql": PostgreSQL, "mysql": MySQL, "mariadb": MariaDB}

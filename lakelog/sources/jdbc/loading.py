@@ -1,179 +1,275 @@
-"""Append the rows of a database table that differ from a topic's.
-
-Each load that writes adds a ledger entry with the cursor that it reached. The entry is named by its sequence number,
-which is chosen before the table is read. Of two concurrent loads only one commits, so an older read cannot follow a
-newer one. A restore rewinds the cursor together with the rows.
-"""
+"""Append the rows of a database table that differ from a topic's: `plan_read` decides, and `apply_read` writes."""
 
 from __future__ import annotations
 
 import contextlib
 import functools
-import hashlib
 import json
-from collections.abc import Mapping
-from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
 from lakelog.api import sync
 from lakelog.api.topic import Topic
-from lakelog.errors import Conflict, FencedEpoch, InvalidConfig
+from lakelog.errors import Conflict, FencedEpoch, Invalid, InvalidRequest
 from lakelog.ingest.columns import fold_name, list_names
-from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
+from lakelog.ingest.inputs.tabular import CORRUPT, flatten_type, flatten_types
 from lakelog.ingest.staging.hazards import apply_policy
 from lakelog.latest.fresh import BROADCAST_MAX_RECORDS
 from lakelog.latest.sync import Difference
-from lakelog.log import ledger
-from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.hints import compare_hint
+from lakelog.model.hints import compare_hint, configure_hint, copy_hint
 from lakelog.model.names import quote_identifier
-from lakelog.model.records import UNUSED_FIELD, format_ddl
-from lakelog.model.results import Taken
+from lakelog.model.records import UNUSED_FIELD, build_size_sql, format_ddl
+from lakelog.model.results import Appended, Taken
 from lakelog.model.retry import MAX_ATTEMPTS, attempts
 from lakelog.model.snapshot_id import parse_duration_ms
-from lakelog.model.spark_functions import F
-from lakelog.model.widening import build_struct, plan_type_changes
-from lakelog.sources.jdbc.reading import Column, TableReader
+from lakelog.model.text import format_count
+from lakelog.model.topic_log import TopicLog
+from lakelog.sources.jdbc import following
+from lakelog.sources.jdbc.reading import Extent, JdbcColumn, JdbcTableReader
 from lakelog.sources.jdbc.source import JdbcSource
+from lakelog.sources.jdbc.state import ReadState, describe_columns, hash_layout, read_last_state
 from lakelog.sources.protocol import build_batch, build_result
-from lakelog.storage import frames
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame
+    from pyspark.sql.types import DataType
 
 MISSED_ROWS = (
     "The full comparison repaired rows that the cursor had missed. They were committed later than the overlap allows,"
     " or changed without a new cursor value. Raise overlap, or lower compare_every."
 )
+# Queues and tables of locks or sessions empty in normal use. By default, a table may lose this many rows unconfirmed.
+UNGUARDED_ROWS = 1000
+
+
+@dataclass(frozen=True)
+class ReadPlan:
+    """One read of a table.
+
+    Attributes:
+        extent: The rows to read. If they are the whole table, keys that they lack are deleted.
+        state: The ledger entry to commit with the differences.
+        epoch: The log's epoch before the read.
+        is_first: Whether the log is empty, so that there is nothing to compare.
+        must_commit: Whether ``state`` has to be stored even if no row differs.
+        is_reported: Whether the run reports this read as a comparison of all rows.
+        cursor_start: For a periodic comparison, the start of the window that the cursor alone would have read.
+        warnings: What to report with the append.
+    """
+
+    extent: Extent
+    state: ReadState
+    epoch: int
+    is_first: bool
+    must_commit: bool
+    is_reported: bool
+    cursor_start: int | None
+    warnings: Mapping[str, int]
 
 
 def load_table(topic: Topic, source: JdbcSource) -> Taken:
-    """Read the whole table or the cursor's window, and append the differences in one commit.
+    """Follow the table's columns, read all rows or the cursor's window, and append the differences in one commit.
 
     Raises:
-        Refused: A full read would delete too many rows (SYNC_UNCONFIRMED).
-        Conflict: The database is unreachable (NETWORK_EXCEPTION).
-        LakelogError: See `TableReader` and `Topic.sync`.
+        Refused: The table has lost too many rows (SYNC_UNCONFIRMED).
+        Conflict: The database is unreachable, or has cancelled the read (NETWORK_EXCEPTION).
+        LakelogError: See `JdbcTableReader` and `Topic.sync`.
 
     Cost: One query that counts the rows, and their read. Except in a first load, also two scans of the latest table.
     """
-    reader = TableReader(topic.spark, source)
-    if topic.config.text("unknown.columns") == "add" and not source.mapping.select:
-        follow_columns(topic, reader)
+    reader = JdbcTableReader(topic.spark, source)
+    if source.replica is not None:
+        following.lift_limits(topic)
+    notices: dict[str, int] = {}
+    misfits: list[str] = []
     for _ in attempts(topic.name):
         with contextlib.suppress(FencedEpoch), source.connection.translate_errors():
-            return _load(topic, reader)
+            last = read_last_state(topic.log, source.identity)
+            notices |= following.follow_columns(topic, reader, last, misfits)
+            plan = plan_read(topic, reader, last)
+            if plan is None:
+                return build_result(topic.name, source, [], kind="read")
+            if misfits := [column.name for column in plan.extent.misfits]:
+                continue
+            try:
+                return apply_read(topic, reader, replace(plan, warnings={**notices, **plan.warnings}))
+            except Invalid as error:
+                error.args = (f"{error}{_advise(topic, reader, plan, last, error)}",)
+                raise
     raise Conflict(f"{topic.name}: the log was restored during each of {MAX_ATTEMPTS} loads of {source}. Retry later.")
 
 
-def follow_columns(topic: Topic, reader: TableReader) -> None:
-    """Give the topic the table's new columns and wider types."""
-    if topic.types.value.typeName() != "struct":
-        return
-    before = flatten_type("value", topic.types.value)
-    names, after = {fold_name(name): name for name in flatten_types(topic.types)}, dict(before)
-    for column in reader.columns:
-        name = names.get(fold_name(column.name))
-        if name is None:
-            after[column.name] = frames.parse_type(topic.spark, column.type.ddl, what="value")
-        elif name in before and format_ddl(before[name]) != column.type.ddl and not column.type.misfit:
-            wanted = frames.parse_type(topic.spark, column.type.ddl, what="value")
-            # For any other change of type, the append converts the values that fit and names one that does not.
-            with contextlib.suppress(InvalidConfig):
-                plan_type_changes(before[name], wanted)
-                after[name] = wanted
-    if added := after.keys() - before.keys():
-        after |= {
-            name: frames.parse_type(topic.spark, "STRING", what="value") for name in added & set(reader.find_misfits())
-        }
-    if after != before:
-        topic.configure(value=format_ddl(build_struct(after)))
-
-
-def list_dropped_columns(topic: Topic, reader: TableReader) -> list[str]:
-    """List the topic's value columns that the table lacks."""
-    if reader.source.mapping.select or topic.types.value.typeName() != "struct":
-        return []
-    present = {fold_name(column.name) for column in reader.columns}
-    return [name for name in list_names("value", topic.types.value) if fold_name(name) not in present]
-
-
-def add_nulls(topic: Topic, rows: DataFrame, names: list[str]) -> DataFrame:
-    """Add value columns of the topic as NULL."""
-    types = flatten_types(topic.types)
-    return rows.select("*", *(F.lit(None).cast(types[name]).alias(name) for name in names))
-
-
-def _load(topic: Topic, reader: TableReader) -> Taken:
-    source, now, end = reader.source, topic.clock(), read_log_end(topic.log)
-    entries = [entry.more or {} for entry in ledger.read_entries(topic.log, source.identity).values()]
-    last: Mapping[str, Any] = max(entries, key=lambda entry: entry["number"], default={})
-    layout, dropped = _hash_layout(reader), list_dropped_columns(topic, reader)
-    # A new column or mapping changes rows whose cursor value stays the same.
-    is_known = last.get("layout") == layout
-    warnings = {} if is_known else _warn_of_dropped_columns(topic, reader, dropped)
-    start = reader.find_window_start(last["cursor"]) if is_known and last["cursor"] is not None else None
-    is_full = start is None or not 0 <= now - last["compared"] < (parse_duration_ms(source.compare_every) or 0)
+def plan_read(topic: Topic, reader: JdbcTableReader, last: ReadState | None) -> ReadPlan | None:
+    """Choose between the cursor's window and the whole table, and count those rows. Return None if there is no work."""
+    source = reader.source
+    now = topic.clock()
+    end = read_log_end(topic.log)
+    layout = hash_layout(reader)
+    known = last if last is not None and last.layout == layout and last.topic in (None, topic.uuid) else None
+    warnings = {} if known else _warn_of_dropped_columns(topic, reader)
     key = list_names("key", topic.types.key)
+    _require_key_columns(topic, reader, key)
     reader.require_unique_keys(topic.name, key)
-    targets = {} if source.mapping.select else flatten_types(topic.types)
     # A column is reported once, because a table may use such values on purpose.
-    reported = last.get("substituted", [])
-    watched = [column for column in reader.list_substituting_columns(targets) if column.source not in reported]
-    extent = reader.measure(key, None if is_full else start, watched)
+    reported = [] if last is None else last.substituted
+    watched = _list_watched_columns(topic, reader, reported)
+
+    start = None
+    is_due = True
+    if known and known.cursor is not None and known.storage in (None, reader.table.storage):
+        start = reader.find_window_start(known.cursor)
+        is_due = not 0 <= now - known.compared < (parse_duration_ms(source.compare_every) or 0)
+    extent = reader.measure(key, None if is_due else start, watched)
+    if known and not extent.is_whole and _is_reloaded(known, extent):
+        start = None
+        is_due = True
+        extent = reader.measure(key, None, watched)
+
+    is_first = not any(end.ends().values())
+    if known and is_first and not extent.rows:
+        return None
     warnings |= {_describe_substitution(reader, column): count for column, count in extent.substituted.items()}
-    is_empty = not any(end.ends().values())
-    if not extent.rows and is_known and (is_empty or not is_full):
+    state = ReadState(
+        number=1 if last is None else last.number + 1,
+        layout=layout,
+        cursor=known.cursor if known and not is_due and extent.cursor is None else extent.cursor,
+        compared=known.compared if known and not is_due else now,
+        label="all rows" if is_due else f"rows with a recent {source.cursor}",
+        substituted=[*reported, *(column.source for column in extent.substituted)],
+        topic=topic.uuid,
+        columns=describe_columns(reader),
+        identity=reader.table.identity,
+        storage=reader.table.storage,
+        highest_key=None if extent.key_range is None else extent.key_range[1],
+    )
+    is_outdated = known is None or known.identity not in (None, state.identity)
+    has_moved = source.cursor is not None and (is_due or known is None or state.cursor != known.cursor)
+    return ReadPlan(
+        extent,
+        state,
+        epoch=end.epoch,
+        is_first=is_first,
+        must_commit=is_outdated or has_moved,
+        is_reported=is_due and last is not None,
+        cursor_start=start if is_due else None,
+        warnings=warnings,
+    )
+
+
+def apply_read(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
+    """Read the planned rows, and commit those that differ together with the plan's ledger entry."""
+    source = reader.source
+    token = plan.state.build_token(source.identity)
+    rows = reader.read(plan.extent, _list_targets(topic, reader))
+    rows = following.add_nulls(topic, rows, following.list_dropped_columns(topic, reader))
+    if plan.is_first and reader.has_unique_key_in(list_names("key", topic.types.key)) and not source.mapping.select:
+        appended = topic.append(rows, token=token, epoch=plan.epoch, **source.mapping.arguments())
+        return _build_result(topic, source, plan, appended, {})
+    narrow = functools.partial(sync.restrict_to_listed_keys, broadcast=plan.extent.rows <= BROADCAST_MAX_RECORDS)
+    synced, difference = sync.sync_rows(
+        topic._context,
+        rows,
+        source.mapping,
+        token=token,
+        epoch=plan.epoch,
+        advice=f"If {source.table} has lost those rows on purpose, run"
+        f" {compare_hint(topic.name, 'repair', 'confirm')}. To allow this in every run, raise"
+        f" {sync.MAX_DELETE_RATIO} to 1.",
+        narrow=None if plan.extent.is_whole else narrow,
+        skip_if_equal=not plan.must_commit,
+        describe_risk=_describe_shrinking,
+    )
+    if synced is None or difference is None:
         return build_result(topic.name, source, [], kind="read")
-    state = {
-        "number": last.get("number", 0) + 1,
-        "layout": layout,
-        "cursor": last["cursor"] if extent.cursor is None and not is_full else extent.cursor,
-        "compared": now if is_full else last["compared"],
-        "label": "all rows" if is_full else f"rows with a recent {source.cursor}",
-        "substituted": [*reported, *(column.source for column in extent.substituted)],
-    }
-    token = SourceToken.of(source.identity, [LedgerEntry(f"read {state['number']}", 0, "", more=state)])
-    rows = add_nulls(topic, reader.read(extent, targets), dropped)
-    compared: dict[str, int] = {}
-    if is_empty and reader.has_primary_key_in(key) and not source.mapping.select:
-        result = topic.append(rows, token=token, epoch=end.epoch, **source.mapping.arguments())
-    else:
-        narrow = functools.partial(sync.restrict_to_listed_keys, broadcast=extent.rows <= BROADCAST_MAX_RECORDS)
-        has_moved = source.cursor is not None and (is_full or state["cursor"] != last["cursor"])
-        appended, difference = sync.sync_rows(
-            topic._context,
-            rows,
-            source.mapping,
-            token=token,
-            epoch=end.epoch,
-            advice=f"If {source.table} has lost those rows on purpose, run"
-            f" {compare_hint(topic.name, 'repair', 'confirm')}. To allow this in every run, raise"
-            " sync.max.delete.ratio to 1.",
-            narrow=None if is_full else narrow,
-            skip_if_equal=is_known and not has_moved,
-        )
-        if appended is None or difference is None:
-            return build_result(topic.name, source, [], kind="read")
-        result = appended
-        if is_full and last:
-            compared = {name: difference.counts[name] for name in ("inserted", "updated", "deleted")}
-            compared |= {} if start is None else _count_missed(topic, reader, difference, start)
+    compared = {name: difference.counts[name] for name in ("inserted", "updated", "deleted") if plan.is_reported}
+    if plan.cursor_start is not None:
+        compared |= _count_missed(topic, reader, difference, plan.cursor_start)
+    return _build_result(topic, source, plan, synced, compared)
+
+
+def _build_result(
+    topic: Topic, source: JdbcSource, plan: ReadPlan, appended: Appended, compared: dict[str, int]
+) -> Taken:
+    warnings = {**appended.warnings, **plan.warnings}
     if compared.get("missed"):
         warnings[MISSED_ROWS] = compared["missed"]
-    batch = build_batch([str(state["label"])], replace(result, warnings={**result.warnings, **warnings}))
-    return build_result(topic.name, source, [] if result.repeated else [batch], kind="read", compared=compared)
+    batch = build_batch([plan.state.label], replace(appended, warnings=warnings))
+    return build_result(topic.name, source, [] if appended.repeated else [batch], kind="read", compared=compared)
 
 
-def _hash_layout(reader: TableReader) -> str:
-    columns = [(column.source, column.name, column.type.ddl) for column in reader.columns]
-    declared = [column.declared for column in reader.table.columns]
-    layout = [columns, declared, reader.source.cursor, reader.source.mapping.arguments()]
-    return hashlib.sha256(json.dumps(layout, sort_keys=True).encode()).hexdigest()[:16]
+def _list_targets(topic: Topic, reader: JdbcTableReader) -> dict[str, DataType]:
+    return {} if reader.source.mapping.select else flatten_types(topic.types)
 
 
-def _warn_of_dropped_columns(topic: Topic, reader: TableReader, dropped: list[str]) -> dict[str, int]:
+def _list_watched_columns(topic: Topic, reader: JdbcTableReader, reported: Sequence[str]) -> list[JdbcColumn]:
+    """List the columns that may get a stand-in for a value, or that become text if a value does not fit."""
+    targets = _list_targets(topic, reader)
+    watched = [column for column in reader.list_substituting_columns(targets) if column.source not in reported]
+    if reader.source.replica is None or not following.can_rebuild(topic, reader):
+        return watched
+    stored = {fold_name(name): format_ddl(data_type) for name, data_type in targets.items()}
+    derived = [column for column in reader.columns if column.name not in reader.source.replica.types]
+    return watched + [item for item in derived if item.type.misfit and stored[fold_name(item.name)] == item.type.ddl]
+
+
+def _is_reloaded(last: ReadState, window: Extent) -> bool:
+    """Return whether the rows that the cursor had reached are gone, or all keys are beyond the earlier ones."""
+    if not window.rows:
+        return True
+    return window.key_range is not None and last.highest_key is not None and window.key_range[0] > last.highest_key
+
+
+def _describe_shrinking(log: TopicLog, difference: Difference) -> str | None:
+    """Guard against a table that was emptied by mistake. A completed query is whole, so replaced rows are no risk."""
+    lost = difference.counts["deleted"] - difference.counts["inserted"]
+    limit = log.config.share(sync.MAX_DELETE_RATIO)
+    is_default = any(item.name == sync.MAX_DELETE_RATIO and item.origin == "default" for item in log.config.effective())
+    if lost <= limit * difference.live or (is_default and lost <= UNGUARDED_ROWS):
+        return None
+    return (
+        f"the table has shrunk by {lost:,} of {format_count(difference.live, 'row')}, more than"
+        f" {sync.MAX_DELETE_RATIO}={limit:g}."
+    )
+
+
+def _require_key_columns(topic: Topic, reader: JdbcTableReader, key: Sequence[str]) -> None:
+    if reader.source.mapping.select or topic.types.key.typeName() != "struct":
+        return
+    present = {fold_name(column.name) for column in reader.columns}
+    if missing := [name for name in key if fold_name(name) not in present]:
+        replica = reader.source.replica
+        rename = json.dumps(next((name for name in reader.table.key if name not in key), "NEW_NAME"))
+        raise InvalidRequest(
+            f"{topic.name}: {reader.table.table} has no column {missing[0]}, which is in the topic's key. Nothing was"
+            f" written. If it was renamed, set rename_columns = {{{rename} = {json.dumps(missing[0])}}}"
+            + (
+                " on the source."
+                if replica is None
+                else f' under {replica.section}. Otherwise set topic = "NEW" there.'
+            )
+        )
+
+
+def _advise(topic: Topic, reader: JdbcTableReader, plan: ReadPlan, last: ReadState | None, error: Invalid) -> str:
+    """Return what the table adds to the error of an append: the row that is too large, or a change of type."""
+    if error.name == "MESSAGE_TOO_LARGE":
+        rows = reader.read(plan.extent, _list_targets(topic, reader)).drop(CORRUPT)
+        key = ", ".join(map(quote_identifier, next(iter(reader.keys), rows.columns[:1])))
+        size = build_size_sql("", rows.schema)
+        (largest,) = rows.selectExpr(f"max_by(to_json(struct({key})), {size})", f"max({size})").collect()
+        hint = configure_hint(topic.name, "max.message.bytes", str(2 * largest[1]))
+        return f" The largest row of {reader.table.table} has the key {largest[0]}. To load it, run {hint}."
+    if not reader.source.mapping.select and (
+        changes := following.plan_changes(topic, reader, last).describe_rebuild(topic)
+    ):
+        hint = copy_hint(topic.name, select="COLUMNS", take_published=True)
+        return f" In {reader.table.table}, {changes}. Convert the topic with {hint}, and load the copy."
+    return ""
+
+
+def _warn_of_dropped_columns(topic: Topic, reader: JdbcTableReader) -> dict[str, int]:
+    dropped = following.list_dropped_columns(topic, reader)
     excluded = [name for name in dropped if fold_name(name) in map(fold_name, reader.source.exclude_columns)]
     gone = [name for name in dropped if name not in (*excluded, UNUSED_FIELD)]
     hazard = f"{reader.table.table} has no column {', '.join(gone)}, so NULL replaces the topic's values."
@@ -184,7 +280,7 @@ def _warn_of_dropped_columns(topic: Topic, reader: TableReader, dropped: list[st
     return apply_policy(topic.config, {hazard: 0} if gone else {}) | ({notice: 0} if excluded else {})
 
 
-def _describe_substitution(reader: TableReader, column: Column) -> str:
+def _describe_substitution(reader: JdbcTableReader, column: JdbcColumn) -> str:
     assert column.type.substitution is not None
     return (
         f"The column {column.source} of {reader.table.table} has {column.type.substitution.description}. To keep such"
@@ -192,7 +288,7 @@ def _describe_substitution(reader: TableReader, column: Column) -> str:
     )
 
 
-def _count_missed(topic: Topic, reader: TableReader, difference: Difference, start: int) -> dict[str, int]:
+def _count_missed(topic: Topic, reader: JdbcTableReader, difference: Difference, start: int) -> dict[str, int]:
     """Count the new and changed rows before the cursor's window, if the topic has the cursor's column."""
     assert reader.cursor is not None
     for side in ("key", "value"):

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import datetime
+import itertools
 import re
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidConfig, InvalidRequest
@@ -18,7 +19,8 @@ from lakelog.model.records import FLAT_FIELDS, LTZ, ROW_FIELDS, format_ddl
 from lakelog.model.snapshot_id import parse_duration_ms
 from lakelog.model.text import format_count
 from lakelog.sources.jdbc import catalog
-from lakelog.sources.jdbc.dialects import INTEGERS, TIMES, ColumnType, fill
+from lakelog.sources.jdbc.access import require_access
+from lakelog.sources.jdbc.dialects import INTEGERS, MAX_FETCH_ROWS, TIMES, ColumnType, fill
 from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.storage.change_feed import FEED_COLUMNS
 
@@ -29,18 +31,26 @@ if TYPE_CHECKING:
 # One more connection is opened for each this many rows.
 ROWS_PER_CONNECTION = 100_000
 DEFAULT_TIME_OVERLAP, DEFAULT_INTEGER_OVERLAP = "10 minutes", 1000
+# The most bytes that a connection fetches at once. Rows up to the second size fit at any fetch size.
+FETCH_BYTES = 64 << 20
+NARROW_ROW_BYTES = FETCH_BYTES // MAX_FETCH_ROWS
+# The local hours in which no time zone sets its clocks back.
+DAYTIME_HOURS = range(5, 21)
+HOUR_MICROS = 3600 * 10**6
+COUNT = ColumnType("bigint")
 RESERVED_NAMES = (*ROW_FIELDS, *FLAT_FIELDS, *FEED_COLUMNS)
 EPOCH = datetime.datetime.fromisoformat("1970-01-01")
 EARLIEST_MICROS = -62135596800 * 10**6
 
 
 @dataclass(frozen=True)
-class Column:
-    """A column that is read: its name in the database and in the topic, and its type."""
+class JdbcColumn:
+    """A column that is read: its name in the database and in the topic, its type, and its entry in the catalog."""
 
     source: str
     name: str
     type: ColumnType
+    described: catalog.SourceColumn
 
 
 @dataclass(frozen=True)
@@ -52,8 +62,12 @@ class Extent:
         rows: Their number.
         predicates: Conditions on the column ``split`` that divide them among connections, or none.
         split: The database's SQL for that column.
-        cursor: Their highest cursor value that is not in the future, as `TableReader.build_cursor_sql` gives it.
+        cursor: Their highest cursor value that is not in the future, as `JdbcTableReader.build_cursor_sql` gives it.
         substituted: For the columns that were watched, the number of rows with a `Substitution`, unless it is 0.
+        misfits: The watched columns that have a value which their usual type cannot hold.
+        is_whole: Whether the table has no other rows.
+        key_range: For a table with a cursor, the lowest and highest integer key of all its rows, if an index has them.
+        fetch_rows: How many of the rows fit in a connection's memory.
     """
 
     condition: str
@@ -61,22 +75,32 @@ class Extent:
     predicates: Sequence[str]
     split: str
     cursor: int | None
-    substituted: Mapping[Column, int]
+    substituted: Mapping[JdbcColumn, int]
+    misfits: Sequence[JdbcColumn]
+    is_whole: bool
+    key_range: tuple[int, int] | None
+    fetch_rows: int
 
 
-class TableReader:
+class JdbcTableReader:
     """Reads one table.
 
     Raises:
         NotFound: The table does not exist.
         InvalidConfig: A setting names a column that the table lacks, or the cursor has the wrong type.
-        InvalidRequest: A column has an unsupported type, or a name that the topic cannot have.
+        InvalidRequest: A column has an unsupported type, or a name that the topic cannot have. Or the user
+            may not read all of the table.
     """
 
     def __init__(self, spark: SparkSession, source: JdbcSource) -> None:
         self.spark, self.source, self._dialect = spark, source, source.connection.dialect
         self.table = source.described or catalog.find_table(spark, source.connection, source.table)
+        require_access(source, self.table)
         self._from = catalog.build_table_sql(source.connection, self.table.table)
+        # In a database's replica, the tables that inherit from this one have topics of their own.
+        self._includes_children = self.table.has_children and source.replica is None
+        if self.table.has_children and not self._includes_children:
+            self._from = f"ONLY {self._from}"
         # A mistyped exclusion would copy a column that was meant to stay behind.
         for setting in ("exclude_columns", "rename_columns"):
             for name in getattr(source, setting):
@@ -95,8 +119,8 @@ class TableReader:
             )
         return columns[name]
 
-    def _choose_columns(self) -> list[Column]:
-        chosen: dict[str, Column] = {}
+    def _choose_columns(self) -> list[JdbcColumn]:
+        chosen: dict[str, JdbcColumn] = {}
         for column in self.table.columns:
             if column.name in self.source.exclude_columns:
                 continue
@@ -112,10 +136,10 @@ class TableReader:
                     f"{subject} would have the same name in Delta as its column {other.source}. Set {rename}, or"
                     f" {exclude}."
                 )
-            chosen[fold_name(name)] = Column(column.name, name, column.type)
+            chosen[fold_name(name)] = JdbcColumn(column.name, name, column.type, column)
         return list(chosen.values())
 
-    def _choose_cursor(self, name: str) -> Column:
+    def _choose_cursor(self, name: str) -> JdbcColumn:
         column = self.find_column(name, "cursor")
         if column.type is None or not (column.type.ddl in (*TIMES, *INTEGERS) or _is_whole(column.type.ddl)):
             raise InvalidConfig(
@@ -131,49 +155,65 @@ class TableReader:
                 f" apply to it. Write it like overlap = {example}.",
                 setting="overlap",
             )
-        return next((item for item in self.columns if item.source == name), Column(name, "", column.type))
+        return next((item for item in self.columns if item.source == name), JdbcColumn(name, "", column.type, column))
 
     @property
-    def key(self) -> list[str]:
-        """The topic's names for the columns of the primary key. Empty if there is none, or if one is excluded."""
+    def keys(self) -> list[list[str]]:
+        """The topic's names for the columns of each unique key that is read, the best first."""
         names = {column.source: column.name for column in self.columns}
-        return [names[name] for name in self.table.key] if names.keys() >= set(self.table.key) else []
+        return [[names[name] for name in key] for key in self.table.keys if names.keys() >= set(key)]
 
-    def has_primary_key_in(self, key: Sequence[str]) -> bool:
-        """Return whether a topic's key columns include the primary key, and so cannot repeat."""
-        return bool(self.key) and {*map(fold_name, key)} >= {*map(fold_name, self.key)}
+    def has_unique_key_in(self, key: Sequence[str]) -> bool:
+        """Return whether a topic's key columns include a unique key of the table, and so cannot repeat."""
+        names = {*map(fold_name, key)}
+        return not self._includes_children and any(names >= {*map(fold_name, unique)} for unique in self.keys)
 
     def count_repeated_keys(self, key: Sequence[str]) -> int:
-        """Count the values of a topic's key that several rows have. Unless it has the primary key, scan the table.
+        """Count the values of a topic's key that several rows have. Unless it has a unique key, scan the table.
 
         Under a mapping the result is 0, because only Spark can tell which rows count.
         """
         columns = [column for column in self.columns if fold_name(column.name) in map(fold_name, key)]
-        if self.has_primary_key_in(key) or self.source.mapping or len(columns) != len(key):
+        if self.has_unique_key_in(key) or self.source.mapping or len(columns) != len(key):
             return 0
         selected = (fill(column.type.select, self._dialect.quote(column.source)) for column in columns)
         groups = ", ".join(fill(self._dialect.EXACT, sql) for sql in selected)
         repeated = f"(SELECT 1 AS one FROM {self._from} GROUP BY {groups} HAVING count(*) > 1) r"
-        return self._read_numbers({"count(*)": ColumnType("bigint")}, "1 = 1", repeated)[0] or 0
+        return self._read_numbers({"count(*)": COUNT}, "1 = 1", repeated)["count(*)"] or 0
 
     def require_unique_keys(self, topic: str, key: Sequence[str]) -> None:
         """Raise `InvalidRequest` if rows would overwrite each other. A cursor's window need not have both of them."""
-        if count := self.count_repeated_keys(key):
-            raise InvalidRequest(
-                f"{topic}: its key ({', '.join(key)}) is not unique in {self.table.table}, where"
-                f" {format_count(count, 'value')} of it occur{'s' * (count == 1)} more than once. Nothing was written."
-                " Remove the repeated rows, or load the table into a new topic with another key. For a table of a"
-                " database, set key_columns and topic.",
-                name="INVALID_KEYS",
+        count = self.count_repeated_keys(key)
+        if not count:
+            return
+        advice = "Remove the repeated rows, or load the table into a new topic with another key."
+        if self._includes_children:
+            advice = (
+                "A query of it includes the tables that inherit from it, which its key does not cover. Read a view of"
+                f" SELECT * FROM ONLY {self._from}, or replicate the database, which gives each table a topic."
             )
+        elif self.source.replica is not None:
+            advice += f" For that, set key_columns and topic under {self.source.replica.section}."
+        raise InvalidRequest(
+            f"{topic}: its key ({', '.join(key)}) is not unique in {self.table.table}, where"
+            f" {format_count(count, 'value')} of it occur{'s' * (count == 1)} more than once. Nothing was written."
+            f" {advice}",
+            name="INVALID_KEYS",
+        )
 
     def find_window_start(self, reached: int) -> int:
-        """Return the lowest cursor value to read again, after a load that reached the given one."""
+        """Return the lowest cursor value to read again, after a load that reached the given one.
+
+        A time without a zone may be local. At night, the window is an hour longer, because daylight saving may end.
+        """
         assert self.cursor is not None
         overlap = self.source.overlap
         if self.cursor.type.ddl not in TIMES:
             return reached - int(DEFAULT_INTEGER_OVERLAP if overlap is None else overlap)
-        return max(reached - 1000 * (parse_duration_ms(overlap or DEFAULT_TIME_OVERLAP) or 0), EARLIEST_MICROS)
+        start = reached - 1000 * (parse_duration_ms(overlap or DEFAULT_TIME_OVERLAP) or 0)
+        if self.cursor.type.ddl == "timestamp_ntz" and reached // HOUR_MICROS % 24 not in DAYTIME_HOURS:
+            start -= HOUR_MICROS
+        return max(start, EARLIEST_MICROS)
 
     @staticmethod
     def build_cursor_sql(value: str, ddl: str) -> str:
@@ -184,67 +224,122 @@ class TableReader:
             return f"timestampdiff(MICROSECOND, TIMESTAMP_NTZ '1970-01-01', CAST({value} AS TIMESTAMP_NTZ))"
         return f"CAST({value} AS DECIMAL(38,0))"
 
-    def measure(self, key: Sequence[str], since: int | None = None, watched: Sequence[Column] = ()) -> Extent:
-        """Count all rows, or those from a cursor value on, and plan how to divide them. Runs one query.
+    def measure(self, key: Sequence[str], since: int | None = None, watched: Sequence[JdbcColumn] = ()) -> Extent:
+        """Count all rows, or those from a cursor value on, and plan how to read them. Runs one query.
 
         The rows are divided by the first column of ``key``. Each connection sees the table at another moment, so a
         division by anything that an update can change would miss or repeat rows.
         """
-        quote, condition = self._dialect.quote, "1 = 1"
+        quote = self._dialect.quote
         first = next((item for item in self.columns if key and fold_name(item.name) == fold_name(key[0])), None)
-        is_integer = first is not None and (first.type.ddl in INTEGERS or _is_whole(first.type.ddl))
-        conditions = {item: item.type.substitution.condition for item in watched if item.type.substitution}
-        selected = {"count(*)": ColumnType("bigint"), **self._build_counts(conditions)}
-        if first is not None and is_integer:
-            selected |= {f"{name}({quote(first.source)})": first.type for name in ("min", "max")}
+        selected: dict[str, ColumnType] = {}
+
+        def ask(sql: str, kind: ColumnType = COUNT) -> str:
+            selected[sql] = kind
+            return sql
+
+        count = ask("count(*)")
+        substituted = {
+            column: ask(self._build_count_sql(column, column.type.substitution.condition))
+            for column in watched
+            if column.type.substitution
+        }
+        misfits = {item: ask(self._build_count_sql(item, item.type.misfit)) for item in watched if item.type.misfit}
+        bounds: list[str] = []
+        table_bounds: list[str] = []
+        if first is not None and (first.type.ddl in INTEGERS or _is_whole(first.type.ddl)):
+            bounds = [ask(f"{name}({quote(first.source)})", first.type) for name in ("min", "max")]
+            if self.cursor is not None and any(unique[0] == first.source for unique in self.table.keys):
+                table_bounds = [ask(f"(SELECT {bound} FROM {self._from})", first.type) for bound in bounds]
+        largest = wide_bytes = highest = has_older = ""
+        if size := self._build_row_size_sql():
+            largest = ask(f"max({size})")
+            wide_bytes = ask(f"sum(CASE WHEN {size} > {NARROW_ROW_BYTES} THEN {size} END)")
+        condition = "1 = 1"
         if self.cursor is not None:
-            column, ddl = quote(self.cursor.source), self.cursor.type.ddl
+            column = quote(self.cursor.source)
             # One row with a future time must not move the cursor past the changes that are still to come.
-            is_past = f"{column} <= CURRENT_TIMESTAMP" if ddl in TIMES else "1 = 1"
-            selected[f"max(CASE WHEN {is_past} THEN {column} END)"] = self.cursor.type
+            is_past = f"{column} <= CURRENT_TIMESTAMP" if self.cursor.type.ddl in TIMES else "1 = 1"
+            highest = ask(f"max(CASE WHEN {is_past} THEN {column} END)", self.cursor.type)
             if since is not None:
-                time = EPOCH + datetime.timedelta(microseconds=since if ddl in TIMES else 0)
-                start = self._dialect.format_time(time, ddl) if ddl in TIMES else str(since)
+                start = self._format_cursor(since)
                 condition = f"({column} >= {start} OR {column} IS NULL)"
-        count, *others = self._read_numbers(selected, condition)
-        substituted = {column: found for column in conditions if (found := others.pop(0))}
-        rows, cursor = count or 0, others.pop() if self.cursor is not None else None
-        whole = Extent(condition, rows, (), "0", cursor, substituted)
+                older = f"SELECT 1 FROM {self._from} WHERE {column} < {start}"
+                has_older = ask(f"CASE WHEN EXISTS ({older}) THEN 1 ELSE 0 END") if self.table.keys else ""
+        found = self._read_numbers(selected, condition)
+        rows = found[count] or 0
+        split, predicates = self._divide(first, rows, [found[bound] or 0 for bound in bounds])
+        key_range = [number for bound in table_bounds if (number := found[bound]) is not None]
+        is_wide = (found.get(wide_bytes) or 0) > FETCH_BYTES
+        return Extent(
+            condition,
+            rows,
+            predicates=predicates,
+            split=split,
+            cursor=found.get(highest),
+            substituted={column: number for column, sql in substituted.items() if (number := found[sql])},
+            misfits=[column for column, sql in misfits.items() if found[sql]],
+            is_whole=since is None or found.get(has_older) == 0,
+            key_range=(key_range[0], key_range[1]) if key_range else None,
+            fetch_rows=max(FETCH_BYTES // (found[largest] or 1), 1) if is_wide else MAX_FETCH_ROWS,
+        )
+
+    def _format_cursor(self, value: int) -> str:
+        assert self.cursor is not None
+        if self.cursor.type.ddl not in TIMES:
+            return str(value)
+        return self._dialect.format_time(EPOCH + datetime.timedelta(microseconds=value), self.cursor.type.ddl)
+
+    def _divide(self, first: JdbcColumn | None, rows: int, bounds: Sequence[int]) -> tuple[str, list[str]]:
+        """Return the ``split`` and the ``predicates`` of an `Extent`. ``bounds`` are those of an integer column."""
+        quote = self._dialect.quote
         parts = min(self.source.connections, -(-rows // ROWS_PER_CONNECTION))
-        if parts < 2 or first is None or not (is_integer or self._dialect.HASH):
-            return whole
+        if parts < 2 or first is None or not (bounds or self._dialect.HASH):
+            return "0", []
         split = quote("split")
-        if is_integer:
-            low, high = others[0] or 0, others[1] or 0
-            bounds = [low + (high - low + 1) * number // parts for number in range(1, parts)]
-            inner = [f"{split} >= {start} AND {split} < {end}" for start, end in zip(bounds, bounds[1:], strict=False)]
-            predicates = [f"{split} < {bounds[0]} OR {split} IS NULL", *inner, f"{split} >= {bounds[-1]}"]
-            return replace(whole, predicates=predicates, split=quote(first.source))
-        hashed = f"coalesce({fill(str(self._dialect.HASH), quote(first.source))} % {parts}, 0)"
-        return replace(whole, predicates=[f"{split} = {number}" for number in range(parts)], split=hashed)
+        if not bounds:
+            hashed = f"coalesce({fill(str(self._dialect.HASH), quote(first.source))} % {parts}, 0)"
+            return hashed, [f"{split} = {number}" for number in range(parts)]
+        low, high = bounds
+        starts = [low + (high - low + 1) * number // parts for number in range(1, parts)]
+        inner = [f"{split} >= {start} AND {split} < {end}" for start, end in itertools.pairwise(starts)]
+        return quote(first.source), [f"{split} < {starts[0]} OR {split} IS NULL", *inner, f"{split} >= {starts[-1]}"]
 
-    def _build_counts(self, conditions: Mapping[Column, str]) -> dict[str, ColumnType]:
-        """Build an aggregate for each column that counts the rows in which it meets its condition."""
-        filled = (fill(condition, self._dialect.quote(column.source)) for column, condition in conditions.items())
-        return {f"count(CASE WHEN {condition} THEN 1 END)": ColumnType("bigint") for condition in filled}
+    def _build_row_size_sql(self) -> str:
+        """Return SQL for about the bytes of a row's large values, or nothing if the driver needs no limit."""
+        sizes = (
+            self._dialect.build_size_sql(self._dialect.quote(column.source), column.described.declared)
+            for column in self.columns
+        )
+        return " + ".join(f"coalesce({size}, 0)" for size in sizes if size)
 
-    def _read_numbers(self, aggregates: Mapping[str, ColumnType], condition: str, table: str = "") -> list[int | None]:
+    def _build_count_sql(self, column: JdbcColumn, condition: str) -> str:
+        return f"count(CASE WHEN {fill(condition, self._dialect.quote(column.source))} THEN 1 END)"
+
+    def _query(self, sql: str, predicates: Sequence[str] = (), fetch_rows: int = MAX_FETCH_ROWS) -> DataFrame:
+        return self.source.connection.read(
+            self.spark, sql, predicates, fetch_rows=fetch_rows, allow_row_security=self.source.allow_row_security
+        )
+
+    def _read_numbers(
+        self, aggregates: Mapping[str, ColumnType], condition: str, table: str = ""
+    ) -> dict[str, int | None]:
+        """Run one query, and return the result of each aggregate under its SQL."""
         selected = [(sql, kind, f"c{index}") for index, (sql, kind) in enumerate(aggregates.items())]
         names = ", ".join(f"{fill(kind.select, sql)} AS {self._dialect.quote(alias)}" for sql, kind, alias in selected)
         numbers = [self.build_cursor_sql(_build_parse_sql(kind, alias), kind.ddl) for _, kind, alias in selected]
         with self.source.connection.translate_errors():
-            rows = self.source.connection.read(
-                self.spark, f"SELECT {names} FROM {table or self._from} WHERE {condition}"
-            )
-            return [None if number is None else int(number) for number in rows.selectExpr(*numbers).collect()[0]]
+            rows = self._query(f"SELECT {names} FROM {table or self._from} WHERE {condition}")
+            (row,) = rows.selectExpr(*numbers).collect()
+        return {sql: None if number is None else int(number) for sql, number in zip(aggregates, row, strict=True)}
 
     def find_misfits(self) -> list[str]:
         """List the columns that have a value which their usual type cannot hold. Scans the table if any could."""
-        doubtful = {column: column.type.misfit for column in self.columns if column.type.misfit}
-        found = self._read_numbers(self._build_counts(doubtful), "1 = 1") if doubtful else []
-        return [column.name for column, count in zip(doubtful, found, strict=True) if count]
+        counts = {item.name: self._build_count_sql(item, item.type.misfit) for item in self.columns if item.type.misfit}
+        found = self._read_numbers(dict.fromkeys(counts.values(), COUNT), "1 = 1") if counts else {}
+        return [name for name, sql in counts.items() if found[sql]]
 
-    def list_substituting_columns(self, targets: Mapping[str, DataType]) -> list[Column]:
+    def list_substituting_columns(self, targets: Mapping[str, DataType]) -> list[JdbcColumn]:
         """List the columns in which `read` may give a stand-in for a value."""
         wanted = {fold_name(name): data_type for name, data_type in targets.items()}
         return [item for item in self.columns if self._adapt(item.type, wanted.get(fold_name(item.name))).substitution]
@@ -260,10 +355,13 @@ class TableReader:
         quote = self._dialect.quote
         selected = [f"{fill(kind.select, quote(column.source))} AS {quote(alias)}" for column, kind, alias in columns]
         query = f"SELECT {', '.join(selected)}, {extent.split} AS {quote('split')} FROM {self._from}"
-        rows = self.source.connection.read(self.spark, f"{query} WHERE {extent.condition}", extent.predicates)
+        rows = self._query(f"{query} WHERE {extent.condition}", extent.predicates, extent.fetch_rows)
+        aliases = {column.source: alias for column, _, alias in columns}
+        key = [f"{quote_literal(name)}, {aliases[name]}" for name in self.table.key if name in aliases]
+        place = f"'. Its key is ', to_json(named_struct({', '.join(key)}))" if key else "''"
         problems = [
             f"if({alias} IS NOT NULL AND parsed_{alias} IS NULL, concat({quote_literal(f'{column.source} is ')},"
-            f" left({alias}, 60), {quote_literal(_describe_misfit(column.name, kind))}), NULL)"
+            f" left({alias}, 60), {quote_literal(self._describe_misfit(column, kind))}, {place}), NULL)"
             for column, kind, alias in columns
             if kind.parse
         ]
@@ -273,6 +371,13 @@ class TableReader:
         return rows.selectExpr(
             *(f"parsed_{alias}" for _, _, alias in columns), f"coalesce({', '.join([*problems, 'string(NULL)'])})"
         ).toDF(*(column.name for column, _, _ in columns), CORRUPT)
+
+    def _describe_misfit(self, column: JdbcColumn, kind: ColumnType) -> str:
+        replica = self.source.replica
+        advice = f"make {quote_identifier(column.name)} a STRING in the topic (see docs/guides/databases.md#types)"
+        if replica is not None:
+            advice = f'set types = {{{_quote(column.name)} = "STRING"}} under {replica.section}'
+        return f", which does not fit {kind.ddl}; correct the row of {self.table.table}, or {advice}"
 
     def _adapt(self, kind: ColumnType, target: DataType | None) -> ColumnType:
         """Read a column in the way that suits the topic's type. The append converts what still differs."""
@@ -299,10 +404,3 @@ def _quote(text: str) -> str:
 
 def _build_parse_sql(kind: ColumnType, alias: str) -> str:
     return fill(kind.parse or f"CAST(@ AS {kind.ddl})", alias)
-
-
-def _describe_misfit(name: str, kind: ColumnType) -> str:
-    return (
-        f", which does not fit {kind.ddl}; correct the row, or make {quote_identifier(name)} a STRING in the topic"
-        " (see docs/guides/databases.md#types)"
-    )

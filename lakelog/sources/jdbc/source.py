@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from lakelog.errors import InvalidConfig, InvalidRequest
@@ -26,7 +26,23 @@ READ_SETTINGS: Mapping[str, SettingType] = {
     "connections": int,
     "exclude_columns": list,
     "rename_columns": dict,
+    "allow_row_security": bool,
 }
+# A replica's topic takes rows of any size that a database sends.
+REPLICA_SETTINGS = {"max.message.bytes": str(1 << 30)}
+
+
+@dataclass(frozen=True)
+class Replica:
+    """What a table's source knows of its database's section in lakelog.toml.
+
+    Attributes:
+        section: The header of the table's own section, for advice.
+        types: The types that the user chose for some columns.
+    """
+
+    section: str
+    types: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -42,6 +58,8 @@ class JdbcSource(Source):
         connections: The most parallel connections for a large table.
         exclude_columns: The columns not to read.
         rename_columns: The names that some columns have in the topic.
+        allow_row_security: Copy the rows that row-level security shows, instead of failing.
+        replica: Set if the source is one of the tables of a database, whose topics lakelog manages.
         described: The table's columns, if they have just been read.
     """
 
@@ -63,6 +81,8 @@ class JdbcSource(Source):
     rename_columns: Mapping[str, str] = field(default_factory=dict)
     mapping: RowMapping = RowMapping()
     described: SourceTable | None = field(default=None, compare=False, repr=False)
+    allow_row_security: bool = False
+    replica: Replica | None = None
 
     def __post_init__(self) -> None:
         if self.mapping.partial or self.mapping.preset:
@@ -87,11 +107,15 @@ class JdbcSource(Source):
     def __str__(self) -> str:
         return f"{self.connection} {self.table}"
 
+    def describe_settings(self) -> dict[str, Any]:
+        """Return the settings, without the table's description."""
+        return asdict(replace(self, described=None))
+
     def check(self, topic: Topic) -> None:
         """Check that the table exists and that its columns can be read."""
-        from lakelog.sources.jdbc.reading import TableReader
+        from lakelog.sources.jdbc.reading import JdbcTableReader
 
-        TableReader(topic.spark, self)
+        JdbcTableReader(topic.spark, self)
 
     def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append the rows that differ."""

@@ -1,0 +1,171 @@
+"""Give a replica's topic other column names or types, under its own name and with its own published table.
+
+The log is copied with the new columns to a temporary topic. Then the topic is deleted, and the temporary one is copied
+back. Nothing is deleted before the first copy carries `PLAN`, from which any later run can finish the steps. The
+published table is not touched: the next publish takes it over in one commit, after the run has loaded and audited.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+import warnings
+from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING, Any
+
+from lakelog.api.lake import Lake
+from lakelog.api.topic import Topic
+from lakelog.errors import Invalid, InvalidRequest, NotFound
+from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
+from lakelog.ingest.values.texts import is_number
+from lakelog.maintenance.delete import read_topic_uuid
+from lakelog.model.hints import copy_hint
+from lakelog.model.names import quote_identifier
+from lakelog.model.records import format_ddl
+from lakelog.model.widening import build_struct
+from lakelog.publishing.ownership import OWNED_TABLE, PREDECESSORS
+from lakelog.storage import table_properties
+from lakelog.storage.table_properties import PREFIX
+
+if TYPE_CHECKING:
+    from pyspark.sql.types import DataType
+
+# Set on the temporary topic's log, as JSON: the old ``topic``, its ``uuid``, the ``config`` of the copy that replaces
+# it, and that copy's further table ``properties``.
+PLAN = f"{PREFIX}topic.rebuilds"
+TEMPORARY_NAME = re.compile(r".+_rebuild_[0-9a-f]{12}")
+# The temporary topic is neither published nor loaded.
+SUSPENDED = {"publish.table": "false", "replica.of": ""}
+NOTICE = (
+    "The topic was rebuilt with these columns, and its published table gets them. Earlier records were converted."
+    " Snapshots, table versions and consumer positions start again."
+)
+
+
+def rebuild_topic(
+    topic: Topic, renamed: Mapping[str, str], retyped: Mapping[str, DataType], reason: str, section: str
+) -> None:
+    """Rename and convert columns, and reload ``topic``. An earlier value that the new type cannot hold becomes NULL.
+
+    Args:
+        topic: The topic.
+        renamed: The new names of some columns.
+        retyped: The new types of some columns, by their present names.
+        reason: What has changed, for errors.
+        section: The header of the table's section in lakelog.toml, for advice.
+
+    Raises:
+        InvalidRequest: The topic has a named snapshot, or its keys cannot be converted. Nothing was written.
+
+    Cost: two copies of the log, and a merge of each.
+    """
+    lake = Lake(topic.spark, topic._context.root, clock=topic.clock)
+    select = []
+    for name, old in flatten_types(topic.types).items():
+        converted = _build_conversion_sql(quote_identifier(name), old, retyped.get(name, old))
+        select.append(f"{converted} AS {quote_identifier(renamed.get(name, name))}")
+    if named := [snapshot.name for snapshot in lake.snapshots() if snapshot.topic == topic.name and snapshot.name]:
+        raise InvalidRequest(
+            f"{topic.name}: {reason}. A rebuild of the topic would lose its snapshot {named[0]}. Nothing was written."
+            f" To keep both, run {copy_hint(topic.name, select=', '.join(select), take_published=True)}, and set"
+            f' topic = "NEW" under {section}.'
+        )
+    types = {side: _format_side(side, topic, renamed, retyped) for side in ("key", "value")}
+    temporary = _build_prefix(topic.name) + topic.uuid.replace("-", "")[:12]
+    with contextlib.suppress(NotFound):
+        lake.delete_topic(temporary)
+    try:
+        copy = _copy(lake, topic.name, temporary, select=select, config=SUSPENDED, **types)
+    except Invalid as error:
+        raise InvalidRequest(
+            f"{topic.name}: {reason}, but its log cannot be converted. Nothing was written. To load the table into a"
+            f' new topic, set topic = "NEW" under {section}. The cause is: {error}'
+        ) from error
+    table_properties.change(topic.spark, copy.bronze, {PLAN: json.dumps(_build_plan(topic))})
+    finish_interrupted(lake, only=temporary)
+    topic._context.cached_end = None
+    topic._context.refresh()
+
+
+def list_interrupted(lake: Lake) -> list[str]:
+    """List the topics that have the name of a temporary one. Starts no Spark job."""
+    return [name for name in (lake.topics() if lake.is_lake() else []) if TEMPORARY_NAME.fullmatch(name)]
+
+
+def finish_interrupted(lake: Lake, only: str | None = None) -> None:
+    """Finish the rebuilds that have made their first copy. The next load repeats one that has not."""
+    for temporary in list_interrupted(lake) if only is None else [only]:
+        # Another run may be at work on it too, and finish first.
+        with contextlib.suppress(NotFound):
+            _finish(lake, temporary)
+
+
+def is_in_progress(name: str, topics: Collection[str]) -> bool:
+    """Return whether a topic has a temporary copy among ``topics``."""
+    return any(TEMPORARY_NAME.fullmatch(other) and other.startswith(_build_prefix(name)) for other in topics)
+
+
+def _build_prefix(name: str) -> str:
+    return f"{name[:170]}_rebuild_"
+
+
+def _build_plan(topic: Topic) -> dict[str, Any]:
+    stored = topic._context.properties
+    # An earlier rebuild may not have published yet.
+    predecessors = [topic.uuid, *stored.get(PREDECESSORS, "").split()]
+    properties = {name: stored.get(name) for name in (OWNED_TABLE, *(PREFIX + setting for setting in SUSPENDED))}
+    return {
+        "topic": topic.name,
+        "uuid": topic.uuid,
+        "config": {setting: topic.config.text(setting) for setting in SUSPENDED},
+        "properties": {**properties, PREDECESSORS: " ".join(predecessors)},
+    }
+
+
+def _finish(lake: Lake, temporary: str) -> None:
+    """Replace a topic by its temporary copy. Each step can be repeated."""
+    try:
+        stored = lake.topic(temporary)._context.properties
+    except NotFound:
+        # Its deletion, which is the last step, was interrupted.
+        lake.delete_topic(temporary)
+        return
+    if PLAN not in stored:
+        return
+    plan = json.loads(stored[PLAN])
+    name = plan["topic"]
+    if plan["uuid"] in (lake._context.get_registered_uuid(name), read_topic_uuid(lake.spark, lake.root, name)):
+        lake.delete_topic(name)
+    rebuilt = _copy(lake, temporary, name, config=plan["config"])
+    table_properties.change(lake.spark, rebuilt.bronze, plan["properties"])
+    lake.delete_topic(temporary)
+
+
+def _copy(lake: Lake, old: str, new: str, **options: Any) -> Topic:
+    with warnings.catch_warnings():
+        # They are about what stays with the old name, such as the quality suites.
+        warnings.simplefilter("ignore", UserWarning)
+        return lake.copy_topic(old, new, **options)
+
+
+def _format_side(side: str, topic: Topic, renamed: Mapping[str, str], retyped: Mapping[str, DataType]) -> str:
+    fields = flatten_type(side, getattr(topic.types, side))
+    return format_ddl(build_struct({renamed.get(name, name): retyped.get(name, old) for name, old in fields.items()}))
+
+
+def _build_conversion_sql(column: str, old: DataType, new: DataType) -> str:
+    """Return Spark SQL that converts a value as well as it can. The next load brings the database's own result."""
+    from pyspark.sql.types import ArrayType
+
+    source = format_ddl(old)
+    target = format_ddl(new)
+    if source == target:
+        return column
+    if isinstance(old, ArrayType) and isinstance(new, ArrayType):
+        return f"transform({column}, item -> {_build_conversion_sql('item', old.elementType, new.elementType)})"
+    if isinstance(new, ArrayType):
+        return f"CAST(NULL AS {target})"
+    if all(is_number(ddl) or ddl == "boolean" for ddl in (source, target)):
+        return f"try_cast({column} AS {target})"
+    return f"try_cast({'hex' if source == 'binary' else 'string'}({column}) AS {target})"
