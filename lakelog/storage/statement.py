@@ -27,7 +27,9 @@ FEW_SHUFFLE_PARTITIONS = 16
 # Concurrent writers spare Spark from sorting entire rows by partition, which it does even for a single partition.
 # Spark's default INT96 timestamps are larger and slower, and other engines read them as nanoseconds (1677 to 2262).
 # Zstandard level 1 uses less CPU than Snappy and half the space. Only Delta Kernel has a table property for it.
+# Other engines, and so reads without Spark, would misread old dates in Spark's legacy calendar.
 WRITER_CONF = {
+    "spark.sql.parquet.datetimeRebaseModeInWrite": "CORRECTED",
     "spark.sql.maxConcurrentOutputFileWriters": "16",
     "spark.sql.parquet.outputTimestampType": "TIMESTAMP_MICROS",
     "spark.sql.parquet.compression.codec": "zstd",

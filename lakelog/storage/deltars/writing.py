@@ -31,6 +31,8 @@ CHECKPOINT_INTERVAL = 100
 SUPPORTED_FEATURES = frozenset(
     "appendOnly invariants checkConstraints changeDataFeed deletionVectors timestampNtz vacuumProtocolCheck".split()
 )
+# Without this mark in the footer, a session setting decides whether Spark shifts old dates and times.
+GREGORIAN_CALENDAR = {"org.apache.spark.version": "4.0.0"}
 NO_HARD_LINKS = (errno.EPERM, errno.ENOSYS, errno.EOPNOTSUPP, errno.ENOTSUP)
 
 
@@ -167,7 +169,10 @@ def _write_data_file(directory: Path, path: Path, file: DataFile, now: int) -> d
             (directory / parent).mkdir()
             _sync_directory((directory / parent).parent)
     sink, indexed = pyarrow.BufferOutputStream(), list(file.statistics["nullCount"])
-    parquet.write_table(file.rows, sink, compression="zstd", store_schema=False, write_statistics=indexed)
+    options = {"compression": "zstd", "store_schema": False, "write_statistics": indexed}
+    with parquet.ParquetWriter(sink, file.rows.schema, **options) as writer:
+        writer.write_table(file.rows)
+        writer.add_key_value_metadata(GREGORIAN_CALENDAR)
     content = sink.getvalue()
     _write_durably(directory / path, content)
     _sync_directory(directory / path.parent)
