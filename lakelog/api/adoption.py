@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api import lifecycle, merge
 from lakelog.api.lake_context import LakeContext
 from lakelog.errors import InvalidConfig, InvalidRequest, Refused
+from lakelog.latest import adopted_keys
 from lakelog.model import config as settings
 from lakelog.model.arguments import validate_settings
 from lakelog.model.config import TopicConfig
@@ -82,6 +83,7 @@ def adopt(
         # The token keeps two adoptions at the same time from loading the rows twice.
         topic.append(existing.select_records(), token=f"adopt-{topic.uuid}")
     merge.merge_all(topic._context)
+    adopted_keys.record_newest_version(topic.log)
     return replace(result, version=publish.claim(topic.log, ref))
 
 

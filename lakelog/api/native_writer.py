@@ -14,7 +14,7 @@ from lakelog.api.context import TopicContext
 from lakelog.api.lake_table import LakeTable
 from lakelog.errors import Conflict, NotFound, TopicNotFound, build_needs_spark_error
 from lakelog.ingest.staging.native import NativeBatch, collect_input, stage_input
-from lakelog.latest import redelivery
+from lakelog.latest import adopted_keys, redelivery
 from lakelog.log import append, bronze, native_append, state
 from lakelog.log.append import AppendOptions
 from lakelog.log.native_view import LogView
@@ -93,6 +93,9 @@ class NativeWriter:
                     log, batch = view.log, stage_input(view.log, records, now, listed=options.problems)
                 if redelivery.is_checked(log, view.table.properties):
                     batch = replace(batch, warnings=batch.warnings | redelivery.check_native_records(log, batch.rows))
+                if newest := adopted_keys.find_newest_version(log, view.table.properties):
+                    late = adopted_keys.check_native_records(log, batch.rows, newest)
+                    batch = replace(batch, warnings=batch.warnings | late)
                 if file:
                     shares = {at: replace(one, files=((file, one.records),)) for at, one in batch.shares.items()}
                     batch = replace(batch, shares=shares)
@@ -133,6 +136,8 @@ def _admit(
 def _explain_unsupported(view: LogView, options: AppendOptions) -> str | None:
     """Return why only Spark can make this append, or None."""
     log, token = view.log, options.parsed_token
+    if log.config.text(adopted_keys.SETTING) == "reject":
+        return f"which has {adopted_keys.SETTING}=reject"
     if load_gate_suite(log, "append") is not None:
         return "which has a quality suite for appends"
     if feature := find_unsupported_feature(view.table):

@@ -75,6 +75,10 @@ class NativeReader:
 
         return self._to_rows(self._schema, read)
 
+    def read_keys(self, state: TopicState) -> Iterator[pyarrow.Array]:
+        """Yield every key that has a row, a tombstone or a remembered version, merged or not."""
+        return (batch.column("key") for batch in self._overlay(state))
+
     def read_history(self, get_state: Callable[[], TopicState], *, fresh: bool = False) -> Rows:
         """Return the rows of `history.build_history_sql`, in order. The records are held in memory."""
         position = "version" if self.log.rule.versioned else "offset"

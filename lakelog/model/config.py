@@ -179,6 +179,12 @@ SETTINGS: Mapping[str, Setting] = {
             "how to handle input that lacks a column, has only keys, or names files out of order: warn, fail or ignore",
         ),
         Setting(
+            "adopt.late.keys",
+            "warn",
+            _build_choice_parser("warn", "reject", "ignore"),
+            "how to handle a new key with a version older than the newest adopted row: warn, reject or ignore",
+        ),
+        Setting(
             "sync.max.delete.ratio",
             0.5,
             _parse_fraction,

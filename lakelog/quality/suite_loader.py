@@ -36,7 +36,8 @@ def load_gate_suite(log: TopicLog, stage: str) -> Suite | None:
 
     Cost: reads the files on every call. Starts no Spark job.
     """
-    return _load_suite(log, stage, always=False)
+    # Only a gate can quarantine the records that this setting rejects.
+    return _load_suite(log, stage, always=stage == "append" and log.config.text("adopt.late.keys") == "reject")
 
 
 def load_audit_suite(log: TopicLog) -> Suite:
