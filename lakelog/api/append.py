@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api.context import TopicContext
 from lakelog.errors import Conflict, InvalidConfig, InvalidRequest, LakelogError
+from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.inputs.drift import parse_with_drift
 from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_errors
-from lakelog.ingest.inputs.opening import FileOptions, mark_partial, open_input
+from lakelog.ingest.inputs.opening import FileOptions, list_paths, mark_partial, open_input
 from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.limits import compute_record_limit
 from lakelog.ingest.request import RecordSource, Request
-from lakelog.latest import redelivery
+from lakelog.latest import adopted_keys, redelivery
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.latest.key_updates import flag_unknown_keys
 from lakelog.latest.partial import complete_records
@@ -24,8 +25,10 @@ from lakelog.log import append
 from lakelog.log.append import AppendOptions, CapturedEnd, Gate
 from lakelog.log.append_conditions import LOG_MOVED, AppendConditions, require_same_settings
 from lakelog.log.cdc import resolve_changes
+from lakelog.log.ledger import CORRECTION, DUMP, SourceToken
 from lakelog.log.tokens import Token
 from lakelog.maintenance import configure
+from lakelog.maintenance.revert import correction
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.changes import UNAVAILABLE
 from lakelog.model.mapping import RowMapping
@@ -65,6 +68,8 @@ def append_records(
 ) -> Appended:
     """Prepare the topic for writing, and append records through its quality gate."""
     context.prepare_write()
+    if dump is not None and isinstance(token, SourceToken):
+        token = replace(token, compared=token.compared or DUMP)
     options = AppendOptions(expected_offset, token, epoch, problems, dump=dump)
     expects_offset = any(offset >= 0 for offset in (expected_offset or {}).values())
     conditional = expects_offset and context.config.flag("check.expected.offsets")
@@ -93,6 +98,7 @@ def append_prepared(
         opened = open_source(context, source, files, mapping)
         is_plain = rewrite is None
         rewrite = rewrite or functools.partial(_complete_partial_records, context, mapping)
+        rewrite = _keep_later_loads(context, list_paths(source), options, rewrite)
         # Repeats only for records that were derived from the topic's rows, if another writer has changed those.
         for attempt in attempts(context.name):
             if attempt:
@@ -105,6 +111,7 @@ def append_prepared(
                     parsed, captured = parse_and_evolve(context, opened, mapping, options, captured, now, rewrite)
                     if is_plain:
                         parsed = flag_redeliveries(context, parsed, captured.end)
+                        parsed = flag_late_keys(context, parsed, captured.end)
                         parsed = flag_unknown_keys(context.log, parsed, captured.end)
                     request = rewrite(context.log, parsed, captured.end, now)
                     conditions = options if request is parsed else replace(options, as_of=captured.end)
@@ -144,6 +151,35 @@ def flag_redeliveries(context: TopicContext, request: Request, end: LogEnd) -> R
     """Add the hazard of records that undo a sync's deletes, if the topic has had such deletes."""
     is_checked = redelivery.is_checked(context.log, context.properties)
     return redelivery.flag_redeliveries(context.log, request, end) if is_checked else request
+
+
+def flag_late_keys(context: TopicContext, request: Request, end: LogEnd) -> Request:
+    """Flag the records that may undo a delete from before the topic's table was adopted."""
+    newest = adopted_keys.find_newest_version(context.log, context.properties)
+    return request if newest is None else adopted_keys.flag_late_keys(context.log, request, end, newest)
+
+
+def _keep_later_loads(context: TopicContext, paths: list[str], options: AppendOptions, rewrite: Rewrite) -> Rewrite:
+    """Extend a rewrite so that a file with the path of a reverted one takes its place in the order of loads."""
+    token = options.token if isinstance(options.token, SourceToken) else None
+    # A direct sync states what the table is now.
+    may_correct = options.dump is None if token is None else token.compared == CORRECTION
+    if not paths or not may_correct:
+        return rewrite
+
+    def rewrite_and_place(log: TopicLog, parsed: Request, end: LogEnd, now: int) -> Request:
+        request = rewrite(log, parsed, end, now)
+        # Every revert starts an epoch.
+        if not end.epoch and token is None:
+            return request
+        files = [normalize_path(path) for named in paths for path in expand_glob(named)]
+        found = correction.find_correction(log, end, files, token)
+        if found is None:
+            return request
+        with tables.translate_errors(log.name), tables.translate_input_errors():
+            return correction.take_place(log, request, found, read_current_rows(context, log, end), end, now)
+
+    return rewrite_and_place
 
 
 def _stage_and_commit(

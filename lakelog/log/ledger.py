@@ -23,6 +23,8 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.storage import commit_file
 
 ROW_TYPE = "source"
+# The kinds of input whose records are chosen by comparing it with the topic's rows.
+DUMP, CORRECTION = "dump", "correction"
 _last_read: dict[object, dict[str, LedgerEntry]] = {}
 
 
@@ -57,12 +59,14 @@ def _skip_change_check() -> None:
 class SourceToken(Token):
     """A token that writes ledger entries and blocks the append if any of them is already in the log.
 
-    ``unchanged`` raises an error if the input no longer matches the entries.
+    ``unchanged`` raises an error if the input no longer matches the entries. ``compared`` is `DUMP`, `CORRECTION` or
+    empty. The entries store it, so that a revert notices such an input even if it appended nothing.
     """
 
     source: str = ""
     entries: tuple[LedgerEntry, ...] = ()
     unchanged: Callable[[], None] = _skip_change_check
+    compared: str = ""
 
     @classmethod
     def of(
@@ -115,6 +119,7 @@ class SourceToken(Token):
                 "content": entry.content,
                 "modified": entry.modified,
                 "more": dict(entry.more or {}),
+                **({"compared": self.compared} if self.compared else {}),
                 **encode_result(offsets, records),
             }
             control_rows.append(

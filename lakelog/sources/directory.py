@@ -172,6 +172,7 @@ class Listing:
     It is valid only in the log's ``epoch``, because a restore rolls the ledger back. ``has_changes`` means
     that a file other than a full-load file has been appended. ``late`` has the new files that sort before an
     appended one, with the last of those. ``is_emptied`` means that all appended files have been removed.
+    ``corrected`` has the new files that replace a reverted one.
     """
 
     new: list[File]
@@ -181,6 +182,7 @@ class Listing:
     has_changes: bool = False
     late: Mapping[str, str] = field(default_factory=dict)
     is_emptied: bool = False
+    corrected: Collection[str] = ()
 
 
 def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] | None = None) -> Listing:
@@ -211,7 +213,9 @@ def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] 
     last = max((name for name, entry in entries.items() if not entry.reverted), key=rank.__getitem__, default=None)
     late = {file.name: last for file in new if last is not None and rank[file.name] < rank[last]}
     has_changes = not all(map(source.mapping.is_full_load, entries))
-    return Listing(new, known, skipped, epoch, has_changes, late, is_emptied=bool(entries) and not known)
+    corrected = {file.name for file in new if file.name in entries}
+    is_emptied = bool(entries) and not known and not corrected
+    return Listing(new, known, skipped, epoch, has_changes, late, is_emptied, corrected)
 
 
 def sort_names(names: Collection[str], source: DirectorySource) -> list[str]:
@@ -225,6 +229,8 @@ def _find_order_warnings(
     """Return the warnings for files that arrive out of order, or raise if one is a hazard that the topic rejects."""
     from lakelog.ingest.staging.hazards import apply_policy
 
+    if any(name in listing.corrected for name in names):
+        return {}
     name = next((name for name in names if name in listing.late), None)
     if source.mapping.preset == DMS:
         is_late_load = listing.has_changes and any(map(source.mapping.is_full_load, names))
@@ -272,7 +278,7 @@ def append_new_files(
     """Append the files of a directory that are not yet in the log.
 
     Each new file is read twice: for its digest, and by Spark, which caches it. Files of one format share an append.
-    A file is appended alone if it is Parquet, CSV with a different header, or if records can be quarantined.
+    A file goes alone if it is Parquet, CSV with a different header or corrected, or if records can be quarantined.
 
     Args:
         topic: The target topic.
@@ -289,9 +295,10 @@ def append_new_files(
         # This terminates: each race lost to another process leaves fewer files to append.
         while True:
             total, count = len(listing.new), 0
-            for batch in _group_files(topic, source, listing.new):
+            for batch in _group_files(topic, source, listing.new, listing.corrected):
                 warnings = _find_order_warnings(topic, source, batch, listing)
-                result = _append(topic, source, batch, listing.epoch)
+                is_corrected = any(name in listing.corrected for name in batch)
+                result = _append(topic, source, batch, listing.epoch, is_corrected=is_corrected)
                 if result is None:
                     listing = find_new_files(topic, source)
                     break
@@ -313,7 +320,12 @@ def append_new_files(
 
 
 def _append(
-    topic: Topic, source: DirectorySource, batch: Mapping[str, tuple[File, Fingerprint]], epoch: int
+    topic: Topic,
+    source: DirectorySource,
+    batch: Mapping[str, tuple[File, Fingerprint]],
+    epoch: int,
+    *,
+    is_corrected: bool = False,
 ) -> Appended | None:
     """Append a batch of files. Return None if the directory has to be listed again."""
     from lakelog.ingest.files.partitions import FileInDirectory
@@ -334,7 +346,9 @@ def _append(
     return try_append(
         topic,
         [FileInDirectory(file.path, source.directory) for file, _ in batch.values()],
-        SourceToken.of(source.identity, entries, unchanged),
+        replace(
+            SourceToken.of(source.identity, entries, unchanged), compared=ledger.CORRECTION if is_corrected else ""
+        ),
         epoch,
         **source.files,
         **options,
@@ -343,17 +357,16 @@ def _append(
 
 
 def _group_files(
-    topic: Topic, source: DirectorySource, files: list[File]
+    topic: Topic, source: DirectorySource, files: list[File], corrected: Collection[str] = ()
 ) -> Iterator[dict[str, tuple[File, Fingerprint]]]:
     """Group consecutive files into batches, fingerprinting each file as its batch is built."""
-    alone = source.sync or (
-        bool(topic.config.text("quality.suites").strip()) and topic.config.text("quality.on.failure") == "quarantine"
-    )
+    has_gate = bool(topic.config.text("quality.suites").strip()) or topic.config.text("adopt.late.keys") == "reject"
+    alone = source.sync or (has_gate and topic.config.text("quality.on.failure") == "quarantine")
     batch: dict[str, tuple[File, Fingerprint]] = {}
     batch_key: object = None
     for file in files:
         content = fingerprint_file(file)
-        file_key = None if alone else _get_batch_key(topic, source, file, content)
+        file_key = None if alone or file.name in corrected else _get_batch_key(topic, source, file, content)
         earlier = [member for member, _ in batch.values()]
         if batch and (file_key is None or file_key != batch_key or not can_share_append(earlier, file)):
             yield batch

@@ -19,6 +19,7 @@ from lakelog.model.results import Appended
 from lakelog.storage.deltars.table import read_properties
 from lakelog.storage.local_tables import can_skip_spark
 from lakelog.storage.location import resolve_local_path
+from lakelog.storage.session import get_conf
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
@@ -39,13 +40,23 @@ PLAIN_TYPES = (
 # Spark marks a file whose dates are in the Julian calendar, or is old enough to have written them without a mark.
 LEGACY_CALENDAR, SPARK_VERSION = b"org.apache.spark.legacyDateTime", b"org.apache.spark.version"
 
+# Session settings that change what Spark reads from a Parquet file, with the values under which pyarrow agrees.
+READER_DEFAULTS = {
+    "spark.sql.parquet.datetimeRebaseModeInRead": "corrected",
+    "spark.sql.parquet.binaryAsString": "false",
+    "spark.sql.parquet.inferTimestampNTZ.enabled": "true",
+    "spark.sql.legacy.parquet.nanosAsLong": "false",
+}
+
 
 def append_parquet(topic: Topic, records: Any, token: SourceToken, epoch: int) -> Appended | None:
     """Append one Parquet file as it is. Return None for other input, or if Spark has to append it or report on it."""
     spark, (location, *others) = topic.log.spark, list_paths(records) or [""]
     path = resolve_local_path(spark, location) if location.endswith(".parquet") and not others else None
     # A directory named like year=2026 adds a column.
-    if path is None or "=" in path or not can_skip_spark(spark, topic.bronze):
+    if path is None or "=" in path or token.compared or not can_skip_spark(spark, topic.bronze):
+        return None
+    if spark and any((get_conf(spark, name) or value).lower() != value for name, value in READER_DEFAULTS.items()):
         return None
     import pyarrow
     from pyarrow import parquet

@@ -10,13 +10,15 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, NotFound
 from lakelog.latest import erased, layout, silver, upsert
 from lakelog.latest.fold import SINGLE_TASK_MAX_RECORDS, RankedRange, add_ranks, build_bucket
-from lakelog.latest.fresh import TopicState
+from lakelog.latest.fresh import TopicState, read_fresh_rows
+from lakelog.latest.ordering_sql import build_from_offsets_sql
 from lakelog.maintenance.revert import evidence as finder
 from lakelog.maintenance.revert.evidence import Evidence
+from lakelog.maintenance.revert.places import LoadOrder
 from lakelog.maintenance.revert.target import Target
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.metadata.progress import Progress, build_row_digest_sql
-from lakelog.model.derived import PARTIAL
+from lakelog.model.derived import INHERITED, PARTIAL, VERSION, read_header
 from lakelog.model.json_values import to_json_value
 from lakelog.model.log_state import REVERT
 from lakelog.model.records import build_lookup, build_timestamp
@@ -76,7 +78,7 @@ class Changes:
         ]
 
     def collect_derived_keys(self, log: TopicLog) -> list[Any]:
-        """Collect the keys for which a later partial update or dump relied on the load."""
+        """Collect the keys for which a later partial update, dump or correction relied on the load."""
         if not self.counts["derived"]:
             return []
         rows = self.keys.filter("derived").select("key").orderBy("key").limit(MAX_DERIVED_KEYS)
@@ -118,7 +120,7 @@ def _rank_keys(log: TopicLog, state: TopicState, target: Target, evidence: Evide
         keys = _compare(log, state, target, candidates, single_task=small)
         keys = keys.withColumn("replaces", F.col("replaces") & F.lit(not evidence.settled))
         keys = keys.withColumns({"change": F.expr(VISIBLE_CHANGE), "derived": F.expr(_build_derived_sql(log, target))})
-        keys = frames.checkpoint_lazily(keys)
+        keys = frames.checkpoint_lazily(_add_suspects(log, state, target, keys) if evidence.lacks_keys else keys)
 
         listed = 2 * target.records <= upsert.MAX_PREDICATE_OFFSETS
         totals = keys.groupBy("partition").agg(
@@ -135,6 +137,16 @@ def _rank_keys(log: TopicLog, state: TopicState, target: Target, evidence: Evide
     counts = {name: sum(row[name] for row in rows) for name in ("replaced", "derived", *KINDS)}
     offsets = {row["partition"]: [*row["old"], *row["new"]] for row in rows} if listed else None
     return Changes(state.progress, load, keys, counts, offsets)
+
+
+def _add_suspects(log: TopicLog, state: TopicState, target: Target, keys: DataFrame) -> DataFrame:
+    """Mark every key as ``derived`` whose row came after the load and took values or a version from an earlier row."""
+    is_derived = read_header(PARTIAL).isNotNull() | read_header(VERSION).eqNullSafe(INHERITED)
+    rows = read_fresh_rows(log, state).filter(build_from_offsets_sql(target.firsts))
+    suspects = rows.filter(is_derived & ~F.col("tombstone") & ~target.contains()).select(*KEY)
+    joined = keys.join(suspects.withColumn("is_suspect", F.lit(True)), KEY, "full_outer")
+    flags = {"derived": F.expr("derived <=> true OR is_suspect <=> true"), "replaces": F.expr("replaces <=> true")}
+    return joined.withColumns(flags).drop("is_suspect")
 
 
 def _read_candidates(
@@ -175,6 +187,16 @@ def _list_later_dumps(target: Target) -> list[str]:
         if batch not in target.choice
         and any("dump" in row.content and row.records for row in target.appends.batches[batch])
     ]
+
+
+def _was_compared_later(target: Target) -> bool:
+    """Return whether a dump or a corrected file came after the load, and may have left out records because of it."""
+    order, chosen = LoadOrder(target.appends), {(part.batch, part.partition, part.first) for part in target.ranges}
+    first = next(
+        part for part in order.parts if any((span.batch, span.partition, span.first) in chosen for span in part.ranges)
+    )
+    is_corrected = any(part.place < first.place < part.appended and part.ranges for part in order.parts)
+    return is_corrected or bool(_list_later_dumps(target) or order.list_empty_comparisons(after=first))
 
 
 def _compare(log: TopicLog, state: TopicState, target: Target, rows: DataFrame, *, single_task: bool) -> DataFrame:
@@ -222,7 +244,7 @@ def _build_derived_sql(log: TopicLog, target: Target) -> str:
     if not log.rule.versioned:
         partial += " AND last_complete < last_own"
     conditions = [partial]
-    if _list_later_dumps(target):
+    if _was_compared_later(target):
         # A dump appends nothing for a key that it agrees with or is late for, and its records can inherit a version.
         conditions += ["replaces", "last_other < last_own", *(["new.from_dump"] if log.rule.versioned else [])]
     return f"coalesce({' OR '.join(f'({condition})' for condition in conditions)}, false)"

@@ -44,6 +44,7 @@ class Evidence:
         older: The older versions of the log to read too.
         compacted: The ranges to read from those versions.
         settled: Records are missing, but the load has no effect on the latest table anyway.
+        lacks_keys: Records of the load itself are missing, so not all of its keys are known.
     """
 
     base: int | None
@@ -51,6 +52,7 @@ class Evidence:
     older: Sequence[int] = ()
     compacted: Sequence[OffsetRange] = ()
     settled: bool = False
+    lacks_keys: bool = False
 
     def read_records(self, log: TopicLog, end: LogEnd, *, with_erased: bool = False) -> DataFrame:
         """Read the records from ``starts`` on, with their ``batch``. One in several versions appears several times."""
@@ -142,15 +144,30 @@ def complete(log: TopicLog, state: TopicState, target: Target, evidence: Evidenc
         start = state.end.tails[index].state.start
         if first < start or evidence.starts[index] < min(start, ends[index]):
             cause = f"retention or a restore removed the records below offset {start} of partition {index}"
-            return _settle(log, state, target, cause, "retention.ms")
+            return replace(_settle(log, state, target, cause, "retention.ms"), lacks_keys=True)
 
     compacted, needed = _list_compacted_ranges(state, target, evidence, ends)
-    evidence = replace(evidence, compacted=compacted)
-    missing = _count_missing(log, state.end, evidence, needed) if needed else 0
+    evidence, missing = recover(log, state.end, replace(evidence, compacted=compacted), needed)
+    own = [part for part in target.ranges if is_compacted(state.end, part)]
+    if missing:
+        cause = f"compaction or an erasure removed {format_count(missing, 'record')} that might take its place"
+        evidence = replace(_settle(log, state, target, cause, "min.compaction.lag.ms"), compacted=own)
+    elif set(own) <= set(needed):
+        return evidence
+    # The load's compacted records change no row, but they name the keys that later updates took values from.
+    evidence, unnamed = recover(log, state.end, evidence, own)
+    return replace(evidence, lacks_keys=bool(unnamed))
+
+
+def recover(log: TopicLog, end: LogEnd, evidence: Evidence, needed: Sequence[OffsetRange]) -> tuple[Evidence, int]:
+    """Add older versions of the log until they supply these ranges. Also return the number of records still missing."""
+    missing = _count_missing(log, end, evidence, needed) if needed else 0
     for version in _list_versions_before_removals(log, needed) if missing else ():
+        if version in evidence.older:
+            continue
         wider = replace(evidence, older=[*evidence.older, version])
         try:
-            remaining = _count_missing(log, state.end, wider, needed)
+            remaining = _count_missing(log, end, wider, needed)
         except (Damaged, NotFound):
             # VACUUM has removed the files of this version.
             continue
@@ -158,10 +175,13 @@ def complete(log: TopicLog, state: TopicState, target: Target, evidence: Evidenc
             evidence, missing = wider, remaining
         if not missing:
             break
-    if missing:
-        cause = f"compaction or an erasure removed {format_count(missing, 'record')} that might take its place"
-        return _settle(log, state, target, cause, "min.compaction.lag.ms")
-    return evidence
+    return evidence, missing
+
+
+def is_compacted(end: LogEnd, part: OffsetRange) -> bool:
+    """Return whether a range may have lost records."""
+    state = end.tails[part.partition].state
+    return part.first < max(state.cleaned, state.records_from)
 
 
 def _may_lack_deletes(state: TopicState, target: Target, index: int) -> bool:
@@ -185,13 +205,13 @@ def _list_compacted_ranges(
     """List the ranges after the base that may have lost records, and those of them that must be complete."""
     compacted, needed = [], []
     for row in target.appends.rows:
-        index, partition_state = row.partition, state.end.tails[row.partition].state
+        index = row.partition
         if row.end <= evidence.starts.get(index, row.end):
             continue
         own = target.select(row)
         others = replace(row, content=row.revert(own, 0)).select(None) if own else row.select(None)
         for part in (*own, *others):
-            if part.first < max(partition_state.cleaned, partition_state.records_from):
+            if is_compacted(state.end, part):
                 compacted.append(part)
                 # A record of the load that compaction removed had already lost its key, unless it was a delete.
                 if part.first < ends[index] and (part not in own or _may_lack_deletes(state, target, index)):

@@ -1,0 +1,306 @@
+"""Give a corrected file the place of the reverted one, so that it does not undo the loads that came after that.
+
+Its records get new offsets, like any others. So those that a later load would have replaced are left out, and one that
+only partial updates followed sets just the columns that they did not.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+from urllib.parse import unquote
+
+from lakelog.errors import Refused
+from lakelog.ingest.files.file_order import format_file_path
+from lakelog.ingest.request import Request
+from lakelog.ingest.staging.spark import validate_records
+from lakelog.latest.ordering_sql import build_from_offsets_sql
+from lakelog.latest.partial import complete_again
+from lakelog.log import ledger
+from lakelog.log.ledger import SourceToken
+from lakelog.log.loads import Appends
+from lakelog.maintenance.revert.evidence import Evidence, is_compacted, recover
+from lakelog.maintenance.revert.places import LoadOrder, Part
+from lakelog.maintenance.revert.target import is_named
+from lakelog.metadata.log_rows import any_of
+from lakelog.metadata.tail import LogEnd
+from lakelog.model import derived
+from lakelog.model.loads import OffsetRange
+from lakelog.model.spark_functions import F
+from lakelog.model.text import format_count
+from lakelog.model.topic_log import TopicLog
+from lakelog.storage import frames
+
+if TYPE_CHECKING:
+    from pyspark.sql import Column, DataFrame
+
+KEY = ["partition", "key"]
+# What happens to a record: it is left out, sets only some columns, or is appended. `BLENDED` is left out although a
+# later partial update still has the reverted values. `UNCERTAIN` is appended, but its key may have been deleted.
+SUPERSEDED, NARROWED, BLENDED, UNCERTAIN = "superseded", "narrowed", "blended", "uncertain"
+WARNINGS = {
+    SUPERSEDED: "The corrected file took the place of the reverted one, so records of keys that later loads changed"
+    " were skipped. To load a file as the newest, give it another name.",
+    BLENDED: "Records of the corrected file were skipped for later partial updates, which may carry values of the"
+    " reverted file. Load those rows again.",
+}
+
+
+@dataclass(frozen=True)
+class Correction:
+    """Corrected files, and what came after the reverted ones.
+
+    Attributes:
+        paths: The unquoted paths of the corrected files.
+        later: The records that rank after them.
+        earlier: The other records.
+        has_later_dump: A dump followed. It stands for every key, also those for which it appended nothing.
+        is_known: The log still has the reverted load. Otherwise ``later`` has whatever may have followed it.
+        is_from_source: A source loads the file, and so it is the entire input.
+    """
+
+    paths: Sequence[str]
+    later: Sequence[OffsetRange]
+    earlier: Sequence[OffsetRange]
+    has_later_dump: bool = False
+    is_known: bool = True
+    is_from_source: bool = False
+
+    @property
+    def starts(self) -> dict[int, int]:
+        """The first later offset of each partition that has one."""
+        return {part.partition: part.first for part in sorted(self.later, key=lambda part: -part.first)}
+
+    def is_later(self) -> Column:
+        """Test whether a row's ``partition`` and ``offset`` are those of a later record."""
+        starts = self.starts
+        # These are corrections of files before the reverted one.
+        between = [
+            (F.col("partition") == part.partition) & F.col("offset").between(part.first, part.end - 1)
+            for part in self.earlier
+            if part.first > starts.get(part.partition, part.first)
+        ]
+        is_after_start = F.expr(build_from_offsets_sql(starts)) if starts else F.lit(False)
+        return is_after_start & ~any_of(between) if between else is_after_start
+
+
+def find_correction(log: TopicLog, end: LogEnd, paths: Sequence[str], token: SourceToken | None) -> Correction | None:
+    """Find the reverted files among these files or below these directories. Return None if nothing followed them.
+
+    ``token`` is that of a source which knows that its one file is a correction.
+    """
+    order = LoadOrder(Appends(log, end.version))
+    named = [unquote(path) for path in paths]
+    reverted = {
+        path: part
+        for path, part in order.list_uncorrected().items()
+        if any(f"{path}/".startswith(f"{name}/") for name in named) or _is_entry_of(order, part, token)
+    }
+    if not reverted:
+        return None if token is None else _guess_place(order, end, named, token)
+    first = min(reverted.values(), key=lambda part: part.place)
+    original = next(part for part in order.parts if part.appended == first.place)
+    later = [part for part in order.parts if part.place > first.place]
+    has_later_dump = any(order.is_dump(part.load.id) for part in later)
+    correction = Correction(
+        list(reverted) if token is None else named,
+        [span for part in later for span in part.ranges],
+        [span for part in order.parts if part.place < first.place for span in part.ranges],
+        has_later_dump or ledger.DUMP in order.list_empty_comparisons(after=original),
+        is_from_source=token is not None,
+    )
+    return correction if correction.later or correction.has_later_dump else None
+
+
+def _is_entry_of(order: LoadOrder, part: Part, token: SourceToken | None) -> bool:
+    """Return whether a reverted file is the token's, whose directory may have moved since."""
+    if token is None or not is_named(part.path or "", token.entries[0].name):
+        return False
+    contents = [content for _, content in order.appends.tokens.get(part.load.id, ())]
+    return any((entry.get("source"), entry.get("name")) == (token.source, token.entries[0].name) for entry in contents)
+
+
+def _guess_place(order: LoadOrder, end: LogEnd, paths: Sequence[str], token: SourceToken) -> Correction | None:
+    """Describe the correction of a load that a restore, retention or a copy has taken out of the log."""
+    epochs = [
+        row["epoch"]
+        for rows in order.appends.tokens.values()
+        for row, content in rows
+        if content.get("reverted") and content["name"] == token.entries[0].name
+    ]
+    rows = order.appends.rows
+    if any(end.starts().values()) or any("copy_of" in row.content for row in rows):
+        later = [OffsetRange("", index, 0, stop, 0) for index, stop in end.ends().items() if stop]
+    else:
+        later = [span for row in rows if row.epoch > min(epochs, default=-1) for span in row.select(None)]
+    return Correction(paths, later, [], is_known=False, is_from_source=True) if later else None
+
+
+def take_place(
+    log: TopicLog, request: Request, correction: Correction, current: DataFrame, end: LogEnd, now: int
+) -> Request:
+    """Return the records of a request that leave the table as it would be had they been in the reverted load's place.
+
+    ``current`` has each key's latest record at ``end``.
+
+    Raises:
+        Refused: That place is unknown and some keys have rows, or a direct append would be empty (WOULD_OVERWRITE).
+
+    Cost: reads the log from the reverted load on, and the keys of the latest table.
+    """
+    rows = frames.checkpoint_lazily(request.rows)
+    records = validate_records(log, _select_corrected(rows, correction), now).filter("problem IS NULL")
+    fates = frames.checkpoint_lazily(_decide_fates(log, records, correction, current, end))
+    counts = {row["fate"]: row["count"] for row in fates.groupBy("fate").count().collect()}
+    _require_place(log, correction, counts, rows)
+    warnings = {sentence: counts[fate] for fate, sentence in WARNINGS.items() if fate in counts}
+    hazards = _describe_uncertain(counts[UNCERTAIN]) if UNCERTAIN in counts else ()
+    kept = rows.join(fates, "row_order", "left").filter(~F.col("fate").isin(SUPERSEDED, BLENDED).eqNullSafe(True))
+    if NARROWED in counts:
+        kept = kept.withColumn("headers", _narrow_headers(log))
+    placed = replace(
+        request,
+        rows=_renumber(kept.drop("fate", "overridden")),
+        repeatable=False,
+        warnings={**request.warnings, **warnings},
+        hazards=(*request.hazards, *hazards),
+    )
+    return complete_again(log, placed, current, now) if NARROWED in counts else placed
+
+
+def _select_corrected(rows: DataFrame, correction: Correction) -> DataFrame:
+    if correction.is_from_source:
+        return rows
+    sources = [source for (source,) in rows.select("src").distinct().collect() if source]
+    return rows.filter(F.col("src").isin([s for s in sources if unquote(format_file_path(s)) in correction.paths]))
+
+
+def _decide_fates(
+    log: TopicLog, records: DataFrame, correction: Correction, current: DataFrame, end: LogEnd
+) -> DataFrame:
+    """Return the ``fate`` of each ``row_order`` that has one, and the columns ``overridden`` by later updates."""
+    own = records.select(
+        *KEY,
+        "row_order",
+        F.col("tombstone").alias("deletes"),
+        log.rule.version().alias("own_version"),
+        _wins_by_arrival(log).alias("by_arrival"),
+    )
+    candidates, is_complete = _read_candidates(log, correction, current, end)
+    version, own_version, is_later = F.col("version"), F.col("own_version"), F.col("is_later")
+    # A later record with a higher version wins anyway, unless it is a delete that has been forgotten.
+    ties = F.col("by_arrival") | version.eqNullSafe(own_version)
+    is_barrier = F.col("tombstone") & version.isNull() & F.lit(log.rule.barriers)
+    hides = is_barrier | (F.col("tombstone") & (own_version.isNull() | (version > own_version)))
+    is_partial = F.col("columns").isNotNull()
+    summary = (
+        own.join(candidates, KEY, "left")
+        .groupBy("row_order", "deletes")
+        .agg(
+            F.count_if(is_later & ~is_partial & (ties | hides)).alias("replacing"),
+            F.count_if(is_later & is_partial & (ties | own_version.isNull() | (version > own_version))).alias(
+                "updates"
+            ),
+            F.array_distinct(F.flatten(F.collect_list(F.when(is_later, F.col("columns"))))).alias("overridden"),
+            F.count_if(
+                F.col("is_current")
+                & ~F.col("tombstone")
+                & ~F.col("by_arrival")
+                & (own_version.isNotNull() & (version.isNull() | (own_version > version)))
+            ).alias("outranked"),
+            F.count("tombstone").alias("known"),
+        )
+    )
+    may_lack_deletes = not is_complete and any(
+        end.tails[index].state.deletes_from > start for index, start in correction.starts.items()
+    )
+    can_narrow = ~F.col("deletes") & F.lit(is_complete and not log.rule.versioned)
+    fate = (
+        F.when(F.expr("replacing > 0") | (F.expr("outranked = 0") & F.lit(correction.has_later_dump)), SUPERSEDED)
+        .when(F.expr("updates > 0"), F.when(can_narrow, NARROWED).otherwise(BLENDED))
+        .when(F.expr("known = 0 AND NOT deletes") & F.lit(may_lack_deletes), UNCERTAIN)
+    )
+    return summary.select("row_order", fate.alias("fate"), "overridden").filter("fate IS NOT NULL")
+
+
+def _wins_by_arrival(log: TopicLog) -> Column:
+    """Test whether a validated record would beat a key's rows for no other reason than that it is appended now."""
+    rule = log.rule
+    if not rule.versioned or (
+        rule.strategy == "timestamp" and log.config.text("message.timestamp.type") != "CreateTime"
+    ):
+        return F.lit(True)
+    is_undated = ~F.col("stamped") & F.lit(rule.strategy == "timestamp")
+    is_barrier = F.col("tombstone") & rule.version().isNull() & F.lit(rule.barriers)
+    return is_undated | is_barrier | F.expr(derived.HAS_DERIVED_VERSION)
+
+
+def _read_candidates(log: TopicLog, correction: Correction, current: DataFrame, end: LogEnd) -> tuple[DataFrame, bool]:
+    """Read the current rows and the later records. Also return whether none of those records is missing."""
+
+    def project(rows: DataFrame, version: Column, *, is_current: bool) -> DataFrame:
+        return rows.select(
+            *KEY,
+            "tombstone",
+            version.alias("version"),
+            derived.read_partial()["columns"].alias("columns"),
+            correction.is_later().alias("is_later"),
+            F.lit(is_current).alias("is_current"),
+        )
+
+    stored = project(current, F.col("version"), is_current=True)
+    if not correction.later or not correction.is_known:
+        return stored, correction.is_known
+    compacted = [part for part in correction.later if is_compacted(end, part)]
+    evidence, missing = recover(log, end, Evidence(None, correction.starts, compacted=compacted), compacted)
+    records = project(evidence.read_records(log, end), log.rule.version(), is_current=False)
+    return stored.unionAll(records.filter("is_later")), not missing
+
+
+def _require_place(log: TopicLog, correction: Correction, counts: Mapping[str, int], rows: DataFrame) -> None:
+    skipped = counts.get(SUPERSEDED, 0) + counts.get(BLENDED, 0)
+    if not correction.is_known and skipped:
+        problem = (
+            f"that load is no longer in the log, so it is unknown whether {format_count(skipped, 'record')} would"
+            " replace later changes. Nothing was written. Remove the rows that have changed since, and give the file"
+        )
+    elif not correction.is_from_source and skipped and skipped == rows.count():
+        # Without a ledger, nothing would record that the file has been loaded again.
+        problem = "later loads have changed all of its keys. Nothing was written. To replace those rows, give the file"
+    else:
+        return
+    raise Refused(
+        f"{log.name}: {correction.paths[0]} corrects a reverted file, but {problem} another name.",
+        name="WOULD_OVERWRITE",
+    )
+
+
+def _describe_uncertain(count: int) -> tuple[str]:
+    return (
+        f"The corrected file inserts {format_count(count, 'record')} whose keys a later load may have deleted. The log"
+        " no longer has those deletes.",
+    )
+
+
+def _narrow_headers(log: TopicLog) -> Column:
+    """Mark each `NARROWED` record as a partial update of the columns that no later update has set."""
+    is_narrowed = F.col("fate") == NARROWED
+    columns = F.coalesce(derived.read_partial()["columns"], F.lit(getattr(log.types.value, "names", [])))
+    marked = derived.mark_partial(
+        F.col("headers"),
+        is_narrowed,
+        columns=F.array_except(columns, "overridden"),
+        ignore_nulls=F.lit(False),
+        routed=F.lit(False),
+    )
+    return F.when(is_narrowed, marked).otherwise(F.col("headers"))
+
+
+def _renumber(rows: DataFrame) -> DataFrame:
+    """Make ``row_order`` consecutive again. Its bits from 33 on are the task that read the row."""
+    from pyspark.sql import Window
+
+    task = F.shiftright("row_order", 33)
+    number = F.row_number().over(Window.partitionBy(task).orderBy("row_order"))
+    return rows.withColumn("row_order", F.shiftleft(task, 33) + number - 1)

@@ -1,0 +1,104 @@
+"""The order of loads, in which a corrected file has the place of the reverted file with the same path."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import Any, NamedTuple
+from urllib.parse import unquote
+
+from lakelog.log import ledger
+from lakelog.log.loads import Appends
+from lakelog.model.loads import Load, OffsetRange
+
+
+class Place(NamedTuple):
+    """The index of a load, oldest first, and of a file in it."""
+
+    load: int
+    file: int
+
+
+@dataclass(frozen=True)
+class Part:
+    """One file of a load, or a whole load whose files are not known apart.
+
+    Attributes:
+        place: Where it ranks. That is before ``appended`` for a corrected file.
+        ranges: Its records that are not reverted.
+    """
+
+    load: Load
+    path: str | None
+    appended: Place
+    place: Place
+    ranges: Sequence[OffsetRange]
+
+    @property
+    def is_reverted(self) -> bool:
+        """Whether its records were reverted."""
+        return self.load.reverted or self.path in self.load.reverted_files
+
+
+class LoadOrder:
+    """The parts of all loads in one version of the log."""
+
+    def __init__(self, appends: Appends) -> None:
+        self.appends = appends
+
+    @cached_property
+    def parts(self) -> list[Part]:
+        """The parts in the order in which they were appended."""
+        parts: list[Part] = []
+        newest: dict[str, Part] = {}
+        for part in self._split_loads():
+            earlier = None if part.path is None else newest.get(unquote(part.path))
+            parts.append(replace(part, place=earlier.place) if earlier and self._corrects(part, earlier) else part)
+            if part.path is not None:
+                newest[unquote(part.path)] = parts[-1]
+        return parts
+
+    def _split_loads(self) -> Iterator[Part]:
+        for index, load in enumerate(reversed(self.appends.list_loads())):
+            rows = self.appends.batches[load.id]
+            if len(load.files) > 1 and all(row.file_ranges for row in rows):
+                for number, path in enumerate(load.files):
+                    ranges = [part for row in rows for part in row.select([path])]
+                    yield Part(load, path, Place(index, number), Place(index, number), ranges)
+            else:
+                only = load.files[0] if len(load.files) == 1 else None
+                ranges = [part for row in rows for part in row.select(None)]
+                yield Part(load, only, Place(index, 0), Place(index, 0), ranges)
+
+    def _corrects(self, part: Part, earlier: Part) -> bool:
+        """Return whether a file was appended after the revert of an earlier one."""
+        new, old = self.appends.batches[part.load.id][0], self.appends.batches[earlier.load.id]
+        reverted_at = min((revert["at"] for row in old for revert in row.reverts), default=0)
+        return earlier.is_reverted and new.epoch > old[0].epoch and new.appended_ms >= reverted_at
+
+    def list_uncorrected(self) -> dict[str, Part]:
+        """Return the reverted files that have not been loaded again, by their unquoted paths."""
+        newest = {unquote(part.path): part for part in self.parts if part.path is not None}
+        return {path: part for path, part in newest.items() if part.is_reverted}
+
+    def is_dump(self, batch: str) -> bool:
+        """Return whether a load has the differences of a dump, and is not reverted."""
+        return any("dump" in row.content and row.records for row in self.appends.batches[batch])
+
+    def list_empty_comparisons(self, after: Part) -> list[str]:
+        """List the kind of each later dump or correction that appended nothing, and so left only its token."""
+        ends = {index: end for index, (_, end) in after.load.offsets.items()}
+        contents = [content for rows in self.appends.tokens.values() for _, content in rows]
+        return [
+            content.get("compared", ledger.DUMP)
+            for content in contents
+            if _is_empty_comparison(content)
+            and all(content["offsets"].get(str(index), [end])[0] >= end for index, end in ends.items())
+        ]
+
+
+def _is_empty_comparison(content: Mapping[str, Any]) -> bool:
+    # Of the tokens without records, only that of a sync has offsets.
+    is_comparison = content["type"] == "token" or "compared" in content
+    return is_comparison and not content["records"] and bool(content["offsets"])

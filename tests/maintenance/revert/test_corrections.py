@@ -1,0 +1,82 @@
+"""A corrected file takes the place of the reverted one, so it does not undo the loads after it."""
+
+from __future__ import annotations
+
+import pytest
+
+from lakelog import Refused
+from lakelog.log.loads import Appends
+from lakelog.maintenance.revert import correction
+from lakelog.maintenance.revert.places import LoadOrder
+from lakelog.sources.directory import DirectorySource
+from tests.maintenance.revert.lakes import COLUMN, append, compact, create, without_spark
+
+pytestmark = pytest.mark.long
+SKIPPED = correction.WARNINGS[correction.SUPERSEDED]
+
+
+def write(path, *rows):
+    path.parent.mkdir(exist_ok=True)
+    path.write_text("id,v,rev\n" + "".join(f"{row}\n" for row in rows))
+    return str(path)
+
+
+def read_fresh(topic):
+    return {row["id"]: (row["v"], row["rev"]) for row in without_spark(topic).latest(fresh=True).collect()}
+
+
+def test_corrected_files_of_a_source_keep_later_updates_deletes_and_their_own_order(lake, tmp_path):
+    topic, source = create(lake, partitions=2), DirectorySource(str(tmp_path / "in"))
+    write(tmp_path / "in" / "01.csv", "1,bad,0", "2,bad,0", "3,bad,0", "4,bad,0")
+    write(tmp_path / "in" / "02.csv", "4,bad,0")
+    write(tmp_path / "in" / "03.csv", "1,good,25")
+    source.append(topic)
+    append(topic, "deleted", [-2])
+    topic.append([{"id": 3, "rev": 7}], partial=True)
+    topic.revert("01.csv", "02.csv")
+
+    write(tmp_path / "in" / "01.csv", "1,fixed,10", "2,fixed,10", "3,fixed,10", "4,fixed,10", "5,fixed,10")
+    write(tmp_path / "in" / "02.csv", "4,fixed,20", "1,fixed,20")
+    loaded = source.append(topic)
+    assert read_fresh(topic) == {1: ("good", 25), 3: ("fixed", 7), 4: ("fixed", 20), 5: ("fixed", 10)}
+    assert [(batch.records, batch.warnings) for batch in loaded.batches] == [(3, {SKIPPED: 2}), (1, {SKIPPED: 1})]
+    assert source.append(topic).files == 0
+
+
+def test_a_corrected_file_that_is_appended_directly_loses_ties_and_wins_with_a_higher_version(lake, tmp_path):
+    topic, file = create(lake, COLUMN), tmp_path / "monday.csv"
+    topic.append(write(file, "1,bad,1", "2,bad,1"))
+    append(topic, "good", [1, 2], rev=2)
+    topic.revert("monday.csv")
+    with pytest.raises(Refused, match="later loads have changed all of its keys.*give the file another name"):
+        topic.append(write(file, "1,fixed,2"))
+    topic.append(write(file, "1,fixed,2", "2,fixed,3"))
+    assert read_fresh(topic) == {1: ("good", 2), 2: ("fixed", 3)}
+    # The next file of that name is new data.
+    assert not LoadOrder(Appends(without_spark(topic).log)).list_uncorrected()
+
+
+def test_a_corrected_file_does_not_bring_back_a_key_whose_later_delete_has_expired(lake, tmp_path, clock):
+    topic, file = create(lake, {"delete.retention.ms": 0}), tmp_path / "monday.csv"
+    topic.append(write(file, "1,bad,1"))
+    append(topic, "deleted", [-1])
+    topic.revert("monday.csv")
+    compact(topic)
+    clock.tick(1)
+    topic.clean(force=True)
+    assert without_spark(topic).deleted().count() == 0
+    topic.append(write(file, "1,fixed,1", "2,fixed,1"))
+    assert read_fresh(topic) == {2: ("fixed", 1)}
+
+
+def test_a_later_dump_that_changed_nothing_is_noticed_by_the_revert_and_the_correction(lake, tmp_path):
+    topic, source = create(lake), DirectorySource(str(tmp_path / "in"), sync=True)
+    append(topic, "first", [1])
+    write(tmp_path / "in" / "01.csv", "1,second,1")
+    write(tmp_path / "in" / "02.csv", "1,second,1")
+    assert [batch.records for batch in source.append(topic).batches] == [1, 0]
+    topic.merge()
+    assert topic.revert("01.csv").derived_keys == [{"id": 1}]
+    write(tmp_path / "in" / "01.csv", "1,fixed,1", "2,fixed,1")
+    (batch,) = source.append(topic).batches
+    assert (batch.records, batch.warnings) == (0, {SKIPPED: 2})
