@@ -9,16 +9,18 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api import publishing
+from lakelog.api import merge, publishing
 from lakelog.api.context import TopicContext
 from lakelog.api.lake_context import LakeContext
 from lakelog.api.lifecycle import validate_partitions
 from lakelog.api.read_state import read_fresh_state
-from lakelog.errors import InvalidConfig, InvalidRequest
+from lakelog.errors import GateFailed, InvalidConfig, InvalidRequest, Refused
 from lakelog.latest import redelivery
+from lakelog.log.loads import Appends
 from lakelog.maintenance import create
 from lakelog.maintenance.transfer import copy, reshape
 from lakelog.maintenance.transfer.reshape import Reshaping
+from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.arguments import validate_settings
 from lakelog.model.config import TopicConfig, parse
@@ -60,6 +62,7 @@ def copy_topic(
     old.prepare_write()
     request = _compute_digest([old.uuid, reshaping.mapping.select, key, value, partitions, changes])
     table = TableRef.of(context.root, name, "bronze")
+    audited = None
     # If locks are available, a concurrent copy waits here, and then finds the log.
     with table_lock(context.spark, table, creating=True):
         stored = table_properties.read(context.spark, table) or {}
@@ -67,6 +70,7 @@ def copy_topic(
             if name in context.table.topics():
                 create.require_no_orphaned_data(context.spark, context.root, name)
             create.require_names_available(context.spark, context.root, name)
+            audited = _audit_original(old) if take_published and _is_audited_table(old) else None
             _create_log(old, name, reshaping, partitions or old.partitions, changes, request)
         elif json.loads(stored.get(COPIED, "{}")).get("request") != request:
             raise InvalidRequest(
@@ -82,8 +86,50 @@ def copy_topic(
     for warning in _list_warnings(old, topic._context):
         warnings.warn(f"{old_name}: {warning}", stacklevel=4)
     if take_published:
-        publishing.take_over(topic._context, old)
+        publishing.take_over(topic._context, old, version=_require_audited_rows(old, topic._context, audited))
     return topic
+
+
+def _is_audited_table(context: TopicContext) -> bool:
+    """Return whether a topic has a published table, and a suite that decides what reaches it."""
+    return target.locate(context.log) is not None and suite_loader.load_gate_suite(context.log, "table") is not None
+
+
+def _audit_original(old: TopicContext) -> str:
+    """Merge and audit the old topic, and describe the log end up to which its rows have passed."""
+    end = old.read_end()
+    merge.merge_all(old)
+    try:
+        publishing.require_audit(old)
+    except GateFailed as error:
+        error.args = (f"{error} A copy cannot take over the published table with these rows, so that is unchanged.",)
+        raise
+    return _describe_end(end)
+
+
+def _require_audited_rows(old: TopicContext, new: TopicContext, audited: str | None) -> int | None:
+    """Return the version of the copy that may be published. ``audited`` is the result of any `_audit_original`.
+
+    Raises:
+        GateFailed: The rows fail the copy's table suite or, if it has none, the old topic's.
+        Refused: Only the old topic has a suite, and the two topics differ by now (NOT_VALIDATED).
+    """
+    old.refresh()
+    if target.locate(old.log) is None:
+        return None
+    if suite_loader.load_gate_suite(new.log, "table") is not None or not _is_audited_table(old):
+        return publishing.require_audit(new)
+    version = read_progress(new.log).version
+    is_untouched = all("copy_of" in row.content for row in Appends(new.log).rows)
+    if not is_untouched or json.loads(new.properties[COPIED])["end"] != (audited or _audit_original(old)):
+        folder = old.config.text("quality.suites").rstrip("/")
+        raise Refused(
+            f"{new.name} has rows that the table suite of {old.name} has not audited, because one of them was written"
+            f" to after the copy. The published table is unchanged. Copy table.json to {folder}/{new.name}, adapt it"
+            " to the new columns, and repeat the copy.",
+            name="NOT_VALIDATED",
+        )
+    return version
 
 
 def _create_log(

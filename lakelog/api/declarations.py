@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lakelog.api.context import TopicContext
+from lakelog.api.copying import COPIED
 from lakelog.api.lake_table import LakeTable
 from lakelog.errors import Invalid, InvalidConfig, LakelogError, Refused
 from lakelog.maintenance import configure
@@ -15,10 +16,11 @@ from lakelog.metadata.progress import read_progress
 from lakelog.model import config
 from lakelog.model.declarations import CREATE, NONE, UPDATE, Applied, TopicChange, TopicDeclaration
 from lakelog.model.hints import copy_hint, rebuild_hint
-from lakelog.model.names import check_topic_name
+from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import format_ddl, list_flat_columns
 from lakelog.model.widening import add_fields, order_fields, plan_type_changes
+from lakelog.publishing import target
 from lakelog.snapshots import retention
 from lakelog.storage import frames
 
@@ -81,6 +83,9 @@ def _plan_update(lake: Lake, name: str, declared: TopicDeclaration, defaults: Ma
     _require_unchanged(name, "partitions", log.partitions, declared.partitions or log.partitions)
     for setting in [setting for setting in settings if config.SETTINGS[setting].fixed]:
         _require_unchanged(name, setting, log.config.text(setting), settings.pop(setting))
+    kept_table = _find_inherited_table(context, settings.get(target.SETTING, ""))
+    if kept_table is not None:
+        del settings[target.SETTING]
     after, changed = config.apply_changes(stored, settings, defaults)
     changes = {setting: {"from": stored.get(setting), "to": text} for setting, text in changed.items()}
     kept = [f"{setting}={text}" for setting, text in stored.items() if setting not in declared.settings]
@@ -97,6 +102,12 @@ def _plan_update(lake: Lake, name: str, declared: TopicDeclaration, defaults: Ma
 
     rule, notes = OrderingRule.from_config(after), list(after.warnings().values())
     rule.version_type(value)
+    if kept_table is not None:
+        kept.append(f"{target.SETTING}={stored[target.SETTING]}")
+        notes.append(
+            f"{name} keeps publishing to {kept_table}, which it took over as a copy. Declare that as its"
+            f" {target.SETTING}, or move it with `lakelog topic configure {name} {target.SETTING}=...`."
+        )
     if changed:
         configure.validate_rule_change(log, rule)
         retention.require_sufficient_retention(log, after, now=lake.clock())
@@ -104,6 +115,19 @@ def _plan_update(lake: Lake, name: str, declared: TopicDeclaration, defaults: Ma
         notes.append(f"Once the ordering rule is {rule}, merges fail until you run {rebuild_hint(name)}.")
     pending = TopicDeclaration(value=format_ddl(value) if "value" in changes else None, settings=changed)
     return _Plan(TopicChange(name, UPDATE if changes else NONE, changes, kept, notes), pending)
+
+
+def _find_inherited_table(context: TopicContext, declared: str) -> TableRef | None:
+    """Return a copy's published table, if a declared value that depends on the topic's name would abandon it."""
+
+    def follows_name(setting: str) -> bool:
+        return setting == "true" or "{topic}" in setting
+
+    stored = context.settings.get(target.SETTING, "")
+    if COPIED not in context.properties or not follows_name(declared) or follows_name(stored):
+        return None
+    table, wanted = (target.resolve(context.spark, context.root, context.name, text) for text in (stored, declared))
+    return None if table is None or target.is_same(table, wanted) else table
 
 
 def _require_unchanged(topic: str, item: str, actual: object, declared: object) -> None:

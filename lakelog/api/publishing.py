@@ -49,10 +49,10 @@ def publish_audited(context: TopicContext) -> Published | None:
     """
     if target.locate(context.log) is None:
         return None
-    return publish_topic(context, version=_require_audit(context) if state.is_due(context.log) else None)
+    return publish_topic(context, version=require_audit(context) if state.is_due(context.log) else None)
 
 
-def _require_audit(context: TopicContext) -> int | None:
+def require_audit(context: TopicContext) -> int | None:
     """Audit the latest table, and return the version that passed. Return None if the topic has no table suite."""
     if suite_loader.load_gate_suite(context.log, "table") is None:
         return None
@@ -67,8 +67,10 @@ def add_status(context: TopicContext, status: TopicStatus) -> TopicStatus:
     return replace(status, published=state.read_status(context.log, now=context.clock()))
 
 
-def take_over(new: TopicContext, old: TopicContext) -> Published | None:
+def take_over(new: TopicContext, old: TopicContext, *, version: int | None = None) -> Published | None:
     """Move the published table of one topic to another, which gives it its own columns. Can be repeated.
+
+    ``version`` is the version of the new topic to publish, by default the newest.
 
     Returns:
         The new topic's first publish, or None if the old topic is not published, or no longer.
@@ -78,7 +80,7 @@ def take_over(new: TopicContext, old: TopicContext) -> Published | None:
     if table is None:
         return None
     _store_setting(new, str(table))
-    result = publish_topic(new, predecessor=old.uuid)
+    result = publish_topic(new, version=version, predecessor=old.uuid)
     # A blank value would fall back to the lake's default.
     _store_setting(old, "false")
     return result

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.staging.spark import assign_partition
-from lakelog.latest import evolution, fresh
+from lakelog.latest import adopted_keys, evolution, fresh
 from lakelog.latest.fresh import TopicState
 from lakelog.latest.history import find_removed_ranges
 from lakelog.latest.sync import encode_version
@@ -116,15 +116,17 @@ def copy_log(
         types,
         partitions=partitions,
         now=now,
-        properties={**properties, **identity},
+        properties={**properties, **adopted_keys.carry_over(old, new), **identity},
         states=states,
         rows=content,
     )
 
 
 def _read_records(old: TopicLog, state: TopicState) -> DataFrame:
-    """Read the log's keyed records, and the rows of the latest table that it lacks."""
-    records = fresh.plan_pinned_query(old, fresh.build_records_sql(old, state.end.version))
+    """Read the log's records, also those without a key, and the rows of the latest table that it lacks."""
+    records = history.read_pinned(old.spark, old.table, state.end.version)
+    records = records.filter("`partition` >= 0 AND segment >= 0 AND control IS NULL")
+    records = records.withColumn("version", old.rule.version()).selectExpr(*fresh.COLUMNS.split(", "))
     if not find_removed_ranges(state) or state.progress.empty:
         return records
     stored = fresh.plan_pinned_query(old, fresh.build_stored_sql(old, state.progress.version))

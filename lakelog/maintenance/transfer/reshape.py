@@ -165,13 +165,13 @@ def convert_records(selected: DataFrame, new: TopicLog) -> DataFrame:
     key, value = build("key", new.types.key), build("value", new.types.value)
     original = F.col(ORIGINAL)
     rows = selected.select(
-        key.alias("key"),
+        F.when(original["key"].isNotNull(), key).alias("key"),
         F.when(original["value"].isNotNull(), value).alias("value"),
         coalesce_problems(problems).alias("problem"),
         ORIGINAL,
     )
     problem = F.when(
-        ~F.expr(build_not_null_sql("key", new.types.key)) | F.col("key").isNull(),
+        original["key"].isNotNull() & (~F.expr(build_not_null_sql("key", new.types.key)) | F.col("key").isNull()),
         "the new key is NULL (a delete may have only the old key's columns)",
     ).when(F.col("value").isNull() & ~original["tombstone"], "the new value is NULL, which would delete the key")
     version = new.rule.version() if new.rule.columns else original["version"]
@@ -189,14 +189,16 @@ def validate_records(old: TopicLog, rows: DataFrame) -> None:
     def rank(version: Column) -> Column:
         return F.max(F.struct(version.alias("version"), original["offset"].alias("offset")))["offset"]
 
-    keeps_order = (rank(F.col("version")) == rank(original["version"])) & (
-        F.count("version") == F.count(original["version"])
+    # Records without a key neither compete nor collide. Only their values are checked.
+    keeps_order = (F.count("key") == 0) | (
+        (rank(F.col("version")) == rank(original["version"])) & (F.count("version") == F.count(original["version"]))
     )
+    new_key = F.when(F.col("key").isNotNull(), F.struct("partition", "key"))
     old_key = F.to_json(F.struct(original["key"].alias("key"))).alias("old_key")
     by_old_key = rows.groupBy(original["partition"].alias("old_partition"), original["key"].alias("old")).agg(
         F.first(old_key).alias("old_key"),
-        F.min(F.struct("partition", "key")).alias("new"),
-        F.max(F.struct("partition", "key")).alias("other"),
+        F.min(new_key).alias("new"),
+        F.max(new_key).alias("other"),
         F.coalesce(
             F.min("problem"), F.when(~keeps_order, "the new ordering columns rank its records differently")
         ).alias("problem"),
@@ -205,7 +207,9 @@ def validate_records(old: TopicLog, rows: DataFrame) -> None:
         F.min(F.when(F.col("problem").isNotNull(), F.struct("old_key", "problem"))).alias("invalid"),
         F.count("problem").alias("problems"),
         F.min(F.when(F.col("new") != F.col("other"), F.col("old_key"))).alias("split"),
-        F.when(F.count("*") > 1, F.struct(F.min("old_key").alias("a"), F.max("old_key").alias("b"))).alias("collision"),
+        F.when(F.count("new") > 1, F.struct(F.min("old_key").alias("a"), F.max("old_key").alias("b"))).alias(
+            "collision"
+        ),
     )
     found = by_new_key.agg(
         *(F.min(name).alias(name) for name in ("invalid", "split", "collision")),
@@ -213,8 +217,9 @@ def validate_records(old: TopicLog, rows: DataFrame) -> None:
         F.count("collision").alias("collisions"),
     ).collect()[0]
     if found["invalid"]:
+        key = format_json_key(found["invalid"]["old_key"])
         raise InvalidRecords(
-            f"{old.name}: the key {format_json_key(found['invalid']['old_key'])} cannot be copied:"
+            f"{old.name}: {'a record without a key' if key == '{}' else f'the key {key}'} cannot be copied:"
             f" {found['invalid']['problem']}. This affects {format_count(found['problems'], 'key')}, counting deleted"
             " keys and earlier values in the log. Nothing was written. Choose another type, or convert the column with"
             f" {choose_hint('select=', '--select')}.",
