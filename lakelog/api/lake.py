@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import os
+import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -407,7 +408,13 @@ class Lake:
         return notebook.apply(self, config, dry_run=dry_run)
 
     def run(
-        self, config: str | os.PathLike[str] | None = None, *, topic: str | None = None, parallel: int = 1
+        self,
+        config: str | os.PathLike[str] | None = None,
+        *,
+        topic: str | None = None,
+        parallel: int = 1,
+        every: str | datetime.timedelta | None = None,
+        stop: threading.Event | None = None,
     ) -> list[Run]:
         """Append from the configured sources and run every other step that is due, as ``lakelog run`` does.
 
@@ -415,12 +422,16 @@ class Lake:
             config: The configuration file, as in `apply`.
             topic: The topic to run. Defaults to every topic in the file.
             parallel: How many topics run at a time.
+            every: Keep running, and repeat the run this often, such as ``"10 seconds"``. A topic that fails is logged
+                and retried. The call returns after an interrupt, or once ``stop`` is set.
+            stop: An event with which another thread ends a run that has ``every``, after its current cycle.
 
         Returns:
-            One report per topic.
+            One report per topic; with ``every``, the last one.
 
         Raises:
-            LakelogError: A topic failed. The others still ran, and ``details["runs"]`` has all reports.
+            LakelogError: A topic failed. The others still ran, and ``details["runs"]`` has all reports. With ``every``,
+                only if the run cannot start or Spark stops.
 
         Example::
 
@@ -430,7 +441,7 @@ class Lake:
         self._context.require_session("run")
         from lakelog.job import notebook
 
-        return notebook.run(self, config, topic, parallel)
+        return notebook.run(self, config, topic, parallel, every=every, stop=stop)
 
     def compare(
         self,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -15,7 +15,6 @@ from lakelog.cli.console.context import (
     Engine,
     register_command,
 )
-from lakelog.cli.console.status import TopicFailure, print_status, read_each_topic, read_failed_runs
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.errors import InvalidRequest
 from lakelog.job.placeholders import fill_topic
@@ -24,7 +23,8 @@ from lakelog.model.text import format_count
 if TYPE_CHECKING:
     from lakelog.api.lake import Lake
     from lakelog.api.topic import Topic
-    from lakelog.model.results import Result
+    from lakelog.job.freshness import Freshness
+    from lakelog.model.results import Result, TopicStatus
 
 commands = typer.Typer()
 
@@ -41,10 +41,13 @@ def status(
     ] = None,
     engine: Engine = "auto",
 ) -> None:
-    """Show each topic's row counts, merge lag and state.
+    """Show how far each topic is behind its sources, and its row counts and state.
 
     For named topics, also show the ordering rule, offsets, the last quality check and the cleaner's backlog.
     """
+    from lakelog.cli.console.status import TopicFailure, print_status, read_each_topic
+    from lakelog.job.freshness import read_freshness
+
     if html is not None:
         from lakelog.cli.html import charts
         from lakelog.job import report_files
@@ -52,32 +55,51 @@ def status(
         report_files.require_writable("--html", html)
         charts.require_matplotlib()
     lake = call.open_for_reading(topic or (), engine)
-    statuses = read_each_topic(lake, topic or (), lambda item: item.status(), engine)
+    opened: list[Topic] = []
+
+    def read_status(item: Topic) -> TopicStatus:
+        result = item.status()
+        opened.append(item)
+        return result
+
+    statuses = read_each_topic(lake, topic or (), read_status, engine)
+    freshness = read_freshness(lake, opened, call.settings().sources)
     if html is not None:
-        _write_page(lake, statuses, html)
+        _write_page(lake, statuses, freshness, html)
     if call.json:
         output.print_json(
             {
                 "root": lake.root,
-                "topics": [item.to_dict() for item in statuses],
+                "topics": [_build_entry(item, freshness.get(item.topic)) for item in statuses],
                 **({"html": str(html)} if html else {}),
             }
         )
     elif html is not None:
         output.print_line(f"{html}: {format_count(len(statuses), 'topic')} of {lake.root}")
     else:
-        print_status(statuses, details=bool(topic), failed=read_failed_runs(lake))
+        print_status(statuses, details=bool(topic), freshness=freshness)
     errors = [item.error for item in statuses if isinstance(item, TopicFailure)]
     if errors:
         raise typer.Exit(errors[0].exit_code)
 
 
-def _write_page(lake: Lake, statuses: Sequence[Any], file: Path) -> None:
+def _build_entry(status: Any, freshness: Freshness | None) -> dict[str, Any]:
+    """Build a topic's JSON entry. One that could not be read has only its error."""
+    from lakelog.cli.console.status import describe_state
+
+    entry: dict[str, Any] = status.to_dict()
+    if freshness is not None:
+        entry |= {"state": describe_state(status, freshness), "freshness": freshness.to_dict()}
+    return entry
+
+
+def _write_page(lake: Lake, statuses: Sequence[Any], freshness: Mapping[str, Freshness], file: Path) -> None:
     """Write the status page, using the engine that the lake was opened with."""
     from lakelog.cli.html import page
     from lakelog.cli.html.overview import read_overview
 
-    page.write(str(file), read_overview(lake, {item.topic: getattr(item, "error", item) for item in statuses}))
+    by_topic = {item.topic: getattr(item, "error", item) for item in statuses}
+    page.write(str(file), read_overview(lake, by_topic, freshness))
 
 
 @register_command(commands, example="lakelog check orders")

@@ -60,6 +60,10 @@ def run(
     all_topics: Annotated[
         bool, typer.Option("--all", help="Run every topic and database in lakelog.toml, continuing after one fails.")
     ] = False,
+    every: Annotated[
+        str | None,
+        typer.Option(metavar="TIME", help="Keep running, and repeat the run this often, such as '10 seconds'."),
+    ] = None,
     source: From = None,
     report: Annotated[Path | None, typer.Option(metavar="FILE", help="Write the run report to this JSON file.")] = None,
     metrics_file: Annotated[
@@ -81,6 +85,7 @@ def run(
 
     Runs the steps that are due, and stops with the exit code of the first one that fails. It is safe to rerun.
     A topic has one run at a time: a second run exits with code 75, or waits if --wait is given.
+    With --every, a topic that fails is retried, and Ctrl-C or SIGTERM ends the command with code 0.
     """
     from lakelog.cli.console.run_progress import TerminalCaller
     from lakelog.job.settings import get_root_override
@@ -90,21 +95,28 @@ def run(
         raise InvalidRequest("Specify either a TOPIC or --all.")
     if all_topics and source:
         raise InvalidRequest("--from requires a TOPIC. With --all, the sources come from lakelog.toml.")
-    root = get_root_override(call.root)
-    options = RunOptions(topic, source or (), report, metrics_file, wait, parallel, snapshot, keep, root)
+    options = RunOptions(
+        topic=topic,
+        directories=source or (),
+        report=report,
+        metrics=metrics_file,
+        wait=wait,
+        parallel=parallel,
+        snapshot=snapshot,
+        keep=keep,
+        root=get_root_override(call.root),
+        every=every,
+    )
     result = start_run(call.settings, options, TerminalCaller(call, quiet=quiet, bars=parallel == 1, terse=all_topics))
+    if every is not None:
+        # Each cycle has shown its own warnings and errors.
+        return report_run(call, result, [])
     if not (quiet or call.json):
-        if all_topics and (idle := [item.topic for item in list_runs(result) if _is_idle(item)]):
+        if all_topics and (idle := [item.topic for item in list_runs(result) if item.is_idle]):
             output.print_line(f"Nothing to do: {', '.join(idle)}")
         for taken in getattr(result, "snapshots", ()):
             output.print_line(f"{taken.topic}: snapshot {taken.name}: {taken.id}")
-    report_run(call, result, list_runs(result))
-
-
-def _is_idle(result: Run) -> bool:
-    from lakelog.model.results import NOTHING, SKIPPED
-
-    return result.error is None and all(step.outcome in (NOTHING, SKIPPED) for step in result.steps)
+    return report_run(call, result, list_runs(result))
 
 
 def report_run(call: CommandContext, result: Run | RunSummary, runs: Sequence[Run]) -> None:

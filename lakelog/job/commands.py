@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 import traceback
 from argparse import Namespace
 from collections.abc import Callable, Sequence
@@ -22,6 +23,7 @@ from lakelog.storage.crashes import translate_crash, translate_crashes
 if TYPE_CHECKING:
     from lakelog.api.lake import Lake
     from lakelog.api.topic import Topic
+    from lakelog.job.cycles import Cycle
     from lakelog.model.loads import Reverted
     from lakelog.model.results import Restored, Result
     from lakelog.sources.configured import Source
@@ -86,9 +88,20 @@ def _run(args: Namespace, signals: Signals) -> Outcome:
                 traceback.print_exception(error)
             return signals.as_error(error)
 
-    root = get_root_override(args.root)
+        def show_cycle(self, cycle: Cycle) -> None:
+            sys.stdout.write(cycle.to_json() + "\n")
+            sys.stdout.flush()
+
     options = RunOptions(
-        args.topic, (), args.report, args.metrics_file, args.wait, args.parallel, args.snapshot, args.keep, root
+        topic=args.topic,
+        report=args.report,
+        metrics=args.metrics_file,
+        wait=args.wait,
+        parallel=args.parallel,
+        snapshot=args.snapshot,
+        keep=args.keep,
+        root=get_root_override(args.root),
+        every=args.every,
     )
     report = start_run(lambda: load(root=args.root, config=args.config), options, JobCaller(signals))
     failure = report.error or {}

@@ -56,6 +56,10 @@ class Engines:
         """The lake without a session if possible, and otherwise on Spark."""
         return self.native or self.start_spark()
 
+    def allow_restart(self) -> None:
+        """Let the next call of `start_spark` try again after a failure."""
+        self._failure = None
+
     def start_spark(self) -> Lake:
         """Return the lake on Spark. If Spark fails to start, later calls raise the same error without trying again."""
         if self.started is not None:

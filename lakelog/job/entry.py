@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import os
 import sys
 from collections.abc import Sequence
 
@@ -52,6 +54,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     """Run ``lakelog-job`` for a scheduler that calls a function in its own process, as Databricks does.
 
     Prints one line of JSON. Uses the existing Spark session, installs no hooks and never exits the process.
+    Only ``run --every`` handles signals while it runs, except on Databricks, which cancels a job in its own way.
 
     Args:
         arguments: The job's name and parameters. Defaults to the process arguments.
@@ -59,8 +62,13 @@ def main(arguments: Sequence[str] | None = None) -> None:
     Raises:
         JobFailed: The job failed or was rejected. The message includes the error's name and exit code.
     """
+    command = sys.argv[1:] if arguments is None else arguments
+    is_continuous = any(word.partition("=")[0] == "--every" for word in command)
+    signals = Signals() if is_continuous and not os.environ.get("DATABRICKS_RUNTIME_VERSION") else None
+    outcome = Outcome("")
     try:
-        outcome = _run_and_report(sys.argv[1:] if arguments is None else arguments)
+        with contextlib.nullcontext() if signals is None else signals.handle_signals():
+            outcome = _run_and_report(command, signals)
     except Exception as error:
         raise JobFailed("UNEXPECTED", LakelogError.exit_code, f"{type(error).__name__}: {error}") from error
     if outcome.exit_code:

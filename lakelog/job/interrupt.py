@@ -125,6 +125,11 @@ class Signals:
         if self.late is not None:
             raise Interrupted(self.late)
 
+    def dismiss(self) -> None:
+        """Forget a signal, because it was the normal way to end the command."""
+        self.defer()
+        self.received = None
+
     def _listen(self) -> None:
         for number in SIGNAL_NAMES:
             signal.signal(number, self._end)

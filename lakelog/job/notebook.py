@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import logging
 import os
+import threading
 import warnings
+from datetime import timedelta
 
 from lakelog.api.lake import Lake
 from lakelog.errors import InvalidConfig, LakelogError
 from lakelog.job.compare import CompareOptions as CompareOptions
 from lakelog.job.compare import compare_topics
+from lakelog.job.cycles import Cycle
 from lakelog.job.databases import apply_settings
 from lakelog.job.run_all import RunSummary
 from lakelog.job.settings import Settings, load
@@ -21,28 +25,48 @@ from lakelog.model.results import Run
 class _PythonCaller(Caller):
     """Keeps the exceptions that ended the runs, so that one can be raised again."""
 
-    def __init__(self) -> None:
+    def __init__(self, stop: threading.Event | None) -> None:
         super().__init__()
-        self.failures: list[tuple[LakelogError, BaseException]] = []
+        self._stop = stop
+        self.failures: dict[str, tuple[LakelogError, BaseException]] = {}
 
     def convert_error(self, error: BaseException) -> LakelogError:
         converted = super().convert_error(error)
-        self.failures.append((converted, error))
+        self.failures.setdefault(converted.name, (converted, error))
         return converted
 
     def warn(self, text: str) -> None:
-        warnings.warn(text, stacklevel=5)
+        warnings.warn(text, stacklevel=6)
+
+    def show_cycle(self, cycle: Cycle) -> None:
+        self.failures.clear()
+        logger = logging.getLogger("lakelog")
+        if line := cycle.describe():
+            logger.info("%s", line)
+        for name, message in cycle.list_errors():
+            logger.warning("%s: %s", name, message)
+
+    def should_stop(self) -> bool:
+        return self._stop is not None and self._stop.is_set()
 
 
-def run(lake: Lake, config: str | os.PathLike[str] | None, topic: str | None, parallel: int) -> list[Run]:
+def run(
+    lake: Lake,
+    config: str | os.PathLike[str] | None,
+    topic: str | None,
+    parallel: int,
+    *,
+    every: str | timedelta | None,
+    stop: threading.Event | None,
+) -> list[Run]:
     """Run one topic or all, and return their reports or raise the most serious failure."""
     _reject_topic_as_config(lake, config)
-    caller = _PythonCaller()
-    options = RunOptions(topic, parallel=parallel, root=lake.root)
+    caller = _PythonCaller(stop)
+    options = RunOptions(topic, parallel=parallel, root=lake.root, every=every)
     result = start_run(lambda: _load(lake, config), options, caller, lake=lake)
     if result.error is None:
         return list_runs(result)
-    error, original = next(pair for pair in caller.failures if pair[0].name == result.error["error"])
+    error, original = caller.failures[result.error["error"]]
     if not isinstance(original, Exception):
         raise original
     if isinstance(result, RunSummary) and "topics" in result.error:

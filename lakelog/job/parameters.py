@@ -80,6 +80,9 @@ def _build_parser() -> Parser:
         "Run every step that is due: append from sources, merge, snapshot, clean, check, publish, maintain.",
         all="run every topic in lakelog.toml instead of one",
     )
+    run.add_argument(
+        "--every", type=_require_nonempty, help="keep running, and repeat the run this often, such as '10 seconds'"
+    )
     run.add_argument("--report", type=_require_nonempty, help="also write the report to this file")
     run.add_argument("--metrics-file", type=_require_nonempty, help="write metrics for node-exporter to this file")
     run.add_argument(

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from prometheus_client.samples import Sample
 
 LAST_SUCCESS = "lakelog_run_last_success_timestamp_seconds"
+MAX_STALENESS = "lakelog_max_staleness_seconds"
 # The help text of each gauge. Users' alerts depend on the names and labels, so never change them.
 GAUGES = {
     LAST_SUCCESS: "End time of the last successful run.",
@@ -30,6 +31,8 @@ GAUGES = {
     "lakelog_compaction_overdue_seconds": "Time by which compaction exceeds max.compaction.lag.ms after the last run.",
     "lakelog_publish_lag_records": "Records merged but not yet in the published table after the last run.",
     "lakelog_publish_lag_seconds": "Age of the oldest unpublished change after the last run.",
+    "lakelog_source_backlog": "Files, messages or table versions that a source had left after the last run.",
+    MAX_STALENESS: "The topic's max.staleness.ms, a limit for the age of the last successful run.",
 }
 
 
@@ -80,13 +83,16 @@ def _collect_samples(run: Run, previous: Sequence[Sample]) -> dict[str, list[tup
     """Return the labels and values of each gauge for a run.
 
     A failed run carries over the time of the last success from ``previous``, the file's old content. If it does not
-    know its root, it carries that over too, because alerts would lose track of a series whose labels change.
+    know its root or its limit, it carries those over too, because alerts would lose track of the series.
     """
     earlier = [sample for sample in previous if sample.labels.get("topic") == run.topic]
     root = run.root or next((sample.labels.get("root", "") for sample in earlier), "")
     labels = {"root": root, "topic": run.topic}
     end = run.ended_at.timestamp()
     successes = [sample.value for sample in earlier if (sample.name, sample.labels) == (LAST_SUCCESS, labels)]
+    limits = [] if run.max_staleness_ms is None else [run.max_staleness_ms / 1000]
+    if not run.steps:
+        limits = [sample.value for sample in earlier if (sample.name, sample.labels) == (MAX_STALENESS, labels)]
     lags = [run.published] if run.published and run.published["state"] != "unknown" else []
     samples: dict[str, list[tuple[dict[str, str], float]]] = {
         LAST_SUCCESS: [({}, time) for time in ([end] if run.outcome == DONE else successes)],
@@ -98,6 +104,10 @@ def _collect_samples(run: Run, previous: Sequence[Sample]) -> dict[str, list[tup
         "lakelog_compaction_overdue_seconds": [({}, ms / 1000) for ms in _get_overdue_ms(run)],
         "lakelog_publish_lag_records": [({}, lag["unpublished_records"]) for lag in lags],
         "lakelog_publish_lag_seconds": [({}, (lag["unpublished_age_ms"] or 0) / 1000) for lag in lags],
+        "lakelog_source_backlog": [
+            ({"source": entry["source"], "unit": entry["unit"]}, entry["count"]) for entry in run.backlog
+        ],
+        MAX_STALENESS: [({}, seconds) for seconds in limits],
     }
     return {name: [(labels | extra, value) for extra, value in values] for name, values in samples.items()}
 

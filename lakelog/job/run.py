@@ -22,6 +22,7 @@ from lakelog.api.lake import Lake
 from lakelog.api.topic import Topic
 from lakelog.errors import Damaged, LakelogError, NotReady
 from lakelog.job import heartbeat, lease, report_files, runs
+from lakelog.job.backlog import find_backlog_after_run
 from lakelog.job.engines import Engines
 from lakelog.job.interrupt import Interrupted, Signals
 from lakelog.job.lease import LEASE_MS, Lease
@@ -62,7 +63,13 @@ QUIET = Watcher(_ignore_progress, lambda step: None)
 
 @dataclass(frozen=True)
 class RunRequest:
-    """One topic's run. See `run` for the fields. ``run`` is its id, and ``lease`` a lease that it already holds."""
+    """One topic's run. See `run` for the other fields.
+
+    Attributes:
+        run: Its id.
+        lease: A lease that it already holds.
+        audited: A version of the latest table that has passed its audit, and needs no other.
+    """
 
     name: str
     sources: Sequence[Source]
@@ -73,6 +80,7 @@ class RunRequest:
     lease_ms: int = LEASE_MS
     run: str = field(default_factory=lambda: uuid.uuid4().hex)
     lease: Lease | None = None
+    audited: int | None = None
 
 
 @dataclass
@@ -181,6 +189,12 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
         {} if work is None else _pass_on(work, state.before, after),
         published,
     )
+    if work is not None and not signals.session_ended():
+        result = replace(
+            result,
+            backlog=find_backlog_after_run(work.reader, request.sources, state.steps),
+            max_staleness_ms=work.reader.config.number("max.staleness.ms") or None,
+        )
     LOGGER.info("%s: run %s ended with outcome %s after %.1f s", result.topic, result.run, outcome, result.seconds)
     return result
 
@@ -258,6 +272,7 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
         lake, request.name, request.run, lease_ms=lease_ms, wait_ms=request.wait_ms, on_wait=watcher.waits
     )
     state.work = work
+    work.audited = request.audited
     state.configuration = work.inspect(lambda topic: hash_configuration(topic, request.sources))
     _take_over(work, state.lease, state.configuration)
     state.before = work.previous["after"] if work.is_unchanged else _read_state(work)

@@ -39,7 +39,32 @@ class RunSummary(Result):
     databases: list[DatabaseReport] = field(default_factory=list)
 
 
-def run_all(engines: Engines, requests: Sequence[RunRequest], signals: Signals, *, parallel: int = 1) -> RunSummary:
+class Bookkeeper:
+    """Acquires the leases of runs, and records their reports."""
+
+    def acquire(self, engines: Engines, requests: Sequence[RunRequest]) -> dict[str, lease.Lease]:
+        """Acquire the leases of the topics that exist and are free. The runs of the others report why they are not."""
+        lake = engines.cheapest
+        with contextlib.suppress(LakelogError):
+            existing = lake.topics()
+            run_ids = {request.name: request.run for request in requests if request.name in existing}
+            leases = lease.acquire_free(lake, run_ids, lease_ms=requests[0].lease_ms) if run_ids else {}
+            return {name: held for name, held in leases.items() if held.run == run_ids[name]}
+        return {}
+
+    def record(self, engines: Engines, results: Sequence[Run], signals: Signals) -> list[Run]:
+        """Store reports, which releases their leases. Return them with ``recorded`` filled in."""
+        return record(engines, results, signals)
+
+
+def run_all(
+    engines: Engines,
+    requests: Sequence[RunRequest],
+    signals: Signals,
+    *,
+    parallel: int = 1,
+    bookkeeper: Bookkeeper | None = None,
+) -> RunSummary:
     """Run topics in order, up to ``parallel`` at a time. A failed topic does not stop the others, but a signal does.
 
     Topics that another run holds come last. This process then holds no other lease, so that two processes cannot wait
@@ -47,9 +72,11 @@ def run_all(engines: Engines, requests: Sequence[RunRequest], signals: Signals, 
     """
     if not requests:
         return RunSummary(0, None, [])
-    journal, error = _Journal(engines, signals), None
+    bookkeeper = bookkeeper or Bookkeeper()
+    journal = _Journal(engines, signals, bookkeeper)
+    error = None
     try:
-        leases = _acquire_free(engines, requests)
+        leases = bookkeeper.acquire(engines, requests)
         held = [replace(request, lease=leases[request.name]) for request in requests if request.name in leases]
         if parallel > 1:
             _run_in_threads(engines, held, signals, journal, parallel)
@@ -65,14 +92,15 @@ def run_all(engines: Engines, requests: Sequence[RunRequest], signals: Signals, 
         signals.defer()
         error = requests[0].as_error(caught)
     results = journal.close(requests, error)
-    return _summarize(results) if error is None else RunSummary(error.exit_code, error.to_dict(), results)
+    return summarize(results) if error is None else RunSummary(error.exit_code, error.to_dict(), results)
 
 
 class _Journal:
     """The finished runs, and which of them are still to be recorded. Threads may share it."""
 
-    def __init__(self, engines: Engines, signals: Signals) -> None:
+    def __init__(self, engines: Engines, signals: Signals, bookkeeper: Bookkeeper) -> None:
         self._engines, self._signals = engines, signals
+        self._bookkeeper = bookkeeper
         self._results: dict[str, Run] = {}
         self._pending: list[Run] = []
         self._flushed = time.monotonic()
@@ -90,7 +118,8 @@ class _Journal:
     def flush(self) -> None:
         with self._lock:
             if self._pending:
-                self._results |= {run.topic: run for run in record(self._engines, self._pending, self._signals)}
+                recorded = self._bookkeeper.record(self._engines, self._pending, self._signals)
+                self._results |= {run.topic: run for run in recorded}
             self._pending, self._flushed = [], time.monotonic()
 
     def close(self, requests: Sequence[RunRequest], error: LakelogError | None) -> list[Run]:
@@ -104,17 +133,6 @@ class _Journal:
                 ]
             self.flush()
             return [self._results[request.name] for request in requests]
-
-
-def _acquire_free(engines: Engines, requests: Sequence[RunRequest]) -> dict[str, lease.Lease]:
-    """Acquire the leases of the topics that exist and are free. The runs of the others report why they are not."""
-    lake = engines.cheapest
-    with contextlib.suppress(LakelogError):
-        existing = lake.topics()
-        run_ids = {request.name: request.run for request in requests if request.name in existing}
-        leases = lease.acquire_free(lake, run_ids) if run_ids else {}
-        return {name: held for name, held in leases.items() if held.run == run_ids[name]}
-    return {}
 
 
 def _run_in_this_thread(engines: Engines, request: RunRequest, signals: Signals, journal: _Journal) -> None:
@@ -163,7 +181,8 @@ def _run_in_threads(
         raise failures[0]
 
 
-def _summarize(runs: list[Run]) -> RunSummary:
+def summarize(runs: list[Run]) -> RunSummary:
+    """Combine reports under the exit code of the most serious failure."""
     failed = [result for result in runs if result.error is not None]
     if not failed:
         return RunSummary(0, None, runs)

@@ -7,16 +7,20 @@ import math
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from datetime import timedelta
 from functools import partial
 from os import PathLike
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.lake import Lake, system_clock
 from lakelog.api.topic import Topic
 from lakelog.errors import InvalidRequest, LakelogError, TopicNotFound
 from lakelog.job import report_files, runs
+from lakelog.job.alerts import Alerts
+from lakelog.job.cycles import Cycle
 from lakelog.job.engines import Engines, open_native
 from lakelog.job.interrupt import Interrupted, Signals
+from lakelog.job.lease import get_session
 from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.job.run import QUIET, RunRequest, Watcher, build_unstarted, execute, record, write_files
 from lakelog.job.run_all import RunSummary, run_all
@@ -54,6 +58,7 @@ class RunOptions:
         keep: How long to keep those snapshots.
         root: The lake root to report if the settings cannot be read.
         database: Instead of every topic, run those of this database.
+        every: Repeat the run at this interval, such as ``10 seconds``, until it is stopped.
     """
 
     topic: str | None = None
@@ -66,6 +71,15 @@ class RunOptions:
     keep: str | None = None
     root: str = ""
     database: str | None = None
+    every: str | timedelta | None = None
+
+
+class PreparedRun(NamedTuple):
+    """The lake, the run of each topic, and the plans of the databases that feed some of them."""
+
+    engines: Engines
+    requests: list[RunRequest]
+    plans: list[DatabasePlan]
 
 
 class Caller:
@@ -98,6 +112,13 @@ class Caller:
         """Show a warning about the configuration."""
         sys.stderr.write(f"Warning: {text}\n")
 
+    def show_cycle(self, cycle: Cycle) -> None:
+        """Show a cycle of a continuous run that did something."""
+
+    def should_stop(self) -> bool:
+        """Return whether a continuous run should end. This is asked between cycles."""
+        return False
+
 
 def start_run(
     load_settings: Callable[[], Settings],
@@ -115,54 +136,84 @@ def start_run(
         lake: A lake to use instead of the one in the settings.
 
     Returns:
-        The topic's report, or the summary of all. A run that fails or cannot start returns one too.
+        The topic's report, or the summary of all. A run that fails or cannot start returns one too. With
+        ``options.every``, these are the last reports when the run is stopped.
     """
-    caller, settings = caller or Caller(), Settings(root=options.root)
+    caller = caller or Caller()
+    settings = Settings(root=options.root)
+    alerts = Alerts(caller.warn)
     result: Run | RunSummary
 
-    def explain_failure(topic: str | None, caught: BaseException) -> LakelogError:
-        if isinstance(caught, TopicNotFound) and not str(caught).endswith(advice := settings.suggest_apply(topic)):
-            caught.args = (f"{caught}{advice}",)
-        return fill_topic_in_error(caller.convert_error(caught), topic)
+    def read_settings() -> Settings:
+        return load_settings() if lake is None else replace(load_settings(), root=lake.root)
 
     try:
-        settings = load_settings() if lake is None else replace(load_settings(), root=lake.root)
-        sources, wait_ms = _validate(settings, options)
-        caller.check(settings, [] if options.topic is None else [options.topic])
-        if options.directories or options.topic in settings.topics:
-            settings = replace(settings, databases={})
-        engines = _open_engines(settings, sources, caller) if lake is None else Engines.of(lake)
-        plans: list[DatabasePlan] = []
-        if settings.databases:
-            settings, plans, engines = _prepare_databases(settings, engines, options.topic, caller)
-            sources |= {name: listed for name, listed in settings.sources.items() if name not in settings.topics}
-        for warning in settings.check_configured_topics(engines.cheapest) if options.topic else ():
-            caller.warn(warning)
-        requests = [
-            RunRequest(
-                name,
-                listed,
-                settings.lookup(name),
-                caller.watch(engines, name),
-                partial(explain_failure, name),
-                wait_ms,
-            )
-            for name, listed in sources.items()
-        ]
+        settings = read_settings()
+        if options.every is not None:
+            from lakelog.job.continuous import ContinuousRun
+
+            return ContinuousRun(read_settings, options, caller, lake).run()
+        engines, requests, plans = prepare_run(settings, options, caller, caller.warn, lake=lake)
+        alerts.recall(settings.webhook, engines.cheapest.root, get_session(engines.cheapest))
     except BaseException as caught:
         caller.signals.defer()
-        result = _report_failed_start(settings, options, explain_failure(options.topic, caught))
+        alerts.recall(settings.webhook, settings.root or "", None)
+        result = _report_failed_start(settings, options, _explain_failure(settings, caller, options.topic, caught))
     else:
         if options.topic is None:
             result = run_all(engines, requests, caller.signals, parallel=options.parallel)
-            result = _add_databases(result, plans, caller)
+            result = add_databases(result, plans, caller)
             if options.snapshot is not None and (result.error or {}).get("error") != Interrupted.name:
                 result = _snapshot_lake(engines, result, options.snapshot, options.keep, caller)
         else:
             (result,) = record(engines, [execute(engines, requests[0], caller.signals)], caller.signals)
     reports = list_runs(result)
     write_files(result, reports, options.report, options.metrics if reports else None)
+    alerts.send(settings.webhook, settings.root or "", reports, result.error)
     return result
+
+
+def prepare_run(
+    settings: Settings,
+    options: RunOptions,
+    caller: Caller,
+    warn: Callable[[str], None],
+    engines: Engines | None = None,
+    *,
+    lake: Lake | None = None,
+) -> PreparedRun:
+    """Check the options, open the lake unless ``engines`` has it, and create the topics of new database tables."""
+    sources, wait_ms = _validate(settings, options)
+    caller.check(settings, [] if options.topic is None else [options.topic])
+    if options.directories or options.topic in settings.topics:
+        settings = replace(settings, databases={})
+    if engines is None and lake is not None:
+        engines = Engines.of(lake)
+    engines = engines or _open_engines(settings, sources, caller, is_repeated=options.every is not None)
+    plans: list[DatabasePlan] = []
+    if settings.databases:
+        settings, plans, engines = _prepare_databases(settings, engines, options.topic, caller, warn)
+        sources |= {name: listed for name, listed in settings.sources.items() if name not in settings.topics}
+    for warning in settings.check_configured_topics(engines.cheapest) if options.topic else ():
+        warn(warning)
+    requests = [
+        RunRequest(
+            name=name,
+            sources=listed,
+            lookup=settings.lookup(name),
+            watcher=caller.watch(engines, name),
+            as_error=partial(_explain_failure, settings, caller, name),
+            wait_ms=wait_ms,
+        )
+        for name, listed in sources.items()
+    ]
+    return PreparedRun(engines, requests, plans)
+
+
+def _explain_failure(settings: Settings, caller: Caller, topic: str | None, caught: BaseException) -> LakelogError:
+    if isinstance(caught, TopicNotFound) and not str(caught).endswith(advice := settings.suggest_apply(topic)):
+        caught.args = (f"{caught}{advice}",)
+    return fill_topic_in_error(caller.convert_error(caught), topic)
 
 
 def list_runs(result: Run | RunSummary) -> list[Run]:
@@ -182,6 +233,15 @@ def _validate(settings: Settings, options: RunOptions) -> tuple[dict[str, Sequen
     report_files.require_writable(choose_hint("The metrics file", "--metrics-file"), options.metrics)
     if not is_int(options.parallel) or options.parallel < 1:
         raise InvalidRequest(f"{choose_hint('parallel=', '--parallel ')}{options.parallel!r}: must be 1 or more.")
+    if options.every is not None and options.snapshot is not None:
+        raise InvalidRequest(
+            "--snapshot cannot be combined with --every, because a name is taken only once. Set"
+            " max.snapshot.interval.ms for automatic snapshots."
+        )
+    if options.every is not None and options.wait is not None:
+        raise InvalidRequest(
+            "--wait cannot be combined with --every, which retries a busy topic anyway. Remove --wait."
+        )
     if options.snapshot is None and options.keep is not None:
         raise InvalidRequest("--keep requires --snapshot NAME.")
     if options.snapshot is not None:
@@ -193,7 +253,7 @@ def _validate(settings: Settings, options: RunOptions) -> tuple[dict[str, Sequen
 
 
 def _prepare_databases(
-    settings: Settings, engines: Engines, topic: str | None, caller: Caller
+    settings: Settings, engines: Engines, topic: str | None, caller: Caller, warn: Callable[[str], None]
 ) -> tuple[Settings, list[DatabasePlan], Engines]:
     """Create the topics of new tables, and add the sources of the databases' topics to the settings."""
     from lakelog.job.databases import prepare_databases
@@ -201,12 +261,12 @@ def _prepare_databases(
     settings, plans = prepare_databases(settings, engines, None if topic is None else [topic], caller.inform)
     for plan in plans:
         for warning in plan.build_report().list_warnings():
-            caller.warn(warning)
+            warn(warning)
     # The lake may have just been created.
     return settings, plans, engines if engines.native is not None else Engines.of(engines.start_spark())
 
 
-def _add_databases(summary: RunSummary, plans: Sequence[DatabasePlan], caller: Caller) -> RunSummary:
+def add_databases(summary: RunSummary, plans: Sequence[DatabasePlan], caller: Caller) -> RunSummary:
     """Add the databases' reports. One that could not be read fails the run, even if it has no topic yet."""
     error = next((plan.error for plan in plans if plan.error is not None), None)
     if error is not None and summary.error is None:
@@ -214,7 +274,9 @@ def _add_databases(summary: RunSummary, plans: Sequence[DatabasePlan], caller: C
     return replace(summary, databases=[plan.build_report() for plan in plans])
 
 
-def _open_engines(settings: Settings, sources: Mapping[str, Sequence[Source]], caller: Caller) -> Engines:
+def _open_engines(
+    settings: Settings, sources: Mapping[str, Sequence[Source]], caller: Caller, *, is_repeated: bool
+) -> Engines:
     """Open the lake without Spark if this process has no session yet and the lake is local, and otherwise on Spark."""
     settings = settings.with_sources([source for listed in sources.values() for source in listed])
     settings = settings.with_sources(settings.list_streams())
@@ -225,7 +287,7 @@ def _open_engines(settings: Settings, sources: Mapping[str, Sequence[Source]], c
     if native is None:
         return Engines.of(caller.open_lake(settings))
     # The shell keeps its session for later commands.
-    is_last = caller.signals.ends_session
+    is_last = caller.signals.ends_session and not is_repeated
     return Engines(
         native,
         lambda: caller.open_lake(replace(settings, brief=is_last and _is_little_work(native, settings, sources))),

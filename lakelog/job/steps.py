@@ -19,7 +19,7 @@ from lakelog.api import cleaning, publishing, snapshots
 from lakelog.api.merge import confirm_merged
 from lakelog.api.topic import Topic
 from lakelog.errors import Conflict, Damaged, LakelogError, NotReady
-from lakelog.metadata.progress import COUNTS
+from lakelog.metadata.progress import COUNTS, read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import DONE, FAILED, NOTHING, SKIPPED, Cleaned, Merged
 from lakelog.publishing import target
@@ -64,7 +64,7 @@ class RunContext:
         is_unchanged: Whether that run left nothing to do, and neither the tables nor the settings have changed since.
         schedule: What this run passes on to the next; see `Run.schedule`.
         checked: The versions of bronze and silver at which nothing was left to merge or clean.
-        audited: The version of the latest table that this run audited.
+        audited: The version of the latest table that this run audited, or the previous cycle of a continuous run.
     """
 
     reader: Topic
@@ -257,7 +257,10 @@ def is_due(plan: Cleaned) -> bool:
 def check(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     """Audit the latest table if the topic has a table suite."""
     if suite_loader.load_gate_suite(work.reader.log, "table") is None:
+        work.audited = None
         return StepResult(SKIPPED, why="the topic has no table suite (quality.suites)")
+    if work.audited is not None and work.audited == work.inspect(lambda topic: read_progress(topic.log).version):
+        return StepResult(NOTHING, why="this version has passed its audit")
     verdict = work.topic.check()
     work.audited = verdict.version
     error = findings.build_audit_error(verdict)

@@ -1381,6 +1381,11 @@ class Run(Result):
     backlog: list[dict[str, Any]] = field(default_factory=list)
     max_staleness_ms: int | None = None
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether the run succeeded and no step had anything to do."""
+        return self.error is None and all(step.outcome in (NOTHING, SKIPPED) for step in self.steps)
+
     def step(self, name: str) -> Step | None:
         """Return a step by name, or None if the run did not reach it."""
         return next((step for step in self.steps if step.step == name), None)

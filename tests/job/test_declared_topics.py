@@ -194,7 +194,7 @@ def test_signal_stops_parallel_topics(toml, monkeypatch, capsys, clock, receiver
     toml.write_text('root = "./lake"\n[topics.a]\n[topics.b]\n[topics.c]\n')
     monkeypatch.setattr(Settings, "open_lake", lambda self: fake_lake(self.root, clock))
     monkeypatch.setattr("lakelog.job.run._run_steps", run_steps)
-    monkeypatch.setattr("lakelog.job.run_all._acquire_free", lambda engines, requests: dict.fromkeys("abc"))
+    monkeypatch.setattr("lakelog.job.run_all.Bookkeeper.acquire", lambda self, engines, requests: dict.fromkeys("abc"))
     assert run.main(["--all", "--parallel", "2"]) == 143
     assert [item["outcome"] for item in json.loads(capsys.readouterr().out)["runs"]] == ["interrupted"] * 3
     assert sorted(started) == ["a", "b"]

@@ -6,7 +6,7 @@ import contextlib
 import os
 import sys
 import traceback
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from lakelog.api.lake import Lake
 from lakelog.cli.console import output, reports, root
@@ -14,6 +14,7 @@ from lakelog.cli.console.context import CommandContext
 from lakelog.cli.console.failure import convert_failure
 from lakelog.cli.console.progress import show_progress
 from lakelog.errors import LakelogError
+from lakelog.job.cycles import Cycle
 from lakelog.job.engines import Engines
 from lakelog.job.run import QUIET, Watcher
 from lakelog.job.settings import Settings
@@ -66,6 +67,16 @@ class TerminalCaller(Caller):
         """Print a warning."""
         output.print_message(f"Warning: {text}")
 
+    def show_cycle(self, cycle: Cycle) -> None:
+        """Print one line, and the cycle's warnings and errors."""
+        line = cycle.to_json() if self.call.json else "" if self.quiet else cycle.describe()
+        if line:
+            _print_progress(output.print_line, line)
+        for report in cycle.runs:
+            reports.print_run_warnings(report)
+        for name, message in cycle.list_errors():
+            output.print_error(name, message)
+
     def watch(self, engines: Engines, topic: str) -> Watcher:
         """Show a progress bar, and print a line per step (to stderr with ``--json``)."""
         print_step = output.print_message if self.call.json else output.print_line
@@ -82,11 +93,15 @@ class TerminalCaller(Caller):
         def after(step: Step) -> None:
             if self.terse and step.outcome in (NOTHING, SKIPPED):
                 return
-            try:
-                print_step(reports.format_step(topic, step))
-                sys.stdout.flush()
-            except BrokenPipeError:
-                # A closed pipe (`lakelog run orders | head -1`) must not stop the run.
-                sys.stdout = open(os.devnull, "w")
+            _print_progress(print_step, reports.format_step(topic, step))
 
         return QUIET if self.quiet else Watcher(during if self.bars else QUIET.during, after, output.print_message)
+
+
+def _print_progress(print_line: Callable[[str], None], text: str) -> None:
+    try:
+        print_line(text)
+        sys.stdout.flush()
+    except BrokenPipeError:
+        # A closed pipe (`lakelog run orders | head -1`) must not stop the run.
+        sys.stdout = open(os.devnull, "w")

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from lakelog.cli.console import output
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, TopicNotFound
+from lakelog.job.backlog import describe_backlog
+from lakelog.job.freshness import KILLED, Freshness
 from lakelog.job.placeholders import fill_topic_in_error
-from lakelog.model.results import BROKEN, FAILED
+from lakelog.model.results import BROKEN, FAILED, INTERRUPTED
 from lakelog.model.text import format_count, format_size
 
 if TYPE_CHECKING:
@@ -19,9 +20,23 @@ if TYPE_CHECKING:
     from lakelog.model.results import CleaningStatus, PublishedStatus, TopicStatus
 
 T = TypeVar("T")
-COLUMNS = ("topic", "live", "tombstones", "records", "unmerged", "waiting", "version", "state")
+COLUMNS = (
+    "topic",
+    "last success",
+    "backlog",
+    "unmerged",
+    "waiting",
+    "unpublished",
+    "live",
+    "tombstones",
+    "records",
+    "version",
+    "state",
+)
+RUN_COLUMNS = ("last success", "backlog", "unpublished")
 # The order in which columns are left out if the table is wider than the terminal.
-OPTIONAL_COLUMNS = ("records", "tombstones", "waiting", "version", "live")
+DETAIL_COLUMNS = ("records", "tombstones", "version", "waiting", "live")
+OPTIONAL_COLUMNS = (*DETAIL_COLUMNS, "unpublished")
 
 
 @dataclass(frozen=True)
@@ -64,35 +79,27 @@ def read_each_topic(
     return results
 
 
-def read_failed_runs(lake: Lake) -> dict[str, str]:
-    """Return the error message of each topic whose last run failed."""
-    from lakelog.job import lease, runs
-    from lakelog.storage.reader import open_table
-
-    with contextlib.suppress(LakelogError):
-        table = open_table(lease.get_session(lake), runs.get_runs_table(lake.root))
-        reports = {name: held.report for name, held in lease.read_latest(table, lake.topics()).items()}
-        return {name: report["error"]["message"] for name, report in reports.items() if report.get("outcome") == FAILED}
-    return {}
-
-
 def print_status(
-    topics: Sequence[TopicStatus | TopicFailure], *, details: bool = True, failed: Mapping[str, str] | None = None
+    topics: Sequence[TopicStatus | TopicFailure],
+    *,
+    details: bool = True,
+    freshness: Mapping[str, Freshness] | None = None,
 ) -> None:
-    """Print one line per topic, optionally followed by each topic's details. Problems go to stderr.
-
-    ``failed`` is the result of `read_failed_runs`.
-    """
-    failed = failed or {}
-    rows = [_build_status_row(topic, topic.topic in failed) for topic in topics]
-    widths = {name: max(len(str(cell)) for cell in (name, *(row[name] for row in rows))) for name in COLUMNS}
+    """Print one line per topic, optionally followed by each topic's details. Problems go to stderr."""
+    freshness = freshness or {}
+    rows = [_build_status_row(topic, freshness.get(topic.topic)) for topic in topics]
+    # A lake without runs or published tables needs no columns for them.
+    columns = [name for name in COLUMNS if name not in RUN_COLUMNS or any(row[name] != "-" for row in rows)]
+    widths = {name: max(len(str(cell)) for cell in (name, *(row[name] for row in rows))) for name in columns}
     for name in OPTIONAL_COLUMNS:
         if not output.fits_terminal(widths.values()):
-            del widths[name]
+            widths.pop(name, None)
     output.print_table(list(widths), [[row[name] for name in widths] for row in rows])
-    if omitted := [name for name in COLUMNS if name not in widths]:
+    omitted = [name for name in columns if name not in widths]
+    # Next to the columns about runs, a terminal seldom has room for all counts. A topic's details then show them.
+    if omitted and not (set(RUN_COLUMNS) & set(widths) and set(omitted) <= set(DETAIL_COLUMNS)):
         output.print_message(f"Left out for lack of width: {', '.join(omitted)}. Use --json for all columns.")
-    for topic in topics:
+    for topic, row in zip(topics, rows, strict=True):
         if isinstance(topic, TopicFailure):
             output.print_error(topic.error.name, topic.error)
             continue
@@ -108,13 +115,13 @@ def print_status(
             )
         if not details:
             continue
-        output.print_line(f"{topic.topic}: rule {topic.rule}, epoch {topic.epoch}, log {_describe_offsets(topic)}.")
-        if topic.topic in failed:
-            output.print_line(
-                f"{topic.topic}: the last run failed: {failed[topic.topic].removeprefix(f'{topic.topic}: ')}"
-            )
+        for sentence in describe_freshness(topic.topic, freshness.get(topic.topic)):
+            output.print_line(f"{topic.topic}: {sentence}")
         if topic.published is not None:
             output.print_line(f"{topic.topic}: {describe_published(topic.published)}.")
+        if hidden := [f"{name} {row[name]}" for name in omitted if row[name] != "-"]:
+            output.print_line(f"{topic.topic}: {', '.join(hidden)}.")
+        output.print_line(f"{topic.topic}: rule {topic.rule}, epoch {topic.epoch}, log {_describe_offsets(topic)}.")
         if topic.last_verdict is not None:
             verdict, good = topic.last_verdict, topic.good_version
             version = "" if verdict["version"] is None else f" (version {verdict['version']})"
@@ -131,12 +138,34 @@ def print_status(
             output.print_line(f"{topic.topic}: {describe_cleaning(topic.cleaning)}.")
 
 
+def describe_freshness(topic: str, freshness: Freshness | None) -> list[str]:
+    """Describe a topic's last runs, and each source that has something to load."""
+    if freshness is None:
+        return []
+    sentences = []
+    if freshness.last_outcome == KILLED:
+        sentences.append("the last run was killed. The next run continues where it stopped.")
+    elif freshness.last_outcome == FAILED:
+        sentences.append(f"the last run failed: {str(freshness.last_error).removeprefix(f'{topic}: ')}")
+    if freshness.last_outcome is not None or freshness.running or freshness.stale:
+        age_ms = freshness.last_success_age_ms
+        success = "no run has succeeded" if age_ms is None else f"a run last succeeded {format_last_success(freshness)}"
+        limit = f"; max.staleness.ms allows {output.format_duration(freshness.max_staleness_ms)}"
+        sentences.append(
+            f"{success}{limit if freshness.stale else ''}{'; one is active' if freshness.running else ''}."
+        )
+    for entry in freshness.backlog:
+        if entry["count"]:
+            sentences.append(f"the source {entry['source']} has {format_count(entry['count'], entry['unit'])} to load.")
+    return sentences
+
+
 def describe_published(published: PublishedStatus) -> str:
     """Describe how far the published table is behind."""
     records, age = published.unpublished_records, published.unpublished_age_ms
     behind = f"is {format_count(records, 'record')} behind" if records else "is behind"
     states = {
-        "current": "is up to date",
+        "current": "matches the latest table",
         "behind": behind + ("" if age is None else f", for {output.format_duration(age)}"),
         "changed": "was changed by another writer",
         "unpublished": "awaits its first publish",
@@ -166,28 +195,61 @@ def _describe_offsets(topic: TopicStatus) -> str:
     return ", ".join(ends[:4]) + (", …" if len(ends) > 4 else "")
 
 
-def _describe_state(topic: TopicStatus, run_failed: bool) -> str:
+def describe_state(topic: TopicStatus, freshness: Freshness | None) -> str:
     """Return the most urgent thing to know about a topic."""
+    freshness = freshness or Freshness()
+    published = None if topic.published is None else topic.published.state
     if topic.intent is not None:
         return f"{topic.intent} pending"
     if topic.last_verdict is not None and topic.last_verdict["outcome"] in (FAILED, BROKEN):
         return f"check {topic.last_verdict['outcome']}"
-    if run_failed:
-        return "run failed"
-    flags = {"changed": "published table changed", "behind": "publish due", "unpublished": "publish due"}
-    return flags.get(topic.published.state, "ok") if topic.published else "ok"
+    if freshness.last_outcome in (FAILED, KILLED):
+        return f"run {freshness.last_outcome}"
+    if freshness.stale:
+        return "stale"
+    if published == "changed":
+        return "published table changed"
+    if freshness.last_outcome == INTERRUPTED and not freshness.running:
+        return "run interrupted"
+    if published in ("behind", "unpublished"):
+        return "publish due"
+    if any(entry["count"] for entry in freshness.backlog):
+        return "loading" if freshness.running else "load due"
+    return "ok"
 
 
-def _build_status_row(topic: TopicStatus | TopicFailure, run_failed: bool) -> dict[str, Any]:
+def format_last_success(freshness: Freshness | None) -> str:
+    """Format the age of the last successful run for a table cell."""
+    if freshness is None or freshness.last_outcome is None:
+        return "-"
+    age_ms = freshness.last_success_age_ms
+    return "never" if age_ms is None else f"{output.format_duration(age_ms)} ago"
+
+
+def format_unpublished(published: PublishedStatus | None) -> str:
+    """Format the published table's lag for a table cell. After a revert it has an age, but no records."""
+    if published is None:
+        return "-"
+    if published.state in ("current", "unknown"):
+        return "0" if published.state == "current" else "unknown"
+    lag = f"{published.unpublished_records:,}" if published.unpublished_records else "changes"
+    age_ms = published.unpublished_age_ms
+    return lag if age_ms is None else f"{lag} for {output.format_duration(age_ms)}"
+
+
+def _build_status_row(topic: TopicStatus | TopicFailure, freshness: Freshness | None) -> dict[str, Any]:
     if isinstance(topic, TopicFailure):
         return {**dict.fromkeys(COLUMNS, "-"), "topic": topic.topic, "state": topic.error.name}
     return {
         "topic": topic.topic,
+        "last success": format_last_success(freshness),
+        "backlog": describe_backlog(freshness.backlog if freshness else ()),
+        "unmerged": topic.unmerged_records,
+        "waiting": output.format_duration(topic.unmerged_age_ms),
+        "unpublished": format_unpublished(topic.published),
         "live": topic.live,
         "tombstones": topic.tombstones,
         "records": topic.records,
-        "unmerged": topic.unmerged_records,
-        "waiting": output.format_duration(topic.unmerged_age_ms),
         "version": topic.silver_version,
-        "state": _describe_state(topic, run_failed),
+        "state": describe_state(topic, freshness),
     }

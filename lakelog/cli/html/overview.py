@@ -14,6 +14,7 @@ from lakelog.api.topic import Topic
 from lakelog.cli.html import activity, growth
 from lakelog.cli.html.growth import Series
 from lakelog.errors import LakelogError, NotFound
+from lakelog.job.freshness import Freshness
 from lakelog.model.loads import Load
 from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.results import TopicStatus
@@ -77,6 +78,7 @@ class TopicView:
     loads: list[Load] = field(default_factory=list)
     corrections: list[activity.Correction] = field(default_factory=list)
     quarantined: list[dict[str, Any]] = field(default_factory=list)
+    freshness: Freshness | None = None
 
     @property
     def oldest_first(self) -> list[dict[str, Any]]:
@@ -93,14 +95,15 @@ class Overview:
     topics: list[TopicView]
 
 
-def read_overview(lake: Lake, statuses: Mapping[str, TopicStatus | LakelogError]) -> Overview:
+def read_overview(
+    lake: Lake, statuses: Mapping[str, TopicStatus | LakelogError], freshness: Mapping[str, Freshness] | None = None
+) -> Overview:
     """Read the page's data, given each topic's status or the error that reading it raised."""
     now = lake.clock()
-    return Overview(
-        lake.root,
-        growth.from_epoch_ms(now),
-        [_read_topic(lake, name, status, now) for name, status in statuses.items()],
-    )
+    topics = [_read_topic(lake, name, status, now) for name, status in statuses.items()]
+    for view in topics:
+        view.freshness = (freshness or {}).get(view.name)
+    return Overview(lake.root, growth.from_epoch_ms(now), topics)
 
 
 def _read_topic(lake: Lake, name: str, status: TopicStatus | LakelogError, now: int) -> TopicView:

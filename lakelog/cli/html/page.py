@@ -15,10 +15,13 @@ from lakelog.cli.html import charts, growth
 from lakelog.cli.html.overview import Overview, TopicView
 from lakelog.errors import InvalidRequest
 from lakelog.job import report_files
+from lakelog.job.backlog import describe_backlog
 from lakelog.model.text import format_count, format_size
 
 # The limits for the rows of a table and for the bars of the runs chart.
 MAX_ROWS, MAX_BARS = 20, 40
+# The style of a state's badge. All other states are shown as failures.
+STATE_STYLES = {"ok": "done", "loading": "accepted", "load due": "due", "publish due": "due", "run interrupted": "due"}
 
 
 @dataclass(frozen=True)
@@ -54,7 +57,14 @@ def _create_environment() -> jinja2.Environment:
         lstrip_blocks=True,
         keep_trailing_newline=True,
     )
-    environment.globals.update(max_rows=MAX_ROWS, draw_charts=_draw_charts, draw_snapshots=_draw_snapshots)
+    environment.globals.update(
+        max_rows=MAX_ROWS,
+        draw_charts=_draw_charts,
+        draw_snapshots=_draw_snapshots,
+        describe_state=status.describe_state,
+        describe_freshness=status.describe_freshness,
+        state_styles=STATE_STYLES,
+    )
     environment.filters.update(
         integer="{:,}".format,
         percent=charts.format_percent,
@@ -67,6 +77,10 @@ def _create_environment() -> jinja2.Environment:
         start_time=growth.get_start_time,
         end_time=growth.get_end_time,
         cleaning_summary=status.describe_cleaning,
+        published_summary=status.describe_published,
+        last_success=status.format_last_success,
+        unpublished=status.format_unpublished,
+        backlog=describe_backlog,
     )
     return environment
 
@@ -109,7 +123,8 @@ def _draw_charts(topic: TopicView) -> list[Chart]:
     ]
     drawn = []
     for title, caption, series, formatter, y_max in definitions:
-        if any(series.values()):
+        # A chart that stays at zero says nothing.
+        if any(value for points in series.values() for _, value in points):
             svg = charts.draw_lines(
                 series, alt_text=f"{topic.name}, {title}: {caption}", formatter=formatter, y_max=y_max
             )

@@ -1,0 +1,91 @@
+"""Keep leases between the cycles of a continuous run, so that an idle cycle commits nothing.
+
+A lease belongs to the topic's next recorded run. An idle cycle uses it and keeps its report in memory. A cycle that did
+something is recorded like any run, which releases the lease, and the next lease is acquired at once.
+"""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+
+from lakelog.job.engines import Engines
+from lakelog.job.interrupt import Signals
+from lakelog.job.lease import Lease
+from lakelog.job.run import RunRequest
+from lakelog.job.run_all import Bookkeeper
+from lakelog.model.results import Run
+
+# Shorter than the lease of a single run, so that another machine soon takes over from a killed process.
+LEASE_MS = 5 * 60_000
+# An idle topic is recorded this often, which renews its lease and tells `status` that the process is alive.
+IDLE_RECORD_MS = 2 * 60_000
+
+
+class HeldLeases(Bookkeeper):
+    """The leases of a process that runs its topics every ``interval_ms``."""
+
+    def __init__(self, interval_ms: int) -> None:
+        self._interval_ms = interval_ms
+        self._leases: dict[str, Lease] = {}
+        # An id is used until it has been recorded. After a failed write, its lease is therefore still ours.
+        self._run_ids: dict[str, str] = {}
+        self._reports: dict[str, Run] = {}
+
+    def adapt(self, request: RunRequest) -> RunRequest:
+        """Return a request for the topic's next run."""
+        run_id = self._run_ids.setdefault(request.name, uuid.uuid4().hex)
+        return replace(request, run=run_id, lease_ms=LEASE_MS)
+
+    def acquire(self, engines: Engines, requests: Sequence[RunRequest]) -> dict[str, Lease]:
+        """Acquire the leases that are not held yet, and return those of all requests that have one."""
+        if missing := [request for request in requests if request.name not in self._leases]:
+            self._leases |= super().acquire(engines, missing)
+        return {request.name: self._leases[request.name] for request in requests if request.name in self._leases}
+
+    def record(self, engines: Engines, results: Sequence[Run], signals: Signals) -> list[Run]:
+        """Record the runs that did something, and the idle ones that are due."""
+        now = engines.cheapest.clock()
+        # Idle topics are recorded together, in one commit.
+        is_idle_due = any(self._is_due(result, now) for result in results if result.is_idle)
+        due = [result for result in results if is_idle_due or not result.is_idle]
+        recorded = {result.topic: result for result in self._record(engines, due, signals)}
+        for result in results:
+            self._reports[result.topic] = recorded.get(result.topic, result)
+            if result.topic in self._leases:
+                self._leases[result.topic] = replace(self._leases[result.topic], report=result.to_dict())
+        return [self._reports[result.topic] for result in results]
+
+    def _is_due(self, result: Run, now: int) -> bool:
+        held = self._leases.get(result.topic)
+        # A first success, or one after a failure, changes what `status` shows.
+        if held is None or held.report.get("outcome") != result.outcome:
+            return True
+        period_ms = min(IDLE_RECORD_MS, (result.max_staleness_ms or 2 * IDLE_RECORD_MS) // 2)
+        return not held.since <= now < held.since + period_ms - self._interval_ms
+
+    def _record(self, engines: Engines, results: Sequence[Run], signals: Signals) -> list[Run]:
+        recorded = super().record(engines, results, signals) if results else []
+        for result in recorded:
+            self._leases.pop(result.topic, None)
+            if result.recorded is True:
+                self._run_ids.pop(result.topic, None)
+        return recorded
+
+    def hold(self, engines: Engines, requests: Sequence[RunRequest]) -> None:
+        """Acquire the leases for the next cycle, unless that cycle will be recorded anyway."""
+        if self._interval_ms < IDLE_RECORD_MS:
+            self.acquire(engines, [self.adapt(request) for request in requests])
+
+    def release(self, engines: Engines, signals: Signals, *, keep: Collection[str] = ()) -> None:
+        """Release all leases but those to ``keep``, by recording each topic's last report under its lease."""
+        reports = []
+        for topic, held in self._leases.items():
+            if topic not in keep and (last := self._reports.get(topic)) is not None:
+                if last.run != held.run:
+                    # Its work has been recorded. Without steps, the next run cannot rely on its findings.
+                    schedule = {name: value for name, value in last.schedule.items() if name != "idle_until"}
+                    last = replace(last, steps=[], counts={}, octets={}, retries=[], seconds=0.0, schedule=schedule)
+                reports.append(replace(last, run=held.run, lease=held.number, recorded=True))
+        self._record(engines, reports, signals)

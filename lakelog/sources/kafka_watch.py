@@ -1,0 +1,164 @@
+"""Ask a Kafka broker for its end offsets without Spark, which takes a streaming query for that.
+
+Continuous runs use this to skip idle cycles, and ``status`` to show the backlog. It needs confluent-kafka, and options
+that mean the same to that client as to Kafka's Java client. Messages are always read by Spark.
+"""
+
+from __future__ import annotations
+
+import functools
+import importlib.util
+import json
+import re
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, fields
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import Conflict
+from lakelog.log import ledger
+from lakelog.metadata.tail import read_log_end
+from lakelog.model.results import Taken
+from lakelog.sources import offsets, secrets
+from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.protocol import ProgressCallback, ignore_progress
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+    from lakelog.api.topic import Topic
+
+TIMEOUT_SECONDS = 5.0
+# A broker that has never answered may be reachable only from Spark's cluster, so it is left alone for this long.
+PAUSE_SECONDS = 600.0
+# The options that both clients share, and the prefixes of those that decide how to connect.
+SHARED_OPTIONS = ("security.protocol", "sasl.mechanism", "client.id", "isolation.level")
+CONNECTION_PREFIXES = ("security.", "sasl.", "ssl.")
+PASSWORD_LOGIN = re.compile(
+    r'\S+\.(?:Plain|Scram)LoginModule\s+required\s+username="([^"\\]*)"\s+password="([^"\\]*)"\s*;\s*'
+)
+
+
+def translate_options(options: Mapping[str, str]) -> dict[str, str] | None:
+    """Translate a source's options for confluent-kafka. Return None if one has no equivalent, such as a trust store."""
+    translated = {}
+    for option, value in options.items():
+        name = option.removeprefix("kafka.")
+        if name in SHARED_OPTIONS:
+            translated[name] = value
+        elif name == "sasl.jaas.config" and (login := PASSWORD_LOGIN.fullmatch(value)):
+            translated |= {"sasl.username": login[1], "sasl.password": login[2]}
+        elif name.startswith(CONNECTION_PREFIXES):
+            return None
+    return translated
+
+
+class _Client:
+    """A connection to a Kafka cluster that stays open.
+
+    Attributes:
+        is_down: Whether the cluster answered earlier, but could not be reached the last time.
+    """
+
+    def __init__(self, settings: Mapping[str, str]) -> None:
+        self._settings = {name: value for name, value in settings.items() if name != "isolation.level"}
+        self._reads_committed = settings.get("isolation.level", "read_committed") == "read_committed"
+        self._admin: Any = None
+        self._has_answered = False
+        self._paused_until = 0.0
+        self.is_down = False
+
+    def fetch_end_offsets(self, topic: str) -> dict[int, int] | None:
+        """Return each partition's end offset, or None after any error. Spark's reader then reports the problem."""
+        from confluent_kafka import KafkaError, KafkaException
+
+        if time.monotonic() < self._paused_until:
+            return None
+        try:
+            ends = self._ask(topic)
+        except KafkaException as error:
+            is_unreachable = error.args[0].code() in (KafkaError._TRANSPORT, KafkaError._TIMED_OUT)
+            self.is_down = self._has_answered and is_unreachable
+            if not self._has_answered:
+                self._admin = None
+                self._paused_until = time.monotonic() + PAUSE_SECONDS
+            return None
+        self._has_answered = True
+        self.is_down = False
+        return ends
+
+    def _ask(self, topic: str) -> dict[int, int] | None:
+        from confluent_kafka import IsolationLevel, TopicPartition
+        from confluent_kafka.admin import AdminClient, OffsetSpec
+
+        if self._admin is None:
+            self._admin = AdminClient({**self._settings, "allow.auto.create.topics": False, "log_level": 0})
+        # Polling discards the client's queued errors.
+        self._admin.poll(0)
+        partitions = self._admin.list_topics(topic, timeout=TIMEOUT_SECONDS).topics[topic].partitions
+        if not partitions:
+            return None
+        answers = self._admin.list_offsets(
+            {TopicPartition(topic, index): OffsetSpec.latest() for index in partitions},
+            isolation_level=IsolationLevel.READ_COMMITTED if self._reads_committed else IsolationLevel.READ_UNCOMMITTED,
+            request_timeout=TIMEOUT_SECONDS,
+        )
+        return {partition.partition: answer.result().offset for partition, answer in answers.items()}
+
+
+@functools.lru_cache(maxsize=32)
+def _connect(settings: tuple[tuple[str, str], ...]) -> _Client:
+    return _Client(dict(settings))
+
+
+@dataclass(frozen=True)
+class WatchedKafkaSource(KafkaSource):
+    """A Kafka source that also contacts the broker from this process."""
+
+    @classmethod
+    def of(cls, source: KafkaSource) -> WatchedKafkaSource:
+        """Copy a source."""
+        return cls(**{field.name: getattr(source, field.name) for field in fields(source)})
+
+    def _find_client(self) -> _Client | None:
+        settings = translate_options(secrets.resolve_options(self.options, str(self)).options)
+        if settings is None or importlib.util.find_spec("confluent_kafka") is None:
+            return None
+        return _connect((("bootstrap.servers", self.bootstrap_servers), *sorted(settings.items())))
+
+    def fetch_end_offsets(self) -> dict[int, int] | None:
+        """Return each partition's end offset, or None if only Spark can tell."""
+        client = self._find_client()
+        return None if client is None else client.fetch_end_offsets(self.topic)
+
+    def is_down(self) -> bool:
+        """Return whether the broker answered earlier, but not the last time that it was asked."""
+        client = self._find_client()
+        return client is not None and client.is_down
+
+    def read_digest(self, spark: SparkSession | None) -> str | None:
+        """Return the end offsets as text."""
+        ends = self.fetch_end_offsets()
+        return None if ends is None else json.dumps(sorted(ends.items()))
+
+    def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
+        """Append the new messages. Fail at once if the broker is down, because Spark would keep trying for minutes."""
+        if self.is_down():
+            raise Conflict(
+                f"{self}: the broker is unreachable. Nothing was written. Check bootstrap_servers, or retry later.",
+                name="NETWORK_EXCEPTION",
+            )
+        return super().append(topic, on_progress)
+
+
+def read_position(topic: Topic, source: KafkaSource) -> dict[int, int]:
+    """Return the next offset to load by partition. It is empty before the first load."""
+    if not source.mirror:
+        return offsets.find_consumed_offsets(ledger.read_entries(topic.log, source.identity))
+    end = read_log_end(topic.log)
+    return end.ends() if any(tail.state.mirror is not None for tail in end.tails.values()) else {}
+
+
+def count_unread(position: Mapping[int, int], ends: Mapping[int, int]) -> int:
+    """Count the offsets after a position, as Kafka counts a consumer's lag: transaction markers are included."""
+    return sum(max(0, end - position.get(index, 0)) for index, end in ends.items())

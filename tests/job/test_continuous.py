@@ -1,0 +1,238 @@
+"""``run --every`` on topics that need no Spark: bookkeeping, backoff, reloading and signals."""
+
+import datetime
+import json
+import signal
+import subprocess
+import sys
+import time
+from types import SimpleNamespace
+
+import pytest
+
+from lakelog import InvalidRequest, Lake
+from lakelog.job import continuous, held_leases, runs
+from lakelog.job.continuous import ContinuousRun
+from lakelog.job.cycles import parse_interval_ms
+from lakelog.job.freshness import read_freshness
+from lakelog.job.settings import load
+from lakelog.job.start import Caller, RunOptions
+from tests.job.idle_lakes import PRICES, WEBHOOK, configure, count_commits, unpack
+from tests.job.webhooks import receive_alerts
+
+MISSING = '[topics.missing]\nsources = ["./in"]\n'
+
+
+class Loop(Caller):
+    """Drives a continuous run cycle by cycle, ten simulated seconds apart."""
+
+    def __init__(self, folder, monkeypatch):
+        super().__init__()
+        self.folder = folder
+        self.now = 10_000.0
+        self.cycles = []
+        self.messages = []
+        monkeypatch.setattr(continuous, "time", SimpleNamespace(monotonic=lambda: self.now, sleep=lambda seconds: None))
+        options = RunOptions(every="10 seconds", report=folder / "run.json", metrics=folder / "run.prom")
+        self.process = ContinuousRun(lambda: load(folder=folder, environment={}), options, self)
+
+    def advance(self, cycles=1):
+        for _ in range(cycles):
+            assert self.process.run_cycle() is None
+            self.now += 10
+
+    def read_report(self):
+        return json.loads((self.folder / "run.json").read_text())
+
+    def show_cycle(self, cycle):
+        self.cycles.append(cycle)
+
+    def inform(self, text):
+        self.messages.append(text)
+
+    def warn(self, text):
+        self.messages.append(text)
+
+
+@pytest.fixture
+def loop(tmp_path, monkeypatch):
+    started = Loop(unpack(tmp_path), monkeypatch)
+    started.advance()
+    started.messages.clear()
+    return started
+
+
+def read_prices(folder):
+    lake = Lake(folder / "lake")
+    return read_freshness(lake, [lake.topic("prices")], {})["prices"]
+
+
+@pytest.mark.parametrize(
+    ("text", "ms"),
+    [("10 seconds", 10_000), ("10s", 10_000), ("0.5 s", 500), ("1 Minute", 60_000), ("2h", 7_200_000)],
+)
+def test_intervals(text, ms):
+    assert parse_interval_ms(text) == ms
+    assert parse_interval_ms(datetime.timedelta(milliseconds=ms)) == ms
+
+
+@pytest.mark.parametrize("text", ["10", 10, "0 seconds", "-1s", "", "forever", "1 month", datetime.timedelta(0)])
+def test_invalid_intervals(text):
+    with pytest.raises(InvalidRequest, match="such as '10 seconds'"):
+        parse_interval_ms(text)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("--every 10", "--every '10': write a number of seconds"),
+        ("--every 10s --snapshot daily", "--snapshot cannot be combined with --every"),
+        ("--every 10s --wait '1 minute'", "--wait cannot be combined with --every"),
+    ],
+)
+def test_invalid_options_end_the_command(tmp_path, cli, arguments, message):
+    result = cli(f"run --all --config {unpack(tmp_path)}/lakelog.toml {arguments}")
+    assert result.code == 2
+    assert message in result.err
+
+
+def test_idle_cycles_commit_and_print_nothing(loop):
+    commits = count_commits(loop.folder)
+    loop.advance(5)
+    assert count_commits(loop.folder) == commits
+    assert loop.cycles == []
+    assert loop.messages == []
+
+
+def test_idle_cycles_keep_the_files_current(loop):
+    report = loop.read_report()
+    metrics = (loop.folder / "run.prom").read_text()
+    loop.advance()
+    assert loop.read_report()["runs"][0]["ended_at"] > report["runs"][0]["ended_at"]
+    assert (loop.folder / "run.prom").read_text() != metrics
+
+
+def test_idle_topic_is_recorded_when_its_lease_is_due(loop, monkeypatch):
+    before = read_prices(loop.folder)
+    monkeypatch.setattr(held_leases, "IDLE_RECORD_MS", 10_001)
+    loop.advance()
+    after = read_prices(loop.folder)
+    assert after.last_success_at > before.last_success_at
+    assert after.running
+
+
+def test_second_run_is_turned_away_between_cycles(loop, cli):
+    result = cli(f"run prices --config {loop.folder}/lakelog.toml")
+    assert result.code == 75
+    assert read_prices(loop.folder).last_outcome == "done"
+
+
+def test_failing_topic_backs_off_while_the_others_continue(loop):
+    configure(loop.folder, MISSING + PRICES)
+    ends = set()
+    for _ in range(16):
+        loop.advance()
+        ends.add(loop.read_report()["runs"][1]["ended_at"])
+    assert [cycle.retry_seconds["missing"] for cycle in loop.cycles] == [10, 20, 40, 80, 120]
+    assert len(ends) == 16
+    assert loop.read_report()["error"]["topics"] == ["missing"]
+
+
+def test_failure_and_recovery_are_shown_and_announced_once(loop, monkeypatch):
+    configure(loop.folder, PRICES + WEBHOOK)
+    with receive_alerts(monkeypatch) as receiver:
+        (loop.folder / "in").rmdir()
+        loop.advance(3)
+        assert read_prices(loop.folder).last_outcome == "failed"
+        (loop.folder / "in").mkdir()
+        loop.advance(3)
+    assert receiver.list_events() == [("prices", "failed"), ("prices", "recovered")]
+    assert loop.cycles[0].list_errors()[0][1].endswith("The next attempt is in 10 s.")
+    assert " prices: recovered (" in loop.cycles[-1].describe()
+    assert read_prices(loop.folder).last_outcome == "done"
+
+
+def test_corrected_configuration_is_tried_at_once(loop):
+    configure(loop.folder, PRICES.replace("./in", "./typo"))
+    loop.advance(4)
+    configure(loop.folder, PRICES)
+    loop.advance()
+    assert loop.cycles[-1].recovered == ["prices"]
+
+
+def test_invalid_configuration_is_reported_once_and_ignored(loop):
+    configure(loop.folder, "[topics")
+    loop.advance(3)
+    (message,) = loop.messages
+    assert "is not valid TOML" in message
+    assert message.endswith("The run continues with the previous settings.")
+    assert loop.read_report()["exit_code"] == 0
+
+
+def test_session_settings_need_a_restart(loop):
+    configure(loop.folder, PRICES + '[session]\nmemory = "8g"\n')
+    loop.advance(2)
+    (message,) = loop.messages
+    assert "take effect when the run is restarted" in message
+
+
+def test_removed_topic_is_released(loop):
+    configure(loop.folder, MISSING)
+    loop.advance()
+    assert not read_prices(loop.folder).running
+    assert [report["topic"] for report in loop.read_report()["runs"]] == ["missing"]
+
+
+def test_run_outlives_an_unreachable_lake(loop):
+    (loop.folder / "lake").rename(loop.folder / "away")
+    loop.advance()
+    assert loop.read_report()["exit_code"] != 0
+    (loop.folder / "away").rename(loop.folder / "lake")
+    loop.advance()
+    assert loop.cycles[-1].recovered == ["prices"]
+
+
+def test_lease_stays_ours_after_a_report_was_not_recorded(loop, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(runs, "record", lambda *arguments, **options: "the store is down")
+        (loop.folder / "in").rmdir()
+        loop.advance()
+    (loop.folder / "in").mkdir()
+    loop.advance()
+    assert loop.cycles[-1].recovered == ["prices"]
+
+
+def start_process(folder, entry, *arguments):
+    """Start a continuous run, and return once it has finished a cycle."""
+    code = f"import sys\nfrom {entry} import main\nsys.exit(main(sys.argv[1:]))"
+    command = [sys.executable, "-c", code, "run", *arguments, "--every", "0.2s", "--report", "run.json"]
+    process = subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    while not (folder / "run.json").exists():
+        assert process.poll() is None, process.communicate()
+        time.sleep(0.05)
+    return process
+
+
+@pytest.mark.parametrize(
+    ("entry", "arguments", "number"),
+    [
+        ("lakelog.cli.main", ["prices"], signal.SIGTERM),
+        ("lakelog.cli.main", ["--all"], signal.SIGINT),
+        ("lakelog.job.entry", ["--all"], signal.SIGTERM),
+    ],
+)
+def test_signal_stops_with_code_0_and_releases_the_lease(tmp_path, entry, arguments, number):
+    process = start_process(unpack(tmp_path), entry, *arguments)
+    process.send_signal(number)
+    _, errors = process.communicate(timeout=60)
+    assert process.returncode == 0, errors
+    assert "Error" not in errors
+    assert read_prices(tmp_path).last_outcome in ("done", "interrupted")
+
+
+def test_killed_run_shows_in_status_and_blocks_nothing(tmp_path, cli):
+    process = start_process(unpack(tmp_path), "lakelog.cli.main", "--all")
+    process.kill()
+    process.communicate()
+    assert "run killed" in cli(f"status prices --config {tmp_path}/lakelog.toml").out
+    assert read_prices(tmp_path).running is False
