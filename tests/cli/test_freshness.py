@@ -45,7 +45,7 @@ def test_failed_run_keeps_the_last_success(folder, cli):
     (entry,) = json.loads(cli("status prices --json").out)["topics"]
     assert entry["state"] == "run failed"
     assert entry["freshness"]["last_success_at"] is not None
-    assert "does not exist" in entry["freshness"]["last_error"]
+    assert "there is no such directory" in entry["freshness"]["last_error"]
 
 
 def test_recorded_backlog_is_shown_without_the_configuration(folder):
