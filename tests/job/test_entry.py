@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import datetime
-import inspect
 import json
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -238,9 +238,27 @@ def test_jobs_never_exit_or_install_hooks() -> None:
         text = path.read_text(encoding="utf-8")
         for word in ("sys.exit(", "excepthook", "rich", "typer", "os._exit", "signal.signal"):
             assert word not in text, f"{path.name} has {word}"
-    assert "Signals" not in inspect.getsource(entry.main), (
-        "main() must not install signal handlers in its caller's process"
-    )
+
+
+@pytest.mark.parametrize(
+    ("arguments", "runtime", "handles_signals"),
+    [([], "", False), (["--every=10s"], "18.0", False), (["--every", "10s"], "", True)],
+)
+def test_main_handles_signals_only_for_a_continuous_run_outside_databricks(
+    monkeypatch: pytest.MonkeyPatch, arguments: list[str], runtime: str, handles_signals: bool
+) -> None:
+    before = signal.getsignal(signal.SIGTERM)
+    during = []
+
+    def run_command(*_: object) -> entry.Outcome:
+        during.append(signal.getsignal(signal.SIGTERM))
+        return entry.Outcome("{}")
+
+    monkeypatch.setattr(entry, "run_command", run_command)
+    monkeypatch.setenv("DATABRICKS_RUNTIME_VERSION", runtime)
+    main(["run", "--all", *arguments])
+    assert (during != [before]) == handles_signals
+    assert signal.getsignal(signal.SIGTERM) == before
 
 
 def test_main_in_ipython() -> None:
