@@ -55,7 +55,8 @@ def adopt(
     target.require_separate(context.spark, context.root, name, location)
     ref = target.resolve(context.spark, context.root, name, location)
     assert ref is not None
-    existing = adoption.examine(context.spark, ref, keys, _split_names(order_by or (), "order_by"))
+    time_column = TopicConfig(given, context.table.defaults()).text(target.TIME_SETTING)
+    existing = adoption.examine(context.spark, ref, keys, _split_names(order_by or (), "order_by"), time_column)
     ordering = {"compaction.strategy": "column", "compaction.strategy.column": ",".join(existing.order_by)}
     # Readers use the published table, so the latest table needs no reader but lakelog.
     stored = {"deletion.vectors": "true", **(ordering if existing.order_by else {}), **given, SETTING: location}
@@ -72,6 +73,7 @@ def adopt(
         existing.computed,
         resumed=topic is not None,
         dry_run=dry_run,
+        notes=adoption.list_notes(existing),
     )
     if dry_run:
         return result

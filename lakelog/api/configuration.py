@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from lakelog.api.context import TopicContext
 from lakelog.api.inspection import describe_topic
@@ -15,9 +15,15 @@ from lakelog.model import config
 from lakelog.model.arguments import validate_settings
 from lakelog.model.config import TopicConfig
 from lakelog.model.ordering import OrderingRule
+from lakelog.model.records import Types
 from lakelog.model.results import TopicDescription
-from lakelog.publishing import target
+from lakelog.model.topic_log import TopicLog
+from lakelog.model.widening import plan_type_changes
+from lakelog.publishing import publish, target
 from lakelog.storage import frames
+
+if TYPE_CHECKING:
+    from pyspark.sql.types import DataType
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -33,8 +39,11 @@ def configure_topic(
     OrderingRule.from_config(after).version_type(value_type or context.types.value)
     if target.SETTING in (settings or {}):
         target.require_separate(context.spark, context.root, context.name, after.text(target.SETTING))
+    if value_type is not None or {target.SETTING, target.TIME_SETTING}.intersection(settings or {}):
+        require_publishable(context.log, after, value_type or context.types.value)
     if value_type is not None:
         configure.widen(context.log, value_type, now=context.clock())
+        configure.add_comments(context.log, frames.parse_comments(context.spark, value=value))
         context.cached_end = None
         context.refresh()
     if settings:
@@ -42,6 +51,14 @@ def configure_topic(
     LOGGER.info("%s: configured %s", context.name, settings if value is None else {**(settings or {}), "value": value})
     described = describe_topic(context)
     return replace(described, warnings={**described.warnings, **checks.check_rule_changed(context.log, context.name)})
+
+
+def require_publishable(log: TopicLog, settings: TopicConfig, value: DataType) -> None:
+    """Check that the published table could follow new settings and a new value type."""
+    # A type that the topic itself cannot take has its own error.
+    plan_type_changes(log.types.value, value)
+    planned = replace(log, config=settings, types=Types(log.types.key, value))
+    publish.require_publishable(planned, target.locate(planned))
 
 
 def validate_lake_defaults(context: TopicContext, lake_defaults: Mapping[str, str]) -> None:

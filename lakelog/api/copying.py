@@ -28,11 +28,14 @@ from lakelog.model.mapping import RowMapping
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.text import choose_hint, format_count
+from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import target
+from lakelog.publishing.ownership import Predecessor
+from lakelog.publishing.publish import require_publishable
 from lakelog.quality import quarantine, suite_loader
-from lakelog.storage import table_properties
+from lakelog.storage import frames, table_properties
 from lakelog.storage.lock import table_lock
-from lakelog.storage.table_properties import IDENTITY, PREFIX
+from lakelog.storage.table_properties import COMMENTS, IDENTITY, PREFIX
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
@@ -71,7 +74,9 @@ def copy_topic(
                 create.require_no_orphaned_data(context.spark, context.root, name)
             create.require_names_available(context.spark, context.root, name)
             audited = _audit_original(old) if take_published and _is_audited_table(old) else None
-            _create_log(old, name, reshaping, partitions or old.partitions, changes, request)
+            _create_log(
+                old, name, reshaping, partitions or old.partitions, changes, request, take_published=take_published
+            )
         elif json.loads(stored.get(COPIED, "{}")).get("request") != request:
             raise InvalidRequest(
                 f"The topic {name} already exists in {context.root}. Nothing was written. Copy to another name, or"
@@ -133,7 +138,14 @@ def _require_audited_rows(old: TopicContext, new: TopicContext, audited: str | N
 
 
 def _create_log(
-    old: TopicContext, name: str, reshaping: Reshaping, partitions: int, changes: Mapping[str, str], request: str
+    old: TopicContext,
+    name: str,
+    reshaping: Reshaping,
+    partitions: int,
+    changes: Mapping[str, str],
+    request: str,
+    *,
+    take_published: bool,
 ) -> None:
     state = read_fresh_state(old)
     if partitions != old.partitions and any(tail.state.mirror for tail in state.end.tails.values()):
@@ -160,6 +172,15 @@ def _create_log(
     marker = {"request": request, "end": _describe_end(state.end)}
     properties = {PREFIX + setting: text for setting, text in stored.items()} | {COPIED: json.dumps(marker)}
     properties |= {item: text for item, text in old.properties.items() if item == redelivery.TIED_DELETES}
+    if comments := _carry_comments(old, reshaping):
+        properties[COMMENTS] = json.dumps(comments)
+
+    def validate(new: TopicLog) -> None:
+        if take_published and published:
+            require_publishable(new, published, Predecessor.of(old.log))
+        else:
+            require_publishable(new, target.locate(new))
+
     copy.copy_log(
         old.log,
         state,
@@ -168,8 +189,18 @@ def _create_log(
         partitions=partitions,
         settings=settings,
         properties=properties,
+        validate=validate,
         now=old.clock(),
     )
+
+
+def _carry_comments(old: TopicContext, reshaping: Reshaping) -> dict[str, str]:
+    """Return the old topic's comments under their new names, and those that the copy declares."""
+    renames, comments = reshaping.trace_renames(old.log), {}
+    for path, comment in old.comments.items():
+        column, dot, inner = path.partition(".")
+        comments[renames.get(column, column) + dot + inner] = comment
+    return comments | frames.parse_comments(old.spark, key=reshaping.key, value=reshaping.value)
 
 
 def _list_warnings(old: TopicContext, new: TopicContext) -> list[str]:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from lakelog.api.configuration import require_publishable
 from lakelog.api.context import TopicContext
 from lakelog.api.copying import COPIED
 from lakelog.api.lake_table import LakeTable
@@ -34,6 +35,7 @@ class _Plan:
 
     change: TopicChange
     pending: TopicDeclaration
+    comments: Mapping[str, str] = field(default_factory=dict)
 
 
 def apply_declarations(lake: Lake, declarations: Mapping[str, TopicDeclaration], *, dry_run: bool) -> Applied:
@@ -100,6 +102,13 @@ def _plan_update(lake: Lake, name: str, declared: TopicDeclaration, defaults: Ma
             value = order_fields(value, log.types.value)
             changes["value"] = {"from": log.types.value.simpleString(), "to": value.simpleString()}
 
+    comments = frames.parse_comments(lake.spark, key=declared.key, value=declared.value)
+    for column, comment in comments.items():
+        if comment != log.comments.get(column):
+            changes[f"comment on {column}"] = {"from": log.comments.get(column), "to": comment}
+    if {"value", target.SETTING, target.TIME_SETTING}.intersection(changes):
+        require_publishable(log, after, value)
+
     rule, notes = OrderingRule.from_config(after), list(after.warnings().values())
     rule.version_type(value)
     if kept_table is not None:
@@ -114,7 +123,7 @@ def _plan_update(lake: Lake, name: str, declared: TopicDeclaration, defaults: Ma
     if rule != log.rule and not (merged := read_progress(log)).empty and merged.rule != rule:
         notes.append(f"Once the ordering rule is {rule}, merges fail until you run {rebuild_hint(name)}.")
     pending = TopicDeclaration(value=format_ddl(value) if "value" in changes else None, settings=changed)
-    return _Plan(TopicChange(name, UPDATE if changes else NONE, changes, kept, notes), pending)
+    return _Plan(TopicChange(name, UPDATE if changes else NONE, changes, kept, notes), pending, comments)
 
 
 def _find_inherited_table(context: TopicContext, declared: str) -> TableRef | None:
@@ -145,7 +154,9 @@ def _execute(lake: Lake, plans: list[_Plan]) -> None:
         name, pending = plan.change.topic, plan.pending
         try:
             if plan.change.action == UPDATE:
-                lake.topic(name).configure(pending.settings, value=pending.value)
+                topic = lake.topic(name)
+                topic.configure(pending.settings, value=pending.value)
+                configure.add_comments(topic.log, plan.comments)
             else:
                 with warnings.catch_warnings():
                     # The plan already reports these.

@@ -11,6 +11,7 @@ from lakelog.errors import InvalidConfig
 from lakelog.model.results import Published, TopicStatus
 from lakelog.model.text import choose_hint
 from lakelog.publishing import publish, state, target
+from lakelog.publishing.ownership import Predecessor
 from lakelog.publishing.target import SETTING
 from lakelog.quality import findings, suite_loader
 from lakelog.storage import table_properties
@@ -20,7 +21,11 @@ LOGGER = logging.getLogger("lakelog")
 
 
 def publish_topic(
-    context: TopicContext, *, version: int | None = None, overwrite: bool = False, predecessor: str | None = None
+    context: TopicContext,
+    *,
+    version: int | None = None,
+    overwrite: bool = False,
+    predecessor: Predecessor | None = None,
 ) -> Published:
     """Publish a version of the latest table, such as one that passed an audit. The default is the newest."""
     context.prepare_write()
@@ -80,7 +85,7 @@ def take_over(new: TopicContext, old: TopicContext, *, version: int | None = Non
     if table is None:
         return None
     _store_setting(new, str(table))
-    result = publish_topic(new, version=version, predecessor=old.uuid)
+    result = publish_topic(new, version=version, predecessor=Predecessor.of(old.log))
     # A blank value would fall back to the lake's default.
     _store_setting(old, "false")
     return result

@@ -99,3 +99,5 @@ def print_adopted(result: Adopted) -> None:
     output.print_line(f"  key {result.key}, value {result.value}, rule {result.rule}")
     if result.computed:
         output.print_line(f"  computed by the table, and not part of the topic: {', '.join(result.computed)}")
+    for note in result.notes:
+        output.print_line(f"  {note}")

@@ -26,6 +26,7 @@ from lakelog.model.results import Maintained
 from lakelog.model.retry import MAX_ATTEMPTS
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing.ownership import find_owned
+from lakelog.publishing.vacuum import vacuum_published
 from lakelog.snapshots import retention, time_travel
 from lakelog.storage import filesystem, history, table_properties, tables
 from lakelog.storage.catalog import skip_if_restricted
@@ -64,12 +65,14 @@ def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int) ->
     topic_tables, vacuumed = [log.table, log.silver], []
     if (table_properties.read(log.spark, log.quarantine) or {}).get(IDENTITY) == log.uuid:
         topic_tables.append(log.quarantine)
-    if published is not None:
-        topic_tables.append(published)
     for table in topic_tables:
         with skip_if_restricted(skipped):
             history.vacuum(log.spark, table, user_metadata=_build_commit_metadata(end) if table == log.table else None)
             vacuumed.append(str(table))
+    if published is not None:
+        with skip_if_restricted(skipped):
+            vacuum_published(log.spark, published)
+            vacuumed.append(str(published))
     with skip_if_restricted(skipped):
         compacted |= _compact_system_tables(log)
         _vacuum_runs(log)

@@ -29,15 +29,16 @@ def walk_fields(data_type: DataType, path: tuple[str, ...] = ()) -> Iterator[tup
 
 
 def find_comments(text: str | None, *, what: str) -> dict[str, str]:
-    """Return the comments in a valid key or value type. ``what`` is ``key`` or ``value``. Needs an active session."""
-    if text is None or "comment" not in text.lower():
+    """Return the comments in a key or value type. ``what`` is ``key`` or ``value``. Needs an active session."""
+    if not isinstance(text, str) or "comment" not in text.lower():
         return {}
     declared = parse_ddl(f"`{what}` {text}")
     if declared is None or len(declared) != 1:
         columns: DataType | None = parse_ddl(text)
     else:
         columns = declared[0].dataType if declared[0].dataType.typeName() == "struct" else declared
-    assert columns is not None
+    if columns is None:
+        return {}
     return {
         ".".join(path): field.metadata["comment"] for path, field in walk_fields(columns) if "comment" in field.metadata
     }

@@ -100,6 +100,12 @@ def _parse_replica(text: str) -> str:
     return text
 
 
+def _parse_column(text: str) -> str:
+    if not re.fullmatch(r"\w*", text.strip()):
+        raise ValueError("must be a column name of letters, digits and underscores")
+    return text.strip()
+
+
 def _parse_table(text: str) -> str:
     """Parse a path, a name with its schema, or a boolean."""
     text = text.strip()
@@ -410,6 +416,12 @@ SETTINGS: Mapping[str, Setting] = {
             "plain Delta table for the live rows: a path or a catalog name, in which {topic} is the topic's name;"
             " true = beside the topic; blank or false = none",
             table=True,
+        ),
+        Setting(
+            "publish.time.column",
+            "",
+            _parse_column,
+            "column of the published table for the time of the publish that last changed the row; blank = none",
         ),
         Setting(
             "replica.of",

@@ -265,6 +265,7 @@ class Adopted(Result):
         rule: The topic's ordering rule.
         computed: The generated and identity columns. The table still computes them; the topic lacks them.
         resumed: An earlier call had already created the topic.
+        notes: What the table's owner may not expect, such as that runs vacuum its history.
     """
 
     topic: str
@@ -277,6 +278,7 @@ class Adopted(Result):
     computed: list[str] = field(default_factory=list)
     resumed: bool = False
     dry_run: bool = False
+    notes: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True)

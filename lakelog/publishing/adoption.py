@@ -2,25 +2,27 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidRequest, LakelogError, NotFound
+from lakelog.model.comments import walk_fields
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import TableRef, format_json_key, quote_identifier
 from lakelog.model.records import format_ddl
-from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
-from lakelog.storage import history, tables
-from lakelog.storage.deltars.opening import open_table
+from lakelog.publishing.conversion import build_conversion_sql, fold_name, to_topic_name, to_topic_type
+from lakelog.publishing.definition import DEFAULT, Definition
+from lakelog.publishing.vacuum import find_other_file
+from lakelog.storage import tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
 MAX_EXAMPLES = 5
 UNCHANGED = "Nothing was written."
+RETENTION = "delta.deletedFileRetentionDuration"
 
 
 @dataclass(frozen=True)
@@ -28,92 +30,124 @@ class ExistingTable:
     """One version of a table, with its columns divided by their role in the topic.
 
     Attributes:
-        rows: The rows of that version.
         keys: The key columns.
         values: The value columns.
-        order_by: The value columns that order the records of a key.
+        order_by: The topic's names of the value columns that order the records of a key.
         computed: The generated and identity columns, which the table still computes and the topic leaves out.
     """
 
-    table: TableRef
+    definition: Definition
     version: int
-    rows: DataFrame
     keys: list[str]
     values: list[str]
     order_by: list[str]
     computed: list[str]
 
+    @property
+    def table(self) -> TableRef:
+        """The table."""
+        return self.definition.table
+
     def format_type(self, names: Sequence[str]) -> str:
         """Declare some of the columns as a topic's key or value type."""
-        schema = self.rows.schema
-        return ", ".join(f"{quote_identifier(name)} {format_ddl(schema[name].dataType)}" for name in names)
+        schema = self.definition.schema
+        return ", ".join(
+            f"{quote_identifier(to_topic_name(name))} {format_ddl(to_topic_type(schema[name].dataType))}"
+            for name in names
+        )
 
     def select_records(self) -> DataFrame:
         """Return the rows as records, so that no column name is mistaken for a record's own field."""
         sides = {"key": self.keys, "value": self.values}
-        return self.rows.selectExpr(
-            *[f"struct({', '.join(map(quote_identifier, names))}) AS {side}" for side, names in sides.items()]
+        return self.definition.rows.selectExpr(
+            *[f"struct({', '.join(map(self._select_column, names))}) AS {side}" for side, names in sides.items()]
         )
 
+    def _select_column(self, name: str) -> str:
+        stored = self.definition.schema[name].dataType
+        value = build_conversion_sql(quote_identifier(name), stored, to_topic_type(stored))
+        return f"{value} AS {quote_identifier(to_topic_name(name))}"
 
-def examine(spark: SparkSession, table: TableRef, key_columns: Sequence[str], order_by: Sequence[str]) -> ExistingTable:
-    """Read a table's metadata and assign its columns.
+
+def examine(
+    spark: SparkSession, table: TableRef, key_columns: Sequence[str], order_by: Sequence[str], time_column: str = ""
+) -> ExistingTable:
+    """Read a table's definition and assign its columns. The topic leaves out ``time_column``, which a publish fills.
 
     Raises:
         NotFound: There is no such Delta table.
         InvalidRequest: A column is unknown, or the table could not take the changes of a topic.
     """
-    try:
-        with tables.translate_errors(table):
-            detail = spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]
-    except Exception as error:
-        if isinstance(error, LakelogError) or "view" not in str(error).lower():
-            raise
-        detail = None
-    if detail is None or detail["format"] != "delta":
-        raise NotFound(
-            f"{table} is not a Delta table. {UNCHANGED} Convert a Parquet table with CONVERT TO DELTA first."
-        )
-    if detail["properties"].get("delta.appendOnly", "").lower() == "true":
-        raise InvalidRequest(f"{table} has delta.appendOnly=true, so no row could be updated. {UNCHANGED} Unset it.")
+    _require_delta(spark, table)
     version = tables.read_latest_version(spark, table)
-    rows = history.read_pinned(spark, table, version)
-    keys = _match_columns(table, rows.columns, key_columns, "key column")
-    metadata = _read_column_metadata(detail["location"])
+    definition = Definition.read(spark, table, version)
+    if definition.is_enabled("delta.appendOnly"):
+        raise InvalidRequest(f"{table} has delta.appendOnly=true, so no row could be updated. {UNCHANGED} Unset it.")
+    names = definition.schema.names
+    keys = _match_columns(table, names, key_columns, "key column")
     for name in keys:
-        if metadata.get(name, {}).get("delta.identity.allowExplicitInsert") is False:
+        if name in definition.computed and not definition.computed[name].accepts_values:
             raise InvalidRequest(
                 f"{table}: the key column {name} is GENERATED ALWAYS AS IDENTITY, so no record could supply it."
                 f" {UNCHANGED} Use the columns that identify a row in your source as the key."
             )
-    is_computed = {"delta.generationExpression", "delta.identity.start"}.intersection
-    computed = [name for name in rows.columns if name not in keys and is_computed(metadata.get(name, {}))]
-    values = [name for name in rows.columns if name not in keys and name not in computed]
+    computed = [name for name in names if name not in keys and name in definition.computed]
+    values = [name for name in names if name not in keys + computed and name.lower() != time_column.lower()]
     if not values:
         raise InvalidRequest(f"{table} has no column besides its key, but a topic needs a value. {UNCHANGED}")
     ordering = _match_columns(table, values, order_by, "value column")
-    return ExistingTable(table, version, rows, keys, values, ordering, computed)
+    return ExistingTable(definition, version, keys, values, list(map(to_topic_name, ordering)), computed)
+
+
+def _require_delta(spark: SparkSession, table: TableRef) -> None:
+    try:
+        with tables.translate_errors(table):
+            kind = spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["format"]
+    except Exception as error:
+        if isinstance(error, LakelogError) or "view" not in str(error).lower():
+            raise
+        kind = "view"
+    if kind != "delta":
+        raise NotFound(
+            f"{table} is not a Delta table. {UNCHANGED} Convert a Parquet table with CONVERT TO DELTA first."
+        )
 
 
 def _match_columns(table: TableRef, columns: Sequence[str], names: Sequence[str], role: str) -> list[str]:
     """Return the table's own spelling of each name, without repeats."""
-    spellings = {name.lower(): name for name in columns}
+    spellings = {fold_name(name): name for name in columns}
     for name in names:
-        if name.lower() not in spellings:
+        if fold_name(name) not in spellings:
             raise InvalidRequest(
                 f"{name!r} cannot be a {role} of {table}.{did_you_mean(name, columns)} {UNCHANGED} Choose from:"
                 f" {', '.join(columns)}."
             )
-    return list(dict.fromkeys(spellings[name.lower()] for name in names))
+    return list(dict.fromkeys(spellings[fold_name(name)] for name in names))
 
 
-def _read_column_metadata(location: str) -> dict[str, dict[str, Any]]:
-    """Read Delta's metadata of each column, which Spark hides. Return nothing if delta-rs cannot open the table."""
-    try:
-        schema = json.loads(open_table(TableRef(path=location), None).schema().to_json())
-    except (ImportError, LakelogError):
-        return {}
-    return {field["name"]: field["metadata"] for field in schema["fields"]}
+def list_notes(existing: ExistingTable) -> list[str]:
+    """Say what the table's owner may not expect. Cost: lists the table's directory."""
+    definition = existing.definition
+    retention = definition.properties.get(RETENTION, "7 days").removeprefix("interval ")
+    notes = [
+        f"Runs and maintain vacuum the table, which ends time travel to versions older than {retention}. To keep"
+        f" them longer, set its property {RETENTION} before the first run."
+    ]
+    if (other := find_other_file(definition)) is not None:
+        notes.append(
+            f"Its directory has other files, such as {other}. lakelog leaves them, but a VACUUM of your own would not."
+        )
+    notes += [
+        f"The topic's name for {field.name!r} is {to_topic_name(field.name)}."
+        for _, field in walk_fields(definition.schema)
+        if field.name != to_topic_name(field.name) and field.name not in existing.computed
+    ]
+    notes += [
+        f"Records must supply {name}, because its default applies only to writes that leave the column out."
+        for name in existing.values
+        if DEFAULT in definition.schema[name].metadata
+    ]
+    return notes
 
 
 def count_rows(existing: ExistingTable) -> int:
@@ -122,16 +156,20 @@ def count_rows(existing: ExistingTable) -> int:
     Raises:
         InvalidRequest: A key is repeated, or has a NULL column (INVALID_KEYS).
     """
-    keys = [quote_identifier(name) for name in existing.keys]
+    keys = [quote_identifier(to_topic_name(name)) for name in existing.keys]
     has_null = " OR ".join(f"key.{name} IS NULL" for name in keys)
-    groups = existing.rows.groupBy(F.struct(*keys).alias("key")).count().selectExpr("*", f"{has_null} AS has_null")
+    groups = existing.select_records().groupBy("key").count().selectExpr("*", f"{has_null} AS has_null")
     with tables.translate_errors(existing.table):
         total, nulls, repeated = groups.selectExpr(
             "coalesce(sum(`count`), 0)", "sum(if(has_null, `count`, 0))", "count_if(`count` > 1 AND NOT has_null)"
         ).collect()[0]
         if not nulls and not repeated:
             return int(total)
-        worst = groups.filter("`count` > 1 AND NOT has_null").orderBy(F.col("count").desc(), "key").limit(MAX_EXAMPLES)
+        worst = (
+            groups.filter("`count` > 1 AND NOT has_null")
+            .orderBy("count", "key", ascending=[False, True])
+            .limit(MAX_EXAMPLES)
+        )
         examples = {format_json_key(key): count for key, count in worst.selectExpr("to_json(key)", "`count`").collect()}
     listed = ", ".join(f"{key} in {count:,} rows" for key, count in examples.items())
     problems = [f"{format_count(repeated, 'repeated key')}, such as {listed}"] if repeated else []

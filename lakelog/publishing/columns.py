@@ -1,4 +1,4 @@
-"""Create the published table, and keep its columns in step with the topic's types."""
+"""List the columns that a topic publishes, and create a table with them."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from lakelog.latest import views
 from lakelog.model.names import TableRef, quote_identifier, quote_literal
 from lakelog.model.records import UNUSED_FIELD, Types, format_ddl, list_flat_columns
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import Change, build_struct, plan_type_changes
+from lakelog.model.widening import build_struct
 from lakelog.publishing import target
-from lakelog.publishing.target import SETTING
-from lakelog.storage import table_properties, tables
+from lakelog.publishing.target import SETTING, TIME_SETTING
+from lakelog.storage import tables
 from lakelog.storage.catalog import DELETION_VECTORS, requires_deletion_vectors
 from lakelog.storage.change_feed import FEED_COLUMNS
 from lakelog.storage.errors import get_condition
@@ -35,6 +35,27 @@ def build_schema(types: Types) -> StructType:
             for name, side, field in _list_columns(types)
         }
     )
+
+
+def build_table_schema(log: TopicLog) -> StructType:
+    """Return every column that a publish writes: those of `build_schema`, and the time of the publish if it is wanted.
+
+    Raises:
+        InvalidConfig: The topic has a column with the name of the time column.
+    """
+    schema, name = build_schema(log.types), log.config.text(TIME_SETTING)
+    if name.lower() in map(str.lower, schema.names):
+        raise InvalidConfig(
+            f"{log.name}: {TIME_SETTING}={name} names a column of the topic. Choose a new name, such as _published_at.",
+            setting=TIME_SETTING,
+        )
+    return schema.add(name, "timestamp") if name else schema
+
+
+def build_time_assignment(log: TopicLog) -> dict[str, str]:
+    """Map the quoted name of the time column, if there is one, to its value."""
+    name = log.config.text(TIME_SETTING)
+    return {quote_identifier(name): "current_timestamp()"} if name else {}
 
 
 def _list_columns(types: Types) -> list[tuple[str, str, str]]:
@@ -62,7 +83,7 @@ def create(log: TopicLog, table: TableRef) -> None:
         NotFound: The catalog schema does not exist.
         Refused: The directory has other files, which a VACUUM of the table would delete.
     """
-    schema = build_schema(log.types)
+    schema = build_table_schema(log)
     for name in schema.names:
         if name.lower() in FEED_COLUMNS:
             raise InvalidConfig(
@@ -78,7 +99,10 @@ def create(log: TopicLog, table: TableRef) -> None:
         )
     if target.is_live_view(log.spark, log.root, log.name, table):
         views.drop_view(log.spark, log.root, log.name)
-    columns = ", ".join(f"{quote_identifier(field.name)} {format_ddl(field.dataType)}" for field in schema.fields)
+    comments = {name: f" COMMENT {quote_literal(comment)}" for name, comment in log.comments.items()}
+    columns = ", ".join(
+        f"{quote_identifier(field.name)} {format_ddl(field.dataType)}{comments.get(field.name, '')}" for field in schema
+    )
 
     def run(properties: dict[str, str]) -> None:
         pairs = ", ".join(f"{quote_literal(name)} = {quote_literal(text)}" for name, text in properties.items())
@@ -96,26 +120,3 @@ def create(log: TopicLog, table: TableRef) -> None:
             if not requires_deletion_vectors(error):
                 raise
             run({**NEW_TABLE_PROPERTIES, DELETION_VECTORS: "true"})
-
-
-def plan_changes(log: TopicLog, table: TableRef, stored: StructType) -> list[Change] | None:
-    """List the ALTER TABLE changes that give the table the topic's columns, or return None if it must be rewritten.
-
-    Columns that the user added are kept. Widening in place needs a table feature that many readers lack, so it is used
-    only if the user enabled it, or has such columns.
-
-    Raises:
-        InvalidConfig: A column has a type that cannot be widened to the topic's.
-    """
-    wanted = build_schema(log.types)
-    fields = {field.name.lower(): field for field in stored.fields}
-    changes: list[Change] = []
-    for field in wanted.fields:
-        if (existing := fields.pop(field.name.lower(), None)) is None:
-            changes.append(Change((field.name,), format_ddl(field.dataType), True))
-        else:
-            changes += plan_type_changes(existing.dataType, field.dataType, (existing.name,))
-    if fields or all(change.added for change in changes):
-        return changes
-    enabled = (table_properties.read(log.spark, table) or {}).get("delta.enableTypeWidening", "")
-    return changes if enabled.lower() == "true" else None

@@ -6,11 +6,16 @@ its table, in a property of its log.
 
 from __future__ import annotations
 
+import json
+from collections.abc import Sequence
+from typing import NamedTuple
+
 from lakelog.errors import Refused
 from lakelog.model.names import TableRef
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
+from lakelog.publishing import columns
 from lakelog.publishing.state import TableState, describe_commit, read_state
 from lakelog.publishing.target import SETTING, locate
 from lakelog.storage import table_properties, tables
@@ -19,7 +24,21 @@ from lakelog.storage.table_properties import PREFIX
 OWNED_TABLE = f"{PREFIX}topic.published"
 # The ids of the topics that this one has replaced under the same name, separated by spaces.
 PREDECESSORS = f"{PREFIX}topic.predecessors"
+# The columns that those topics published, as a JSON list.
+FORMER_COLUMNS = f"{PREFIX}topic.former.columns"
 NOT_MANAGED, TABLE_CHANGED = "TABLE_NOT_MANAGED", "PUBLISHED_TABLE_CHANGED"
+
+
+class Predecessor(NamedTuple):
+    """A topic whose table another one takes over: its id, and the columns that may be dropped or get any other type."""
+
+    uuid: str
+    columns: Sequence[str]
+
+    @classmethod
+    def of(cls, log: TopicLog) -> Predecessor:
+        """Describe a topic."""
+        return cls(log.uuid, columns.build_schema(log.types).names)
 
 
 def is_owned(log: TopicLog, table: TableRef, state: TableState) -> bool:
@@ -33,12 +52,14 @@ def is_owned(log: TopicLog, table: TableRef, state: TableState) -> bool:
     return recorded is not None and recorded == tables.read_table_id(log.spark, table)
 
 
-def find_predecessor(log: TopicLog, state: TableState | None) -> str | None:
-    """Return the id of the table's last publisher, if this topic has replaced it."""
+def find_predecessor(log: TopicLog, state: TableState | None) -> Predecessor | None:
+    """Return the table's last publisher, if this topic has replaced it."""
     if state is None or state.cursor is None or state.cursor.uuid == log.uuid:
         return None
-    replaced = (table_properties.read(log.spark, log.table) or {}).get(PREDECESSORS, "").split()
-    return state.cursor.uuid if state.cursor.uuid in replaced else None
+    stored = table_properties.read(log.spark, log.table) or {}
+    if state.cursor.uuid not in stored.get(PREDECESSORS, "").split():
+        return None
+    return Predecessor(state.cursor.uuid, json.loads(stored.get(FORMER_COLUMNS, "[]")) or Predecessor.of(log).columns)
 
 
 def find_owned(log: TopicLog) -> TableRef | None:
@@ -48,9 +69,8 @@ def find_owned(log: TopicLog) -> TableRef | None:
     return table if table is not None and state is not None and is_owned(log, table, state) else None
 
 
-def record(log: TopicLog, table: TableRef) -> None:
-    """Record the table as this topic's. A change is one metadata commit on the log, which running appends retry."""
-    table_id = tables.read_table_id(log.spark, table)
+def record(log: TopicLog, table_id: str) -> None:
+    """Record a table as this topic's. A change is one metadata commit on the log, which running appends retry."""
     if (table_properties.read(log.spark, log.table) or {}).get(OWNED_TABLE) != table_id:
         retry_on_conflict(log.name, lambda: table_properties.change(log.spark, log.table, {OWNED_TABLE: table_id}))
 

@@ -7,14 +7,15 @@ Elsewhere one can come between the plan and the commit. The history shows that, 
 from __future__ import annotations
 
 import contextlib
+import json
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, InvalidConfig, NotFound, Refused
-from lakelog.latest import erased, evolution
+from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, NotFound, Refused
+from lakelog.latest import erased
 from lakelog.latest.erased import Erasure
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.results import Published
@@ -22,10 +23,14 @@ from lakelog.model.retry import MAX_ATTEMPTS, attempts, retry_on_conflict
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing import columns, ownership, rows, target
+from lakelog.publishing import alteration, columns, ownership, rewrite, rows, target
+from lakelog.publishing.alteration import Alteration
+from lakelog.publishing.conversion import REJECTION_MARKER, Conversion, fold_name
+from lakelog.publishing.definition import Definition
+from lakelog.publishing.ownership import Predecessor
 from lakelog.publishing.rows import DELETED, Changes
 from lakelog.publishing.state import Pending, TableState, find_pending, read_state
-from lakelog.storage import history, tables
+from lakelog.storage import tables
 from lakelog.storage.catalog import DELETION_VECTORS
 from lakelog.storage.commits import create_commit_tag
 from lakelog.storage.lock import table_lock
@@ -39,6 +44,7 @@ if TYPE_CHECKING:
 REJECTED = re.compile(
     r"\[DELTA_(?:VIOLATE_CONSTRAINT|NOT_NULL_CONSTRAINT|EXCEED_CHAR|CANNOT_MODIFY_APPEND_ONLY|IDENTITY_COLUMNS"
     r"|MISSING_NOT_NULL|CONSTRAINT_DATA_TYPE|GENERATED_COLUMNS)\S*\] ([^\n]+)"
+    rf"|\[USER_RAISED_EXCEPTION\] {REJECTION_MARKER} ([^\n]+?)(?: SQLSTATE|\n|$)"
 )
 
 
@@ -48,11 +54,9 @@ def publish(
     *,
     version: int | None = None,
     overwrite: bool = False,
-    predecessor: str | None = None,
+    predecessor: Predecessor | None = None,
 ) -> Published:
     """Publish a version of the latest table, by default the newest. See `Topic.publish`.
-
-    ``predecessor`` is the id of a topic whose table this one may take over. The table then gets exactly its columns.
 
     Cost: with nothing to publish, the newest commits of both tables. After merges, their rows and one MERGE. After any
     other change, also a join of both tables.
@@ -76,7 +80,7 @@ def publish(
             write.require_allowed(overwrite and result is None, predecessor)
             try:
                 with translate_rejections(log, table):
-                    after, written = write.commit(exact=predecessor is not None)
+                    after, written = write.commit(predecessor, force=overwrite)
             except Conflict as error:
                 if error.name == TABLE_LOCKED:
                     raise
@@ -103,8 +107,23 @@ def claim(log: TopicLog, table: TableRef) -> int:
         pending = find_pending(log, None)
         if state is None or pending is None:
             raise NotFound(f"{table}: there is no Delta table of that name.")
+        # The next publish adds the time column.
+        pending = replace(pending, cursor=replace(pending.cursor, time_column=""))
         _Write(log, table, state, pending, erased.read_erasures(log.spark, log.root, log.uuid)).claim()
         return tables.read_latest_version(log.spark, table)
+
+
+def require_publishable(log: TopicLog, table: TableRef | None, predecessor: Predecessor | None = None) -> None:
+    """Check that a table, if it exists, can get the topic's columns. ``log`` may have planned types and settings.
+
+    Raises:
+        Refused: It cannot, or it would lose a part of its definition (PUBLISH_REJECTED).
+    """
+    columns.build_table_schema(log)
+    if table is not None and read_state(log, table) is not None:
+        definition = Definition.read(log.spark, table)
+        alteration.require_writable(log, definition)
+        alteration.plan(log, definition, replaceable=predecessor.columns if predecessor else ())
 
 
 def _create(log: TopicLog, table: TableRef) -> TableState:
@@ -135,10 +154,11 @@ def translate_rejections(log: TopicLog, table: TableRef) -> Iterator[None]:
     except Exception as error:
         if (match := REJECTED.search(str(error))) is None:
             raise
+        reason = (match[1] or match[2]).rstrip(".:")
         raise Refused(
-            f"{log.name}: the published table {table} rejects the rows: {match[1].rstrip('.:')}. Nothing was published."
+            f"{log.name}: the published table {table} rejects the rows: {reason}. Nothing was published."
             " Correct the rows in the topic, or remove that rule from the table.",
-            name="PUBLISH_REJECTED",
+            name=alteration.REJECTED,
         ) from error
 
 
@@ -153,8 +173,25 @@ class _Write:
     erasures: Sequence[Erasure]
 
     @cached_property
+    def _definition(self) -> Definition:
+        return Definition.read(self.log.spark, self.table, self.state.version)
+
+    @property
     def _stored(self) -> DataFrame:
-        return history.read_pinned(self.log.spark, self.table, self.state.version)
+        return self._definition.rows
+
+    @cached_property
+    def _conversion(self) -> Conversion:
+        # Only another writer can repartition the table, and all rows are compared after that.
+        known = self.state.cursor.partitioned_by if self.state.cursor and self.pending.since is not None else None
+        partitioned_by = self._definition.partitioned_by if known is None else known
+        return Conversion(self.log.types, self._definition.schema, partitioned_by)
+
+    @property
+    def _is_untimed(self) -> bool:
+        """Whether the time column is new, so that every row has to get a time."""
+        published = self.state.cursor.time_column if self.state.cursor else ""
+        return self.pending.cursor.time_column not in ("", published)
 
     @cached_property
     def _is_empty(self) -> bool:
@@ -168,24 +205,30 @@ class _Write:
 
     @property
     def _metadata(self) -> str:
-        return self.pending.cursor.to_commit_metadata(self.state.version)
+        cursor = replace(self.pending.cursor, partitioned_by=list(self._conversion.partitioned_by))
+        return cursor.to_commit_metadata(self.state.version)
 
-    def require_allowed(self, overwrite: bool, predecessor: str | None) -> None:
+    def require_allowed(self, overwrite: bool, predecessor: Predecessor | None) -> None:
         """Raise `Refused` if the commit would discard rows that this topic did not publish."""
         log, table, state = self.log, self.table, self.state
-        if ownership.is_owned(log, table, state) or (state.cursor and state.cursor.uuid == predecessor):
+        if ownership.is_owned(log, table, state) or (
+            state.cursor and predecessor and state.cursor.uuid == predecessor.uuid
+        ):
             # The table's creation precedes the first publish, which may have been interrupted.
             if state.foreign and not overwrite and not (state.cursor is None and self._is_empty):
                 raise ownership.build_changed_error(log, table, state)
         elif state.cursor is not None or not self._is_empty:
             raise ownership.build_unmanaged_error(log, table, state)
 
-    def commit(self, *, exact: bool) -> tuple[TableState, Published]:
-        """Commit the changes with the cursor. With ``exact``, also drop the columns that the topic lacks."""
-        log, cursor = self.log, self.pending.cursor
+    def commit(self, predecessor: Predecessor | None, *, force: bool) -> tuple[TableState, Published]:
+        """Commit the changes with the cursor. With ``force``, a column of another type gets the topic's."""
+        log, cursor, definition = self.log, self.pending.cursor, self._definition
+        if self.state.cursor is None or self.state.cursor.uuid != log.uuid:
+            alteration.require_writable(log, definition)
+        plan = alteration.plan(log, definition, replaceable=predecessor.columns if predecessor else (), force=force)
         if self.pending.since is None:
-            ownership.record(log, self.table)
-        method = self._write(self._read_merged(), exact)
+            ownership.record(log, definition.detail["id"])
+        method = self._write(plan)
         after = read_state(log, self.table)
         if after is None or after.commit is None or after.commit["version"] <= self.state.version:
             self._commit_cursor()
@@ -208,7 +251,7 @@ class _Write:
         """Commit the cursor, after checking that the rows need no change."""
         log, table = self.log, self.table
         with tables.translate_errors(table):
-            differences = rows.compare(log, self._live, self._stored).count()
+            differences = rows.compare(self._conversion, self._live, self._stored).count()
         if differences:
             delete = choose_hint(f"delete_topic({log.name!r})", f"`lakelog topic delete {log.name}`")
             raise Refused(
@@ -218,12 +261,12 @@ class _Write:
                 " table again.",
                 name="SOURCE_CHANGED",
             )
-        ownership.record(log, table)
+        ownership.record(log, self._definition.detail["id"])
         retry_on_conflict(table, self._commit_cursor)
 
     def _read_merged(self) -> Changes | None:
         """Read the rows of the unpublished merges, or return None if all rows have to be compared."""
-        if self.pending.since is None:
+        if self.pending.since is None or self._is_untimed:
             return None
         try:
             with tables.translate_errors(self.log.silver):
@@ -232,76 +275,95 @@ class _Write:
             # That version has been vacuumed. The comparison reports any real damage.
             return None
 
-    def _write(self, merged: Changes | None, exact: bool) -> str:
-        """Write the rows, and return the method that was used."""
+    def _write(self, plan: Alteration) -> str:
+        """Write the columns and the rows, and return the method that was used."""
         log = self.log
-        names = {name.lower() for name in columns.build_schema(log.types).names}
-        try:
-            alterations = columns.plan_changes(log, self.table, self._stored.schema)
-        except InvalidConfig:
-            alterations = None
-        if alterations is None or (exact and names != {name.lower() for name in self._stored.columns}):
-            self._replace_columns()
+        if plan.rewrite:
+            rewrite.rewrite(log, self._definition, plan, self._live, self._metadata)
             return "rewrite"
-        if merged is not None:
-            changes = merged if merged.is_empty or self._has_vectors else rows.drop_applied(log, merged, self._stored)
-        elif (
-            self._is_empty or not rows.find_duplicate_keys(self._stored, columns.list_key_columns(log.types)).isEmpty()
-        ):
-            live = self._live
-            evolution.apply(log.spark, self.table, alterations)
-            # Delta commits nothing if both sides are empty.
-            with tables.translate_errors(log.silver), disable_codegen(log.spark):
-                has_work = not self._is_empty or not live.isEmpty()
-            if has_work:
-                tables.replace(live, self.table, F.lit(True), user_metadata=self._metadata)
+        if (merged := self._read_merged()) is not None:
+            is_cheap = merged.is_empty or self._has_vectors
+            changes = merged if is_cheap else rows.drop_applied(log, self._conversion, merged, self._stored)
+            self._merge(changes, self._alter(plan))
+            return "incremental"
+        live = self._live
+        if self._is_empty:
+            self._fill(live, self._alter(plan))
             return "rewrite"
-        else:
-            changes = Changes.compute(log, rows.compare(log, self._live, self._stored))
-        evolution.apply(log.spark, self.table, alterations)
-        if not changes.is_empty:
-            self._merge(changes)
-        return "compare" if merged is None else "incremental"
+        stored = self._delete_duplicates()
+        changes = Changes.compute(log, rows.compare(self._conversion, live, stored, every_row=self._is_untimed))
+        self._merge(changes, self._alter(plan))
+        return "compare"
 
     @property
     def _has_vectors(self) -> bool:
         return open_table(self.log.spark, self.table).properties.get(DELETION_VECTORS, "").lower() == "true"
 
-    def _merge(self, changes: Changes) -> None:
-        log = self.log
-        names = [quote_identifier(name) for name in columns.build_schema(log.types).names]
-        assignments = ", ".join(f"{name} = s.{name}" for name in names if name not in changes.keys)
-        update = f" WHEN MATCHED AND NOT ({rows.build_same_value_sql(log)}) THEN UPDATE SET {assignments}"
+    def _alter(self, plan: Alteration) -> Conversion:
+        """Change the table's columns and comments in place, and return the conversion for the new columns."""
+        definition, cursor = self._definition, self.state.cursor
+        if plan.changes or plan.dropped:
+            alteration.alter(definition, plan)
+            definition = Definition.read(self.log.spark, self.table)
+        if plan.changes or cursor is None or not cursor.has_columns_of(self.log):
+            alteration.return_widening(definition)
+            alteration.set_comments(self.log, definition)
+        return replace(self._conversion, schema=definition.schema)
+
+    def _fill(self, live: DataFrame, conversion: Conversion) -> None:
+        """Write the rows of an empty table."""
+        # Delta commits nothing if both sides are empty.
+        with tables.translate_errors(self.log.silver), disable_codegen(self.log.spark):
+            if live.isEmpty():
+                return
+        values = conversion.build_assignments() | columns.build_time_assignment(self.log)
+        written = live.selectExpr(*[f"{value} AS {name}" for name, value in values.items()])
+        tables.replace(written, self.table, F.lit(True), user_metadata=self._metadata)
+
+    def _delete_duplicates(self) -> DataFrame:
+        """Delete the keys that another writer repeated, and return the other rows. Those keep their own columns."""
+        conversion, keys = self._conversion, columns.list_key_columns(self.log.types)
+        repeated = rows.find_duplicate_keys(conversion.read(self._stored), keys).select("key.*")
+        if repeated.isEmpty():
+            return self._stored
+        same_key = rows.build_same_key_sql(conversion)
+        tables.merge(
+            repeated,
+            self.table,
+            on=same_key,
+            clauses="WHEN MATCHED THEN DELETE",
+            user_metadata=json.dumps({"lakelog": "deduplicate"}),
+            conf=conversion.merge_conf,
+        )
+        return self._stored.alias("t").join(repeated.alias("s"), F.expr(same_key), "left_anti")
+
+    def _merge(self, changes: Changes, conversion: Conversion) -> None:
+        if changes.is_empty:
+            return
+        values = conversion.build_assignments("s.") | columns.build_time_assignment(self.log)
+        assignments = ", ".join(f"{name} = {value}" for name, value in list(values.items())[len(changes.keys) :])
+        same_value = "FALSE" if self._is_untimed else rows.build_same_value_sql(conversion)
+        update = f" WHEN MATCHED AND NOT ({same_value}) THEN UPDATE SET {assignments}"
         tables.merge(
             changes.rows if changes.hashes is None else F.broadcast(changes.rows),
             self.table,
-            on=f"{changes.build_filter('t')} AND {rows.build_same_key_sql(log)}",
+            on=f"{changes.build_filter(conversion.list_key_sql('t.'))} AND {rows.build_same_key_sql(conversion)}",
             clauses=f"WHEN MATCHED AND s.{DELETED} THEN DELETE{update if assignments else ''}"
             f" WHEN NOT MATCHED AND NOT s.{DELETED}"
-            f" THEN INSERT ({', '.join(names)}) VALUES ({', '.join(f's.{name}' for name in names)})",
+            f" THEN INSERT ({', '.join(values)}) VALUES ({', '.join(values.values())})",
             adaptive=True,
             user_metadata=self._metadata,
+            conf=conversion.merge_conf,
         )
-
-    def _replace_columns(self) -> None:
-        """Rewrite the table with the topic's columns. Those that it has keep their order, comments and partitioning."""
-        log, table = self.log, self.table
-        stored = {field.name.lower(): field.metadata.get("comment") for field in self._stored.schema.fields}
-        names = columns.build_schema(log.types).names
-        if stored.keys() <= {name.lower() for name in names}:
-            positions = {name: position for position, name in enumerate(stored)}
-            names = sorted(names, key=lambda name: positions.get(name.lower(), len(stored)))
-        comments = {name: {"comment": comment} for name, comment in stored.items() if comment}
-        ordered = self._live.select(
-            *[F.col(quote_identifier(name)).alias(name, metadata=comments.get(name.lower(), {})) for name in names]
-        )
-        partitioned_by = tuple(name for name in tables.read_partition_columns(log.spark, table) if name in names)
-        tables.overwrite(ordered, table, partitioned_by=partitioned_by, user_metadata=self._metadata)
 
     def _commit_cursor(self) -> None:
         """Commit the cursor without rows. Delta drops an empty write unless it has a transaction id."""
         spark, table = self.log.spark, self.table
         options = {"txnAppId": f"lakelog-{self.log.uuid}", "txnVersion": str(self.state.version + 1)}
+        # Delta rejects a write to an identity column, even without rows.
+        needed = set(map(fold_name, [*columns.build_table_schema(self.log).names, *self._conversion.partitioned_by]))
         with lock_for_commit(spark, table), tables.translate_errors(table), disable_codegen(spark):
-            writer = tables.read(spark, table).limit(0).writeTo(table.sql())
+            stored = tables.read(spark, table)
+            empty = stored.select(*[quote_identifier(name) for name in stored.columns if fold_name(name) in needed])
+            writer = empty.limit(0).writeTo(table.sql())
             writer.options(**options, userMetadata=create_commit_tag(self._metadata)).append()

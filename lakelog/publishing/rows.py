@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from lakelog.errors import Refused
 from lakelog.latest import erased, silver
@@ -18,8 +18,8 @@ from lakelog.model.names import format_json_key, quote_identifier
 from lakelog.model.records import build_lookup
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import widen_column
 from lakelog.publishing import columns
+from lakelog.publishing.conversion import Conversion
 from lakelog.storage import frames, history
 
 if TYPE_CHECKING:
@@ -50,30 +50,29 @@ class Changes:
         """Whether there are no changes."""
         return self.hashes is not None and not self.hashes
 
-    def build_filter(self, alias: str) -> str:
-        """Build a condition on published rows that matches every changed key, and few others."""
-        if self.hashes is None:
-            return "TRUE"
-        return build_bitmap_filter(f"xxhash64({', '.join(f'{alias}.{key}' for key in self.keys)})", self.hashes)
+    def build_filter(self, keys: Sequence[str]) -> str:
+        """Build a condition on the expressions of a key that matches every changed key, and few others."""
+        return "TRUE" if self.hashes is None else build_bitmap_filter(f"xxhash64({', '.join(keys)})", self.hashes)
 
 
-def build_same_key_sql(log: TopicLog) -> str:
-    """Build the condition that the rows ``s`` and ``t`` have the same key. A field of a key can be NULL."""
-    return " AND ".join(f"s.{key} <=> t.{key}" for key in columns.list_key_columns(log.types))
+def build_same_key_sql(conversion: Conversion) -> str:
+    """Build the condition that the topic's row ``s`` and the table's row ``t`` have the same key, NULL included."""
+    return " AND ".join(
+        f"s.{quote_identifier(field.name)} <=> {conversion.build_read_sql(field, 't.')}" for field in conversion.keys
+    )
 
 
-def build_same_value_sql(log: TopicLog) -> str:
-    """Build the condition that the rows ``s`` and ``t`` have the same value."""
-    fields = columns.build_schema(log.types).fields[len(columns.list_key_columns(log.types)) :]
-    if not fields:
+def build_same_value_sql(conversion: Conversion) -> str:
+    """Build the condition that writing the topic's row ``s`` would not change the value of the table's row ``t``."""
+    if not conversion.values:
         return "TRUE"
     # One comparison of structs, because a chain of thousands of conditions is too deep for Spark.
     sides = (
         ", ".join(
-            f"{build_comparable_sql(f'{alias}.{quote_identifier(field.name)}', field.dataType)} AS f{index}"
-            for index, field in enumerate(fields)
+            f"{build_comparable_sql(select(field, alias), field.dataType)} AS f{index}"
+            for index, field in enumerate(conversion.values)
         )
-        for alias in "st"
+        for select, alias in ((conversion.build_round_trip_sql, "s."), (conversion.build_read_sql, "t."))
     )
     return " <=> ".join(f"struct({side})" for side in sides)
 
@@ -116,46 +115,35 @@ def read_merged(log: TopicLog, version: int, since: Sequence[int], erasures: Seq
     changes = Changes.compute(log, rows.selectExpr(*flat, f"tombstone OR erased AS {DELETED}"))
     if log.partitions == 1 or changes.is_empty:
         return changes
-    keys = stored.filter(is_new | ~F.col("tombstone")).selectExpr(*flat[: len(changes.keys)]).alias("t")
-    candidates = keys.filter(changes.build_filter("t")).select(F.struct(*changes.keys).alias("key"))
+    keys = stored.filter(is_new | ~F.col("tombstone")).selectExpr(*flat[: len(changes.keys)])
+    candidates = keys.filter(changes.build_filter(changes.keys)).select(F.struct(*changes.keys).alias("key"))
     return changes if candidates.groupBy("key").count().filter("count > 1").isEmpty() else None
 
 
-def conform(log: TopicLog, published: DataFrame) -> DataFrame:
-    """Select the topic's columns from a published table, in the topic's types. A column that it lacks is NULL."""
-    stored: dict[str, Any] = {field.name.lower(): field.dataType for field in published.schema.fields}
-    return published.select(
-        *[
-            (
-                widen_column(F.col(quote_identifier(field.name)), stored[field.name.lower()], field.dataType)
-                if field.name.lower() in stored
-                else F.lit(None).cast(field.dataType)
-            ).alias(field.name)
-            for field in columns.build_schema(log.types).fields
-        ]
-    )
-
-
-def drop_applied(log: TopicLog, changes: Changes, published: DataFrame) -> Changes:
+def drop_applied(log: TopicLog, conversion: Conversion, changes: Changes, published: DataFrame) -> Changes:
     """Drop the changes that the published table already reflects, so that the MERGE rewrites no file for them."""
-    stored = published.alias("t").filter(changes.build_filter("t"))
-    return Changes.compute(log, _join_differences(log, changes.rows, stored, "left"))
+    stored = published.filter(changes.build_filter(conversion.list_key_sql()))
+    same_value = build_same_value_sql(conversion)
+    return Changes.compute(log, _join_differences(conversion, changes.rows, stored, "left", same_value))
 
 
-def compare(log: TopicLog, live: DataFrame, published: DataFrame) -> DataFrame:
-    """Return the changes that give the published table the live rows."""
-    return _join_differences(log, live.selectExpr("*", f"false AS {DELETED}"), published, "full")
+def compare(conversion: Conversion, live: DataFrame, published: DataFrame, *, every_row: bool = False) -> DataFrame:
+    """Return the changes that give the published table the live rows. ``every_row`` includes those that it has."""
+    same_value = "FALSE" if every_row else build_same_value_sql(conversion)
+    return _join_differences(conversion, live.selectExpr("*", f"false AS {DELETED}"), published, "full", same_value)
 
 
-def _join_differences(log: TopicLog, wanted: DataFrame, published: DataFrame, how: str) -> DataFrame:
-    stored = conform(log, published).selectExpr("*", f"false AS {DELETED}")
-    pairs = wanted.alias("s").join(stored.alias("t"), F.expr(build_same_key_sql(log)), how)
+def _join_differences(
+    conversion: Conversion, wanted: DataFrame, published: DataFrame, how: str, same_value: str
+) -> DataFrame:
+    stored = published.selectExpr("*", f"false AS {DELETED}")
+    pairs = wanted.alias("s").join(stored.alias("t"), F.expr(build_same_key_sql(conversion)), how)
     is_gone, is_absent = f"coalesce(s.{DELETED}, true)", f"t.{DELETED} IS NULL"
-    differing = pairs.filter(f"if({is_gone}, NOT {is_absent}, {is_absent} OR NOT ({build_same_value_sql(log)}))")
-    keys = columns.list_key_columns(log.types)
-    names = [quote_identifier(name) for name in columns.build_schema(log.types).names]
+    differing = pairs.filter(f"if({is_gone}, NOT {is_absent}, {is_absent} OR NOT ({same_value}))")
+    keys = zip((quote_identifier(field.name) for field in conversion.keys), conversion.list_key_sql("t."), strict=True)
     return differing.selectExpr(
-        *[f"if({is_gone}, t.{name}, s.{name}) AS {name}" if name in keys else f"s.{name}" for name in names],
+        *[f"if({is_gone}, {stored_key}, s.{name}) AS {name}" for name, stored_key in keys],
+        *[f"s.{quote_identifier(field.name)}" for field in conversion.values],
         f"{is_gone} AS {DELETED}",
     )
 

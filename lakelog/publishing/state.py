@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, fields
 from typing import Any
 
-from lakelog.errors import Damaged, NotFound, NotReady, build_needs_spark_error
+from lakelog.errors import Damaged, InvalidRequest, NotFound, NotReady, build_needs_spark_error
 from lakelog.metadata import progress
 from lakelog.metadata.commit_metadata import FULL_HISTORY_LIMIT, get_metadata, preserves_data
 from lakelog.metadata.control_rows import collect_control_rows
@@ -43,7 +43,9 @@ class Cursor:
         source: A digest of that version's commit, which tells it from the same version of a recreated table.
         lineage: A digest of what merges leave unchanged, and rebuilds, restores and erasures do not.
         offsets: The first unmerged offset of each partition.
-        types: A digest of the topic's types.
+        types: A digest of the topic's types and comments.
+        time_column: The column that has the time at which each row was published, if any.
+        partitioned_by: The table's partition columns, which spares the next publish a query. None if unknown.
     """
 
     topic: str
@@ -53,6 +55,8 @@ class Cursor:
     lineage: str
     offsets: list[int]
     types: str
+    time_column: str = ""
+    partitioned_by: list[str] | None = None
 
     @classmethod
     def at(cls, log: TopicLog, commit: Any, merged: Progress) -> Cursor:
@@ -65,6 +69,7 @@ class Cursor:
             _hash(merged.uuid, merged.generation, merged.restore),
             [offset for _, offset in sorted(merged.next.items())],
             _hash_types(log),
+            log.config.text(target.TIME_SETTING),
         )
 
     @classmethod
@@ -73,7 +78,15 @@ class Cursor:
         metadata = get_metadata(commit)
         if metadata.get("lakelog") != OPERATION or preserves_data(commit):
             return None
-        return cls(*(metadata[field.name] for field in fields(cls)))
+        return cls(**{field.name: metadata[field.name] for field in fields(cls) if field.name in metadata})
+
+    def has_columns_of(self, log: TopicLog) -> bool:
+        """Return whether the topic's types, comments and time column are still those that were published."""
+        return (self.uuid, self.types, self.time_column) == (
+            log.uuid,
+            _hash_types(log),
+            log.config.text(target.TIME_SETTING),
+        )
 
     def to_commit_metadata(self, checked: int) -> str:
         """Encode the cursor for a commit that was planned at version ``checked`` of the published table."""
@@ -89,7 +102,7 @@ def _identify(commit: Any) -> str:
 
 
 def _hash_types(log: TopicLog) -> str:
-    return _hash(log.types.key.simpleString(), log.types.value.simpleString())
+    return _hash(log.types.key.simpleString(), log.types.value.simpleString(), *sorted(log.comments.items()))
 
 
 @dataclass(frozen=True)
@@ -181,7 +194,7 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
     )
     changes = [commit for commit in commits[is_known:] if not _keeps_live_rows(commit)]
     is_intact = is_known and state is not None and not state.diverged and not state.foreign
-    if published and is_intact and not changes and published.types == _hash_types(log):
+    if published and is_intact and not changes and published.has_columns_of(log):
         return None
     merged = progress.parse_commit_progress(commits[-1]) or progress.parse_control_rows(
         log.silver, collect_control_rows(silver.at_version(commits[-1]["version"]))
@@ -239,7 +252,7 @@ def is_due(log: TopicLog) -> bool:
         return False
     try:
         return find_pending(log, read_state(log, table)) is not None
-    except (Damaged, NotReady):
+    except (Damaged, InvalidRequest, NotReady):
         return True
 
 
@@ -257,7 +270,7 @@ def read_status(log: TopicLog, *, now: int) -> PublishedStatus | None:
         return None
     try:
         state = read_state(log, table)
-    except (Damaged, NotReady):
+    except (Damaged, InvalidRequest, NotReady):
         return PublishedStatus(str(table), "unknown")
     pending = find_pending(log, state)
     if state is None or state.cursor is None or state.cursor.uuid != log.uuid:

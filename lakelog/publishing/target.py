@@ -16,7 +16,7 @@ from lakelog.storage.table_properties import FORMAT
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-SETTING = "publish.table"
+SETTING, TIME_SETTING = "publish.table", "publish.time.column"
 # The table's name in the topic's directory, or its suffix in a catalog, under ``publish.table=true``.
 DEFAULT_NAME = "published"
 

@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from lakelog.errors import Damaged, InvalidConfig, NotFound
 from lakelog.latest import erased
 from lakelog.model.names import TableRef
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.widening import plan_type_changes
 from lakelog.publishing import columns, ownership, rows, target
+from lakelog.publishing.conversion import Conversion, to_topic_type
+from lakelog.publishing.definition import Definition
 from lakelog.publishing.state import TableState, describe_commit, find_pending, read_state
-from lakelog.storage import history, tables
+from lakelog.storage import tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
 
 
 def verify_published(log: TopicLog, *, sample: float = 1.0) -> tuple[list[str], list[str]]:
@@ -49,10 +57,16 @@ def _count_differences(log: TopicLog, table: TableRef, state: TableState, sample
     assert state.cursor is not None
     # Without pending changes, the newest version has the same live rows, and its files have not been vacuumed.
     version = None if find_pending(log, state) is None else state.cursor.version
-    keys, published = columns.list_key_columns(log.types), history.read_pinned(log.spark, table, state.version)
-    columns.plan_changes(log, table, published.schema)
-    in_sample = f"pmod(xxhash64({', '.join(keys)}), 1000000) < {round(sample * 1_000_000)}"
-    live = rows.read_live(log, version, erased.read_erasures(log.spark, log.root, log.uuid)).filter(in_sample)
-    published = published.filter(in_sample)
+    keys, definition = columns.list_key_columns(log.types), Definition.read(log.spark, table, state.version)
+    conversion = Conversion(log.types, definition.schema, state.cursor.partitioned_by or ())
+    for field in conversion.fields:
+        plan_type_changes(to_topic_type((conversion.find(field) or field).dataType), field.dataType, (field.name,))
+
+    def take_sample(frame: DataFrame, key: list[str]) -> DataFrame:
+        return frame.filter(f"pmod(xxhash64({', '.join(key)}), 1000000) < {round(sample * 1_000_000)}")
+
+    live = take_sample(rows.read_live(log, version, erased.read_erasures(log.spark, log.root, log.uuid)), keys)
+    published = take_sample(definition.rows, conversion.list_key_sql())
     with tables.translate_errors(table):
-        return rows.compare(log, live, published).count() + rows.find_duplicate_keys(published, keys).count()
+        duplicates = rows.find_duplicate_keys(conversion.read(published), keys)
+        return rows.compare(conversion, live, published).count() + duplicates.count()

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 DELETION_VECTORS = "delta.enableDeletionVectors"
 BLOCKED_COMMAND = re.compile(r"\[DELTA_UNSUPPORTED_CATALOG_MANAGED_TABLE_OPERATION\] (.+?) is blocked")
 NO_VIEWS = re.compile(r"Catalog \S+ does not support views|Replacing a view is not supported")
+MASKED = re.compile(r"\[(ROW_LEVEL_SECURITY|COLUMN_MASKS?)\w*_FEATURE_NOT_SUPPORTED")
 REQUIRED_PROPERTY = re.compile(r"catalog requires table property '([^']+)'='([^']*)'")
 LOST_RESPONSE = re.compile(
     r"unitycatalog\.client\.ApiException[:)] (com\.fasterxml\.jackson\.\w+\.Json|java\.io\.IOException)"
@@ -45,6 +46,12 @@ def translate_restriction(error: BaseException, table: object) -> InvalidRequest
     if NO_VIEWS.search(message):
         return InvalidRequest(
             f"{table}: the catalog cannot create or replace views from this Spark.", name=CATALOG_RESTRICTED
+        )
+    if MASKED.search(message):
+        return InvalidRequest(
+            f"{table} has a row filter or a column mask, so the catalog does not allow time travel or reading its"
+            " history. lakelog needs both. Drop the filter or mask, and apply it in a view of the table instead.",
+            name=CATALOG_RESTRICTED,
         )
     if required := REQUIRED_PROPERTY.search(message):
         return InvalidRequest(

@@ -166,7 +166,7 @@ def parse_type(spark: SparkSession, text: str, *, what: str) -> DataType:
 
 
 def parse_comments(spark: SparkSession, *, key: str | None = None, value: str | None = None) -> dict[str, str]:
-    """Return the comments in types that `parse_type` accepts, by column. Runs no Spark job."""
+    """Return the comments in declared types, by column. Runs no Spark job."""
     with activate_session(spark):
         return find_comments(key, what="key") | find_comments(value, what="value")
 

@@ -149,11 +149,11 @@ def purge(spark: SparkSession, table: TableRef) -> None:
         spark.sql(f"REORG TABLE {table.sql()} APPLY (PURGE)").collect()
 
 
-def vacuum(spark: SparkSession, table: TableRef, *, user_metadata: str | None = None) -> None:
-    """VACUUM a table, always with its own retention. Cost: lists all of the table's files."""
+def vacuum(spark: SparkSession, table: TableRef, *, user_metadata: str | None = None, lite: bool = False) -> None:
+    """VACUUM a table, always with its own retention. Cost: lists all of its files, or with ``lite`` reads its log."""
     with (
         lock_for_commit(spark, table),
         translate_errors(table),
         override_conf(spark, {**LISTING_CONF, **build_tag_conf(create_commit_tag(user_metadata))}),
     ):
-        spark.sql(f"VACUUM {table.sql()}").collect()
+        spark.sql(f"VACUUM {table.sql()}{' LITE' if lite else ''}").collect()

@@ -2,9 +2,20 @@
 
 from __future__ import annotations
 
+import json
+
+from deltalake import DeltaTable
+
 from lakelog import Lake
 from lakelog.publishing import target
 from tests.templates import cache_lake
+
+# What Delta itself changes in a table's metadata.
+BOOKKEEPING = (
+    "delta.identity.highWaterMark",
+    "delta.columnMapping.maxColumnId",
+    "delta.requireCheckpointProtectionBeforeVersion",
+)
 
 
 def create_customers(lake, published=True, *, name="customers", value="email STRING", partitions=1, **settings):
@@ -45,6 +56,20 @@ def read_feed(topic, version):
     reader = topic.spark.read.format("delta").options(readChangeFeed=True, startingVersion=version)
     rows = reader.table(get_name(topic)).drop("_commit_version", "_commit_timestamp").collect()
     return sorted(tuple(row) for row in rows)
+
+
+def describe(spark, name):
+    """Read a table's definition, with its columns from the Delta log."""
+    detail = spark.sql(f"DESCRIBE DETAIL {name}").first().asDict()
+    fields = json.loads(DeltaTable(detail["location"].removeprefix("file:")).schema().to_json())["fields"]
+    for entries in [detail["properties"], *(field["metadata"] for field in fields)]:
+        for entry in BOOKKEEPING:
+            entries.pop(entry, None)
+    kept = ("id", "description", "location", "partitionColumns", "clusteringColumns", "properties", "minReaderVersion")
+    return {item: detail[item] for item in kept} | {
+        "columns": {field["name"]: field for field in fields},
+        "features": set(detail["tableFeatures"]) - {"checkpointProtection"},
+    }
 
 
 def summarize(result):

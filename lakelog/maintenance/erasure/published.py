@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.latest.erased import build_key_digest_sql, purge_deleted_rows
-from lakelog.maintenance.erasure.old_files import HAS_FEED, OldFiles, describe_old_files, is_readable
+from lakelog.maintenance.erasure.old_files import COLUMN_MAPPING, HAS_FEED, OldFiles, describe_old_files, is_readable
 from lakelog.model.log_state import ERASE
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.retry import retry_on_conflict
@@ -18,7 +18,10 @@ from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_struct
 from lakelog.publishing import columns, ownership
+from lakelog.publishing.conversion import Conversion, fold_name
+from lakelog.publishing.definition import Definition
 from lakelog.publishing.publish import translate_rejections
+from lakelog.publishing.vacuum import vacuum_published
 from lakelog.storage import frames, history, tables
 from lakelog.storage.catalog import skip_if_restricted
 from lakelog.storage.errors import get_condition
@@ -27,18 +30,25 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 
-def _build_digest_sql(log: TopicLog, alias: str = "") -> str:
+def _build_digest_sql(log: TopicLog, conversion: Conversion, alias: str = "") -> str:
     """Build the digest of a published row's key, which equals that of the topic's key."""
-    names = columns.list_key_columns(log.types)
-    fields = ", ".join(f"{alias}{name} AS {name}" for name in names)
-    key = f"struct({fields})" if log.types.key.typeName() == "struct" else f"{alias}{names[0]}"
+    values = conversion.list_key_sql(alias)
+    fields = (f"{value} AS {name}" for value, name in zip(values, columns.list_key_columns(log.types), strict=True))
+    key = f"struct({', '.join(fields)})" if log.types.key.typeName() == "struct" else values[0]
     return build_key_digest_sql(log.uuid, log.types.key, key)
+
+
+def _read_conversion(log: TopicLog, table: TableRef) -> Conversion:
+    return Conversion(log.types, Definition.read(log.spark, table).schema)
 
 
 def count_rows(log: TopicLog, table: TableRef, digest: str) -> int:
     """Count the current rows with a key."""
+    definition = Definition.read(log.spark, table)
     with tables.translate_errors(table):
-        return tables.read(log.spark, table).filter(f"{_build_digest_sql(log)} = '{digest}'").count()
+        return definition.rows.filter(
+            f"{_build_digest_sql(log, Conversion(log.types, definition.schema))} = '{digest}'"
+        ).count()
 
 
 def delete_key(log: TopicLog, digest: str) -> None:
@@ -48,13 +58,15 @@ def delete_key(log: TopicLog, digest: str) -> None:
         return
 
     def delete() -> None:
+        conversion = _read_conversion(log, table)
         with translate_rejections(log, table):
             tables.merge(
                 frames.create_local_frame(log.spark, "digest STRING", [(digest,)]),
                 table,
-                on=f"s.digest = {_build_digest_sql(log, 't.')}",
+                on=f"s.digest = {_build_digest_sql(log, conversion, 't.')}",
                 clauses="WHEN MATCHED THEN DELETE",
                 user_metadata=json.dumps({"lakelog": ERASE}),
+                conf=conversion.merge_conf,
             )
 
     retry_on_conflict(table, delete)
@@ -67,7 +79,7 @@ def purge(log: TopicLog) -> list[str]:
         with skip_if_restricted(skipped):
             purge_deleted_rows(log.spark, table)
         with skip_if_restricted(skipped):
-            history.vacuum(log.spark, table)
+            vacuum_published(log.spark, table)
     return skipped
 
 
@@ -75,21 +87,23 @@ def describe_files(log: TopicLog, table: TableRef) -> tuple[OldFiles, OldFiles]:
     """Describe the table's removed data files with its change files, and its commit files."""
     data, commits = describe_old_files(log.spark, table)
     if data.obstacle in ("", HAS_FEED):
-        keys = {name.lower() for name in columns.list_key_columns(log.types)}
-        partitioned_by = {quote_identifier(name).lower() for name in tables.read_partition_columns(log.spark, table)}
+        keys = set(map(fold_name, columns.list_key_columns(log.types)))
+        partitioned_by = {fold_name(quote_identifier(name)) for name in tables.read_partition_columns(log.spark, table)}
         data = replace(data, obstacle="which is partitioned by the key" if keys & partitioned_by else "")
     return data, replace(commits, obstacle=commits.obstacle or "which have minimums and maximums of any column")
 
 
 def count_files(log: TopicLog, table: TableRef, digest: str) -> int:
     """Count the data files and change files that contain a key. Unreadable ones count too, because they may."""
-    if table.path is None:
+    # With column mapping, the files have other column names. `describe_files` reports that.
+    if table.path is None or describe_old_files(log.spark, table)[0].obstacle == COLUMN_MAPPING:
         return 0
+    hit = f"{_build_digest_sql(log, _read_conversion(log, table))} = '{digest}'"
     # Spark skips directories whose names start with an underscore, unless they are named.
-    return sum(_count_files_in(log, folder, digest) for folder in (table.path, f"{table.path}/_change_data"))
+    return sum(_count_files_in(log, folder, hit) for folder in (table.path, f"{table.path}/_change_data"))
 
 
-def _count_files_in(log: TopicLog, folder: str, digest: str) -> int:
+def _count_files_in(log: TopicLog, folder: str, hit: str) -> int:
     fields = columns.build_schema(log.types).fields[: len(columns.list_key_columns(log.types))]
     reader = log.spark.read.options(recursiveFileLookup="true", pathGlobFilter="*.parquet", ignoreCorruptFiles="true")
     with tables.translate_errors(folder):
@@ -102,7 +116,6 @@ def _count_files_in(log: TopicLog, folder: str, digest: str) -> int:
             if get_condition(error).startswith("PATH_NOT_FOUND"):
                 return 0
             raise
-        hit = F.expr(f"{_build_digest_sql(log)} = '{digest}'")
-        hits: dict[str, int] = dict(files.groupBy(F.col("_metadata.file_name")).agg(F.count_if(hit)).collect())
+        hits: dict[str, int] = dict(files.groupBy(F.col("_metadata.file_name")).agg(F.count_if(F.expr(hit))).collect())
     without_rows = [address for address in addresses if address.rpartition("/")[2] not in hits]
     return sum(map(bool, hits.values())) + sum(not is_readable(log.spark, address) for address in without_rows)

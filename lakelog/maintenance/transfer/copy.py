@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import uuid
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -48,6 +48,7 @@ def copy_log(
     partitions: int,
     settings: TopicConfig,
     properties: Mapping[str, str],
+    validate: Callable[[TopicLog], None],
     now: int,
 ) -> None:
     """Create the log of the topic ``name`` from a state of ``old``. Nothing is written unless every record fits.
@@ -62,6 +63,7 @@ def copy_log(
         partitions: The new partition count.
         settings: The new topic's configuration.
         properties: Further table properties, including the stored settings.
+        validate: Called with the planned topic, before any record is read.
         now: The time in milliseconds.
     """
     selected = reshape.select_columns(old, _read_records(old, state), reshaping.mapping)
@@ -69,6 +71,7 @@ def copy_log(
     rule.version_type(types.value)
     table, silver = create.get_topic_tables(old.root, name)
     new = TopicLog(name, old.root, str(uuid.uuid4()), old.spark, table, silver, types, partitions, settings, rule)
+    validate(new)
     original, mirror = F.col(ORIGINAL), next(iter(state.end.tails.values())).state.mirror
 
     with translate_mapping_errors(reshaping.mapping), tables.translate_errors(old.name):

@@ -24,7 +24,7 @@ from lakelog.model.hints import copy_hint
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import format_ddl
 from lakelog.model.widening import build_struct
-from lakelog.publishing.ownership import OWNED_TABLE, PREDECESSORS
+from lakelog.publishing.ownership import FORMER_COLUMNS, OWNED_TABLE, PREDECESSORS, Predecessor
 from lakelog.storage import table_properties
 from lakelog.storage.table_properties import PREFIX
 
@@ -114,12 +114,13 @@ def _build_plan(topic: Topic) -> dict[str, Any]:
     stored = topic._context.properties
     # An earlier rebuild may not have published yet.
     predecessors = [topic.uuid, *stored.get(PREDECESSORS, "").split()]
+    columns = {*Predecessor.of(topic.log).columns, *json.loads(stored.get(FORMER_COLUMNS, "[]"))}
     properties = {name: stored.get(name) for name in (OWNED_TABLE, *(PREFIX + setting for setting in SUSPENDED))}
     return {
         "topic": topic.name,
         "uuid": topic.uuid,
         "config": {setting: topic.config.text(setting) for setting in SUSPENDED},
-        "properties": {**properties, PREDECESSORS: " ".join(predecessors)},
+        "properties": {**properties, PREDECESSORS: " ".join(predecessors), FORMER_COLUMNS: json.dumps(sorted(columns))},
     }
 
 

@@ -1,0 +1,248 @@
+"""Give the published table the topic's columns, and keep the rest of its definition.
+
+A rewrite changes any columns in one commit, but Delta drops NOT NULL, clustering, identities and generation expressions
+with it. A table that has those, or columns of its own, is altered in place. `plan` refuses what neither way can do.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Collection
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+from lakelog.errors import InvalidConfig, Refused
+from lakelog.latest import evolution
+from lakelog.model.comments import walk_fields
+from lakelog.model.names import quote_identifier, quote_literal
+from lakelog.model.records import format_ddl
+from lakelog.model.topic_log import TopicLog
+from lakelog.model.widening import Change, plan_type_changes
+from lakelog.publishing import columns
+from lakelog.publishing.conversion import Conversion, fold_name, has_required_parts, index_fields, to_topic_type
+from lakelog.publishing.definition import DECLARED_TYPE, DEFAULT, Definition
+from lakelog.publishing.target import SETTING
+from lakelog.storage import table_properties, tables
+from lakelog.storage.catalog import skip_if_restricted
+from lakelog.storage.commits import build_tag_conf, create_commit_tag
+from lakelog.storage.statement import lock_for_commit, override_conf
+from lakelog.storage.table_properties import PREFIX
+
+if TYPE_CHECKING:
+    from pyspark.sql.types import StructType
+
+REJECTED = "PUBLISH_REJECTED"
+TYPE_WIDENING = "delta.enableTypeWidening"
+# Set while a table has the type widening feature only for a change by lakelog. Many readers lack that feature.
+BORROWED_WIDENING = f"{PREFIX}widening"
+# Delta refuses to widen a column that a CHECK constraint reads, although the values stay the same.
+KEEP_CONSTRAINTS_CONF = {"spark.databricks.delta.alterTable.changeColumn.checkExpressions": "false"}
+
+
+@dataclass(frozen=True)
+class Alteration:
+    """What a table needs, in its own spelling of the names.
+
+    Attributes:
+        changes: The columns and fields to add or widen.
+        dropped: The columns to drop.
+        retyped: The columns that get a type that is not wider.
+        rewrite: Whether to rewrite the table. Otherwise it is altered in place.
+    """
+
+    changes: list[Change]
+    dropped: list[str]
+    retyped: list[str]
+    rewrite: bool = False
+
+    @property
+    def widened(self) -> list[Change]:
+        """The changes of existing columns and fields."""
+        return [change for change in self.changes if not change.added]
+
+
+def require_writable(log: TopicLog, definition: Definition) -> None:
+    """Raise `Refused` if a rule of the table would reject the topic's changes whatever their values."""
+    if definition.is_enabled("delta.appendOnly"):
+        raise _refuse(log, definition, "it has delta.appendOnly=true, so no row could be updated", "Unset it")
+    keys = {fold_name(field.name) for field in Conversion(log.types, definition.schema).keys}
+    written = index_fields(columns.build_table_schema(log))
+    for name, identity in definition.identities.items():
+        if fold_name(name) in written and not (identity.accepts_values and fold_name(name) in keys):
+            problem = f"{name} is an identity column, which the topic could not write"
+            raise _refuse(log, definition, problem, "Use a topic without that column")
+    for name, field in index_fields(definition.schema).items():
+        is_required = name not in written and not field.nullable and DEFAULT not in field.metadata
+        if is_required and field.name not in definition.computed:
+            problem = f"its column {field.name} is NOT NULL, but is not in the topic"
+            raise _refuse(log, definition, problem, "Add it to the topic, or give it a default")
+
+
+def plan(
+    log: TopicLog, definition: Definition, *, replaceable: Collection[str] = (), force: bool = False
+) -> Alteration:
+    """Decide how the table gets the topic's columns. If it has them, or only lacks some, this reads nothing.
+
+    Args:
+        log: The topic.
+        definition: The table.
+        replaceable: The columns of a previous topic. They may get any type, and are dropped if this topic lacks them.
+        force: Whether any of the topic's columns may get another type.
+
+    Raises:
+        Refused: The table would lose a part of its definition (PUBLISH_REJECTED).
+    """
+    stored, former = index_fields(definition.schema), set(map(fold_name, replaceable))
+    changes, retyped = list[Change](), list[str]()
+    for field in columns.build_table_schema(log).fields:
+        if (existing := stored.pop(fold_name(field.name), None)) is None:
+            changes.append(Change((field.name,), format_ddl(field.dataType), True))
+            continue
+        try:
+            found = plan_type_changes(to_topic_type(existing.dataType), field.dataType, (field.name,))
+        except InvalidConfig:
+            if not force and fold_name(field.name) not in former:
+                types = f"{existing.dataType.simpleString()}, but the topic has {field.dataType.simpleString()}"
+                problem = f"its column {existing.name} is {types}"
+                raise _refuse(log, definition, problem, "Give both the same type") from None
+            retyped.append(existing.name)
+        else:
+            changes += [replace(change, path=_respell(definition.schema, change.path)) for change in found]
+    alteration = Alteration(changes, [field.name for name, field in stored.items() if name in former], retyped)
+    if not (alteration.widened or alteration.dropped or retyped):
+        return alteration
+    _require_independent(log, definition, alteration)
+    return replace(alteration, rewrite=_choose_rewrite(log, definition, alteration))
+
+
+def _respell(schema: StructType, path: tuple[str, ...]) -> tuple[str, ...]:
+    """Translate the topic's path of a field to the table's."""
+    spellings = {tuple(map(fold_name, known)): known[-1] for known, _ in walk_fields(schema)}
+    folded = tuple(map(fold_name, path))
+    return tuple(spellings.get(folded[: depth + 1], name) for depth, name in enumerate(path))
+
+
+def _require_independent(log: TopicLog, definition: Definition, alteration: Alteration) -> None:
+    """Refuse to change a column that another part of the definition is built on."""
+    changed = [change.path for change in alteration.widened]
+    for path in changed + [(name,) for name in alteration.dropped + alteration.retyped]:
+        if generated := definition.list_generated_from(*path):
+            problem = f"{'.'.join(path)} would change, but the column {generated[0]} is generated from it"
+            raise _refuse(log, definition, problem, f"Drop {generated[0]} from the table")
+    for name in alteration.dropped:
+        if constraints := definition.list_constraints_on(name):
+            problem = f"{name} would be dropped, but the constraint {constraints[0]} checks it"
+            raise _refuse(log, definition, problem, "Drop the constraint")
+        if name in definition.partitioned_by:
+            raise _refuse(log, definition, f"{name} would be dropped, but it partitions the table", "Keep the column")
+        if any(f"{column}.".startswith(f"{name}.") for column in definition.clustered_by):
+            problem = f"{name} would be dropped, but it clusters the table"
+            raise _refuse(log, definition, problem, "Change the clustering with ALTER TABLE … CLUSTER BY")
+
+
+def _choose_rewrite(log: TopicLog, definition: Definition, alteration: Alteration) -> bool:
+    conversion = Conversion(log.types, definition.schema)
+    new_keys = [field.name for field in conversion.keys if conversion.find(field) is None]
+    if alteration.retyped or new_keys:
+        need = f"{(alteration.retyped or new_keys)[0]} can only be replaced by rewriting the table"
+        remedy = "Remove that from the table"
+    elif alteration.dropped and not definition.has_column_mapping:
+        need = f"{alteration.dropped[0]} can only be dropped by rewriting the table"
+        remedy = "Set its property delta.columnMapping.mode to 'name', so that it needs no rewrite"
+    elif alteration.dropped or definition.is_enabled(TYPE_WIDENING):
+        return False
+    else:
+        return not _list_rewrite_losses(log, definition, alteration)
+    if losses := _list_rewrite_losses(log, definition, alteration):
+        raise _refuse(log, definition, f"{need}, which would lose {', '.join(losses)}", remedy)
+    return True
+
+
+def _list_rewrite_losses(log: TopicLog, definition: Definition, alteration: Alteration) -> list[str]:
+    written, changed = index_fields(columns.build_table_schema(log)), {change.path[0] for change in alteration.changes}
+    losses = ["its clustering"] if definition.clustered_by else []
+    for name, field in index_fields(definition.schema).items():
+        if field.name in alteration.dropped:
+            continue
+        if name not in written:
+            losses.append(f"the column {field.name}")
+        elif not field.nullable or has_required_parts(field.dataType):
+            losses.append(f"NOT NULL in {field.name}")
+        elif DECLARED_TYPE in field.metadata and field.name in changed:
+            losses.append(f"the length limits in {field.name}")
+        elif field.name in definition.computed:
+            losses.append(f"the generation of {field.name}")
+    return losses
+
+
+def _refuse(log: TopicLog, definition: Definition, problem: str, remedy: str) -> Refused:
+    return Refused(
+        f"{log.name} cannot be published to {definition.table}: {problem}. The table was not changed. {remedy}, or set"
+        f" {SETTING} to another table.",
+        name=REJECTED,
+        table=str(definition.table),
+    )
+
+
+def alter(definition: Definition, alteration: Alteration) -> None:
+    """Change the columns in place, with a commit for each. Repeating the plan completes an interrupted change."""
+    spark, table = definition.spark, definition.table
+    drop_columns(definition, alteration.dropped)
+    if not alteration.widened:
+        evolution.apply(spark, table, alteration.changes)
+        return
+    borrows = not any(feature.startswith("typeWidening") for feature in definition.features)
+    if borrows:
+        table_properties.change(spark, table, {TYPE_WIDENING: "true", BORROWED_WIDENING: "true"})
+    try:
+        with lock_for_commit(spark, table), override_conf(spark, KEEP_CONSTRAINTS_CONF):
+            evolution.apply(spark, table, alteration.changes)
+    except Exception:
+        return_widening(Definition.read(spark, table))
+        raise
+
+
+def return_widening(definition: Definition) -> None:
+    """Drop the type widening feature if `alter` added it. Delta rewrites the files that have the narrower types."""
+    spark, table, skipped = definition.spark, definition.table, list[str]()
+    if BORROWED_WIDENING not in definition.properties:
+        return
+    if any(feature.startswith("typeWidening") for feature in definition.features):
+        with skip_if_restricted(skipped):
+            _run_alter_table(definition, "DROP FEATURE typeWidening")
+    for reason in skipped:
+        logging.getLogger("lakelog").warning("%s Its readers must now support Delta's type widening.", reason)
+    table_properties.change(spark, table, {BORROWED_WIDENING: None})
+
+
+def drop_columns(definition: Definition, names: list[str]) -> None:
+    """Drop columns from a table with column mapping."""
+    if names:
+        # Without the tag, this would count as a change by another writer.
+        tag, spark = create_commit_tag(json.dumps({"lakelog": "alter"})), definition.spark
+        with lock_for_commit(spark, definition.table), override_conf(spark, build_tag_conf(tag)):
+            _run_alter_table(definition, f"DROP COLUMNS ({', '.join(map(quote_identifier, names))})")
+
+
+def _run_alter_table(definition: Definition, clause: str) -> None:
+    with lock_for_commit(definition.spark, definition.table), tables.translate_errors(definition.table):
+        definition.spark.sql(f"ALTER TABLE {definition.table.sql()} {clause}")
+
+
+def set_comments(log: TopicLog, definition: Definition) -> None:
+    """Write the topic's comments that the table lacks, in one commit. Other columns keep theirs."""
+    comments = index_comments(log)
+    clauses = [
+        f"{'.'.join(map(quote_identifier, path))} COMMENT {quote_literal(comment)}"
+        for path, field in walk_fields(definition.schema)
+        if (comment := comments.get(fold_name(".".join(path)))) is not None
+        and comment != field.metadata.get("comment", "")
+    ]
+    if clauses:
+        _run_alter_table(definition, f"ALTER COLUMN {', '.join(clauses)}")
+
+
+def index_comments(log: TopicLog) -> dict[str, str]:
+    """Return the topic's comments by `fold_name`."""
+    return {fold_name(name): comment for name, comment in log.comments.items()}
