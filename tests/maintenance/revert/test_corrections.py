@@ -69,6 +69,23 @@ def test_a_corrected_file_does_not_bring_back_a_key_whose_later_delete_has_expir
     assert read_fresh(topic) == {2: ("fixed", 1)}
 
 
+def test_a_corrected_file_is_refused_if_a_copy_has_lost_its_place(lake, tmp_path):
+    topic, source = create(lake), DirectorySource(str(tmp_path / "in"))
+    write(tmp_path / "in" / "01.csv", "1,bad,1")
+    source.append(topic)
+    append(topic, "good", [1])
+    topic.revert("01.csv")
+    with pytest.warns(UserWarning, match="quarantined"):
+        copy = lake.copy_topic("t", "copy")
+    write(tmp_path / "in" / "01.csv", "1,fixed,1", "2,fixed,1")
+    with pytest.raises(Refused, match="whether 1 record would replace later changes"):
+        source.append(copy)
+    (tmp_path / "in" / "01.csv").unlink()
+    write(tmp_path / "in" / "01-rest.csv", "2,fixed,1")
+    source.append(copy)
+    assert read_fresh(copy) == {1: ("good", 1), 2: ("fixed", 1)}
+
+
 def test_a_later_dump_that_changed_nothing_is_noticed_by_the_revert_and_the_correction(lake, tmp_path):
     topic, source = create(lake), DirectorySource(str(tmp_path / "in"), sync=True)
     append(topic, "first", [1])

@@ -296,6 +296,38 @@ def revert(episode):
     model.removed -= {r for r in model.find_winners(model.merged).values() if (r.partition, r.offset) in kept}
 
 
+@operation(1, when=lambda episode: not episode.model.lossy)
+def correct_file(episode):
+    """Revert a file that another load has followed. Its correction must give the rows that it would have at first."""
+    model, file = episode.model, episode.directory / f"{episode.create_name('file')}.ndjson"
+    bad, later = episode.draw_batch(), episode.draw_batch()
+    # Without a version, a record that a later load follows is always skipped, whatever that load's version.
+    drawn = [episode.draw_message(key) for key in episode.keys]
+    fixed = {message.key: message for message in drawn if message.sequence is not None}
+    episode.note(f"{encode(bad)}, then {encode(later)}, corrected to {encode(list(fixed.values()))}")
+    ideal = replace(model, created=[])
+    for message in (*fixed.values(), *later):
+        ideal.append(message, episode.clock())
+
+    def append_file(messages):
+        file.write_text("".join(f"{json.dumps(record)}\n" for record in encode(messages)))
+        episode.topic.append(str(file))
+
+    append_file(bad)
+    reverted = [model.append(message, episode.clock()) for message in bad]
+    _append(episode, later, None, native=not episode.widened)
+    episode.topic.revert(file)
+    model.revert(reverted)
+    try:
+        append_file(list(fixed.values()))
+    except Refused as error:
+        assert error.name == "WOULD_OVERWRITE"
+    for row in read_new_records(episode):
+        model.append(fixed[row["key"]["id"]], episode.clock())
+    actual, expected = ({key: r.value for key, r in side.find_live(side.timeline).items()} for side in (model, ideal))
+    assert actual == expected
+
+
 # ---- maintenance ----
 
 
