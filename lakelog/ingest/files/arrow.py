@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.files import int96
-from lakelog.ingest.files.parquet import build_type_conflict_error
-from lakelog.ingest.files.tasks import map_files
+from lakelog.ingest.files.tasks import map_files, ship_modules
 
 if TYPE_CHECKING:
     import pyarrow
@@ -268,9 +267,8 @@ def read_parquet(spark: SparkSession, paths: Sequence[str]) -> DataFrame:
     lazily, with one task per file.
     """
     import pyarrow
-    from pyspark import cloudpickle
 
-    cloudpickle.register_pickle_by_value(int96)  # type: ignore[no-untyped-call]
+    ship_modules(int96.__name__)
     serialized = [bytes(row["schema"]) for row in map_files(spark, paths, read_file_schema, "schema BINARY").collect()]
     schema = merge_schemas([pyarrow.ipc.read_schema(pyarrow.py_buffer(data)) for data in serialized])
     read = functools.partial(read_parquet_batches, schema=schema, src=SRC)
@@ -301,6 +299,13 @@ def merge_schemas(schemas: Sequence[pyarrow.Schema]) -> pyarrow.Schema:
                 f"column {field.name}: {_to_sql_type(known)} and {_to_sql_type(field.type)}"
             )
     return convert_schema(pyarrow.schema(types.items()))
+
+
+def build_type_conflict_error(details: str) -> InvalidRequest:
+    """Build the error for files whose column types conflict."""
+    return InvalidRequest(
+        f"The Parquet files have conflicting column types: {details}. Append them one by one, or cast the columns."
+    )
 
 
 def read_file_schema(_: str, data: Any) -> Iterator[pyarrow.RecordBatch]:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, TextIO
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.files.detection import choose_codec, detect_encoding, detect_json_layout
 from lakelog.ingest.files.tasks import (
+    LARGE_INPUT_BYTES,
     MAX_BATCH_CHARACTERS,
     MAX_BATCH_RECORDS,
     SampledStream,
@@ -27,7 +28,9 @@ from lakelog.ingest.files.tasks import (
     list_input_files,
     map_files,
     open_stream,
+    read_sizes,
     resolve_local_files,
+    spread_rows,
 )
 from lakelog.ingest.limits import MAX_RECORD_BYTES
 from lakelog.ingest.request import Request
@@ -55,13 +58,16 @@ def read_lines(spark: SparkSession, paths: Sequence[str], limit: int = MAX_RECOR
     uris = list_input_files(text)
     local = resolve_local_files(spark, uris)
     kinds = {_inspect_remote(spark, paths, uris)} if local is None else {_inspect_local(path, limit) for path in local}
+    sizes = read_sizes(spark, paths, uris)
     rows: DataFrame
     if kinds <= {"plain"}:
         rows = text.selectExpr("_metadata.file_path AS src", "_metadata.file_block_start AS block", "value AS text")
+        rows = spread_rows(rows, list(sizes.values())) if all(uri.endswith(".gz") for uri in uris) else rows
     else:
         rows = map_files(spark, paths, functools.partial(read_batches, limit=limit), "src STRING, text BINARY")
-        rows = rows.selectExpr("src", "0L AS block", "string(text) AS text")
-    return Request(rows, lines=rows if kinds <= {"plain", "lines"} else None)
+        rows = spread_rows(rows.selectExpr("src", "0L AS block", "string(text) AS text"), list(sizes.values()))
+    is_large = sum(sizes.values()) >= LARGE_INPUT_BYTES
+    return Request(rows, lines=rows if kinds <= {"plain", "lines"} else None, large=is_large)
 
 
 def _inspect_local(path: str, limit: int) -> str:
@@ -99,7 +105,7 @@ def _inspect_remote(spark: SparkSession, paths: Sequence[str], uris: Sequence[st
     return "unknown" if start.strip() in (b"[", b"[]") or detect_encoding(start) != "utf-8" else "plain"
 
 
-def has_long_line(path: str, limit: int) -> bool:
+def has_long_line(path: str, limit: int, line_ends: bytes = b"\r\n") -> bool:
     """Return whether an uncompressed file has a line of more than ``limit`` bytes. Reads one chunk per ``limit``."""
     with open(path, "rb") as file:
         size, line_start = os.fstat(file.fileno()).st_size, 0
@@ -111,7 +117,7 @@ def has_long_line(path: str, limit: int) -> bool:
                     return True
                 position = file.seek(position - length)
                 chunk = file.read(length)
-                line_end = max(chunk.rfind(b"\n"), chunk.rfind(b"\r"))
+                line_end = max(map(chunk.rfind, line_ends))
             line_start = position + line_end + 1
     return False
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from lakelog.ingest.columns import INDEX, build_names_sql, is_struct, list_known_names, list_names
+from lakelog.ingest.files.canonical_json import CANONICAL
 from lakelog.ingest.files.json_layout import HAS_KEY, UNKNOWN_FIELDS, build_absent_sql, split_objects
 from lakelog.ingest.limits import TOO_DEEP, drop_if_too_deep, is_too_deep
 from lakelog.ingest.options import ValueFormats
@@ -60,16 +61,24 @@ def parse_lines(
 
     With ``raw``, keep the text of invalid lines. With ``ignore_unknown``, skip unknown value fields. ``mapped``
     and ``partial`` are as in `split_objects`. With ``keep_text``, the rows keep their line as ``text``. Lines that were
-    filtered bring their original number as ``line``.
+    filtered bring their original number as ``line``. Lines that `canonical_json` has converted have no text.
     """
     from pyspark.sql import functions as F
 
     numbered = lines if "line" in lines.columns else lines.withColumn("line", F.monotonically_increasing_id())
-    numbered = numbered.filter(F.trim("text") != "")
+    converted = [CANONICAL] if CANONICAL in lines.columns else []
+    is_converted = F.col(CANONICAL).isNotNull() if converted else F.lit(False)
+    numbered = numbered.filter(is_converted | (F.trim("text") != ""))
     # Spark's parser stops after the first value. Wrapping the line in an object exposes any trailing text.
     framed = F.try_parse_json(F.concat(F.lit('{"":'), drop_if_too_deep("text"), F.lit(f',"{END_MARKER}":0}}')))
     parsed = numbered.select(
-        "src", "block", "line", F.monotonically_increasing_id().alias("row_order"), "text", framed.alias("framed")
+        "src",
+        "block",
+        "line",
+        F.monotonically_increasing_id().alias("row_order"),
+        "text",
+        framed.alias("framed"),
+        *converted,
     )
     halves = F.try_variant_get(F.col("framed"), "$", "map<string,variant>")
     parsed = parsed.withColumn("halves", halves).withColumn(
@@ -133,25 +142,43 @@ def parse_lines(
     named_problem = F.coalesce(
         F.concat(F.lit("INVALID_RECORD\t"), problem), find_timestamp_problem(stamp_problem, stamp)
     )
+    original = F.when(named_problem.isNotNull(), escape_invalid_utf8(F.col("text"))) if raw else None
+    columns = {
+        "partition": part,
+        "key": key,
+        "value": value,
+        "headers": headers,
+        "timestamp": timestamp,
+        "tombstone": F.coalesce(flag, F.lit(False)),
+        "expected_offset": expected,
+        "problem": named_problem,
+        "raw": F.lit(None).cast("string") if original is None else original,
+        "absent": F.expr(build_absent_sql(types)),
+    }
+    if converted:
+        known = _read_converted()
+        columns = {name: F.when(is_converted, known.get(name)).otherwise(column) for name, column in columns.items()}
     return parsed.select(
         "src",
         "block",
         "line",
         "row_order",
-        part.alias("partition"),
-        key.alias("key"),
-        value.alias("value"),
-        headers.alias("headers"),
-        timestamp.alias("timestamp"),
-        F.coalesce(flag, F.lit(False)).alias("tombstone"),
-        expected.alias("expected_offset"),
-        named_problem.alias("problem"),
-        (
-            F.when(named_problem.isNotNull(), escape_invalid_utf8(F.col("text"))) if raw else F.lit(None).cast("string")
-        ).alias("raw"),
-        F.expr(build_absent_sql(types)).alias("absent"),
+        *[column.alias(name) for name, column in columns.items()],
         *(["text"] if keep_text else []),
     )
+
+
+def _read_converted() -> dict[str, Column]:
+    """Return the request's columns for a line that `canonical_json` has converted. The others are NULL."""
+    from pyspark.sql import functions as F
+
+    record = F.col(CANONICAL)
+    return {
+        **{name: record[name] for name in ("partition", "key", "value")},
+        "timestamp": F.timestamp_millis(record["timestamp"]),
+        "tombstone": F.coalesce(record["tombstone"], F.lit(False)),
+        "absent": F.coalesce(F.split(record["absent"], ","), F.expr(build_names_sql(()))),
+    }
 
 
 def _find_layout_problem(types: Types, *, mapped: bool, ignore_unknown: bool) -> Column:

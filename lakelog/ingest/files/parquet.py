@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
 from lakelog.errors import InvalidRequest
-from lakelog.ingest.files import int96
+from lakelog.ingest.files import arrow, int96
 from lakelog.ingest.files.file_order import look_up_file
 from lakelog.ingest.files.tasks import escape_glob, resolve_local_files
 
@@ -100,9 +100,6 @@ def _read_remote_columns(spark: SparkSession, uris: Sequence[str]) -> dict[str, 
     """Read each file's schema through Spark, which has the credentials."""
     from pyspark.sql.pandas.types import to_arrow_schema
 
-    # The module imports this one.
-    from lakelog.ingest.files import arrow
-
     columns = {}
     for uri in uris:
         path = escape_glob(unquote(uri))
@@ -138,7 +135,7 @@ def translate_schema_error(error: Exception, paths: Sequence[str]) -> InvalidReq
     """Translate a Spark schema error to `InvalidRequest`. Return None for other errors."""
     if "CANNOT_MERGE" in str(error):
         match = re.search(r'data types "([^"]*)" and "([^"]*)"', str(error))
-        return build_type_conflict_error(
+        return arrow.build_type_conflict_error(
             f"{match.group(1)} and {match.group(2)}" if match else "the schemas cannot be merged"
         )
     if "UNABLE_TO_INFER_SCHEMA" in str(error):
@@ -151,10 +148,3 @@ def translate_schema_error(error: Exception, paths: Sequence[str]) -> InvalidReq
             " Rename or drop one of them."
         )
     return None
-
-
-def build_type_conflict_error(details: str) -> InvalidRequest:
-    """Build the error for files whose column types conflict."""
-    return InvalidRequest(
-        f"The Parquet files have conflicting column types: {details}. Append them one by one, or cast the columns."
-    )

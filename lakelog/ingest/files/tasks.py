@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import io
+import math
+import os
 import re
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
@@ -22,6 +24,12 @@ CODECS = {"gz": "gzip", "bz2": "bz2", "zst": "zstd", "zstd": "zstd", "lz4": "lz4
 SAMPLE_BYTES = 1 << 20
 # The maximum characters and records in one Arrow batch.
 MAX_BATCH_CHARACTERS, MAX_BATCH_RECORDS = 1 << 22, 20_000
+# From this many bytes of input on, Arrow converts the values that have their usual spelling.
+LARGE_INPUT_BYTES = 1 << 20
+# The rows of a file that cannot be split are spread over one task for this many of its bytes, up to the maximum.
+SPREAD_BYTES, MAX_SPREAD_TASKS = 4 << 20, 1000
+# The number of consecutive rows that stay together.
+SPREAD_ROWS = 1 << 16
 
 
 def escape_glob(path: str) -> str:
@@ -40,6 +48,40 @@ def resolve_local_files(spark: SparkSession, uris: Sequence[str]) -> list[str] |
     return paths if len(paths) == len(uris) else None
 
 
+def read_sizes(spark: SparkSession, paths: Sequence[str], uris: Sequence[str]) -> dict[str, int]:
+    """Return the size of each of the files ``uris``, which ``paths`` expand to. Remote files take a small Spark job."""
+    local = resolve_local_files(spark, uris)
+    if local is not None:
+        return {
+            uri: os.path.getsize(path) if os.path.isfile(path) else 0 for uri, path in zip(uris, local, strict=True)
+        }
+    files = spark.read.format("binaryFile").load(list(paths)).select("_metadata.file_path", "length")
+    return {uri: size for uri, size in sorted(files.collect())}
+
+
+def ship_modules(*names: str) -> None:
+    """Send the code of modules with each plan that uses it, because executors may not have lakelog installed."""
+    from pyspark import cloudpickle
+
+    for name in (detection.__name__, __name__, *names):
+        cloudpickle.register_pickle_by_value(sys.modules[name])  # type: ignore[no-untyped-call]
+
+
+def spread_rows(rows: DataFrame, sizes: Collection[int]) -> DataFrame:
+    """Spread the rows of files that were read whole over several tasks, if one large file would hold up the others.
+
+    Each run of consecutive rows gets its own ``block``, which keeps the input order.
+    """
+    from pyspark.sql import functions as F
+
+    if max(sizes, default=0) < max(SPREAD_BYTES, sum(sizes) // 8):
+        return rows
+    tasks = min(math.ceil(sum(sizes) / SPREAD_BYTES), MAX_SPREAD_TASKS)
+    numbered = rows.withColumn("position", F.monotonically_increasing_id())
+    blocks = numbered.withColumn("block", F.expr(f"position DIV {SPREAD_ROWS}"))
+    return blocks.repartition(tasks, "block").sortWithinPartitions("position").drop("position")
+
+
 def map_files(
     spark: SparkSession, paths: Sequence[str], read: Callable[[str, Any], Iterator[pyarrow.RecordBatch]], schema: str
 ) -> DataFrame:
@@ -54,12 +96,9 @@ def map_files(
         read: Takes a file's URI and its decompressed byte stream, and yields batches that match ``schema``.
         schema: The output columns as DDL.
     """
-    from pyspark import cloudpickle
     from pyspark.sql import functions as F
 
-    # Ship the code with the plan, because executors may not have lakelog installed.
-    for module in (detection, sys.modules[__name__], sys.modules[getattr(read, "func", read).__module__]):
-        cloudpickle.register_pickle_by_value(module)  # type: ignore[no-untyped-call]
+    ship_modules(getattr(read, "func", read).__module__)
     files = spark.read.format("binaryFile").load(list(paths))
     remote = not all(uri.startswith("file:") or to_volume_path(uri) for uri in list_input_files(files))
     content = F.col("content") if remote else F.lit(None).cast("binary").alias("content")
@@ -72,6 +111,15 @@ def map_files(
                     yield from read(row["uri"], data)
 
     return frame.mapInArrow(read_files, schema)
+
+
+def join_lines(lines: pyarrow.Array) -> bytes:
+    """Join an array of lines, and end each with a line feed."""
+    import pyarrow
+    from pyarrow import compute
+
+    as_list = pyarrow.ListArray.from_arrays([0, len(lines)], lines.cast(pyarrow.binary()))
+    return bytes(compute.binary_join(as_list, b"\n")[0].as_py()) + b"\n"
 
 
 def get_codec(path: str) -> str | None:

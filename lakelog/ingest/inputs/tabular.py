@@ -18,7 +18,12 @@ from lakelog.ingest.columns import (
     match_names,
 )
 from lakelog.ingest.request import REST_OF_FILE, Request
-from lakelog.ingest.values.conversion import build_unknown_column_error, convert_column, convert_timestamp
+from lakelog.ingest.values.conversion import (
+    build_unknown_column_error,
+    complete_conversion,
+    convert_column,
+    convert_timestamp,
+)
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import (
     HEADERS,
@@ -50,6 +55,8 @@ NO_VALUE = f"{INTERNAL}no_value"
 EXTRA = f"{INTERNAL}extra_"
 # The input columns, and fields of a value struct, that a row's file or JSON object does not have.
 ABSENT = f"{EXTRA}absent"
+# The prefix of a topic column's value as far as the CSV reader has found it: a struct of ``text`` and ``value``.
+PARSED = f"{INTERNAL}parsed_"
 # A column of the request: the source says that the key existed before, and would not report a change of the key.
 IS_UPDATE = "is_update"
 # Common names of a column that marks deletes.
@@ -128,6 +135,13 @@ class TabularInput:
         def convert(name: str, target: DataType | str, *, lenient: bool = False) -> Column:
             if name not in columns:
                 return F.lit(None).cast(target)
+            known = self._find_parsed(name, target)
+            if known is not None:
+                assert not isinstance(target, str)
+                text = F.col(quote_identifier(name))
+                parsed, mismatch = complete_conversion(text, known, target.simpleString(), name, self.origin.formats)
+                problems.append(mismatch)
+                return parsed
             column, problem = convert_column(
                 F.col(quote_identifier(name)),
                 columns[name],
@@ -217,6 +231,17 @@ class TabularInput:
             # at each use of a field, which is quadratic in the number of columns.
             rows = rows.withColumn("value", F.when((F.col("row_order") >= 0) & F.col("has_value"), F.col("value")))
         return replace(self.origin, rows=rows.drop("has_value"))
+
+    def _find_parsed(self, name: str, target: DataType | str) -> Column | None:
+        """Return the values that the reader has found for a text column, or None if it has not converted it."""
+        schema: Any = self.rows.schema
+        if name not in self.text or PARSED + name not in schema.names:
+            return None
+        if schema[PARSED + name].dataType["value"].dataType != target:
+            return None
+        parsed = F.col(quote_identifier(PARSED + name))
+        # A mapping may have put other text in the column.
+        return F.when(parsed["text"] == F.col(quote_identifier(name)), parsed["value"])
 
     def _find_absent(self, types: Types) -> Column | None:
         """Build the request's ``absent`` column, or return None if every row has every value field."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import operator
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import reduce
 from typing import TYPE_CHECKING
 
@@ -134,6 +134,21 @@ def convert_column(
     if isinstance(source_type, MapType) and isinstance(target_type, MapType):
         return _convert_map(column, source_type, target_type, name, ignore_unknown)
     raise build_type_error(name, source, target)
+
+
+def complete_conversion(
+    text: Column, known: Column, type_name: str, name: str, formats: ValueFormats
+) -> tuple[Column, Column]:
+    """Apply `convert_column` to a CSV column, except where `canonical` has found the value ``known`` already."""
+    from pyspark.sql import functions as F
+
+    def evaluate(build: Callable[[Column], Column]) -> Column:
+        # Spark interprets a lambda. Generated code for the rules would be too long for the JVM to compile.
+        return F.transform(F.array(text), build)[0]
+
+    converted = F.coalesce(known, F.when(text.isNotNull(), evaluate(lambda item: parse_text(item, type_name, formats))))
+    message = F.concat(F.lit(name), evaluate(lambda item: describe_mismatch(item, type_name, formats)))
+    return converted, F.when(text.isNotNull() & converted.isNull(), message)
 
 
 def build_type_error(name: str, source: str, target: str) -> InvalidRequest:
