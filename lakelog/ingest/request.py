@@ -58,6 +58,7 @@ class Request:
         hazards: Sentences about valid input that probably damages data. The topic decides whether they are errors.
         all_columns_expected: A column that no record has is a hazard. False for Python records and messages.
         partial: Absent fields are completed later, so they are no hazard, and a key alone is no delete.
+        files: The URIs of the files, if the plan of ``rows`` may not name them.
         large: The rows are the lines of JSON files that are large enough for Arrow to convert the usual ones.
     """
 
@@ -75,6 +76,7 @@ class Request:
     hazards: tuple[str, ...] = ()
     all_columns_expected: bool = True
     partial: bool = False
+    files: tuple[str, ...] = ()
     large: bool = False
 
 

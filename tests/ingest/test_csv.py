@@ -248,15 +248,18 @@ def test_cli_accepts_the_csv_options(
 def test_executors_do_not_need_lakelog_installed(tmp_path: Path) -> None:
     from pyspark import cloudpickle
 
+    from lakelog.ingest.files import canonical_json, csv_files, csv_pieces, detection, lines
     from lakelog.ingest.files import csv as csv_format
-    from lakelog.ingest.files import detection, lines
     from lakelog.ingest.files import tasks as files
     from lakelog.ingest.options import CsvOptions
+    from lakelog.ingest.values import canonical
 
-    for module in (csv_format, detection, files, lines):
+    for module in (canonical, canonical_json, csv_files, csv_format, csv_pieces, detection, files, lines):
         cloudpickle.register_pickle_by_value(module)
     settings = csv_format.build_settings(CsvOptions())
-    shipped = (csv_format.read_batches, files.open_stream, settings, csv_format.read_sample, lines.read_batches)
+    shipped = (csv_format.read_batches, files.open_stream, settings, csv_files.read_sample, lines.read_batches)
+    shipped += (csv_pieces.survey_pieces, csv_pieces.read_pieces, csv_pieces.read_continuations, csv_pieces.FilePlan)
+    shipped += (csv_files.sample_lines, csv_files.convert_columns, canonical_json.convert_batches)
     (tmp_path / "f").write_bytes(cloudpickle.dumps(shipped))
     _write_file(tmp_path / "a.csv", 'k,v\n"a",""\nb,\n')
     program = (

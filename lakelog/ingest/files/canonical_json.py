@@ -211,7 +211,7 @@ def _read_records(lines: pyarrow.Array, layout: LineLayout, record_type: pyarrow
     table = json.read_json(
         pyarrow.BufferReader(data),
         json.ReadOptions(use_threads=False, block_size=len(data) + 1),
-        json.ParseOptions(pyarrow.schema(build_arrow_type(layout.fields, times_as_text=True))),
+        json.ParseOptions(explicit_schema=pyarrow.schema(build_arrow_type(layout.fields, times_as_text=True))),
     )
     # Some versions of Arrow read a list of only nulls as an invalid array.
     table.validate(full=True)

@@ -11,11 +11,10 @@ import functools
 import io
 import itertools
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
-from lakelog.errors import InvalidRequest
 from lakelog.ingest.files.detection import (
     DELIMITERS,
     CsvLayout,
@@ -27,18 +26,12 @@ from lakelog.ingest.files.detection import (
     double_quotes,
     has_undecodable_bytes,
 )
-from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.files.tasks import (
     MAX_BATCH_CHARACTERS,
     MAX_BATCH_RECORDS,
     SampledStream,
     describe_long_record,
     describe_read_error,
-    escape_glob,
-    list_input_files,
-    map_files,
-    open_stream,
-    resolve_local_files,
 )
 from lakelog.ingest.limits import MAX_COLUMNS, MAX_RECORD_BYTES
 from lakelog.ingest.options import CsvOptions, Default, format_option
@@ -47,7 +40,6 @@ from lakelog.model.text import choose_hint
 
 if TYPE_CHECKING:
     import pyarrow
-    from pyspark.sql import DataFrame, SparkSession
 
 QUOTED = re.compile('"[^"]*(?:""[^"]*)*"')
 PADDED_QUOTED = re.compile(f" *{QUOTED.pattern}")
@@ -55,6 +47,7 @@ PADDED_QUOTED = re.compile(f" *{QUOTED.pattern}")
 OTHER_WIDTH = "has the number of fields of another table"
 # What AWS DMS writes for NULL, depending on its CsvNullValue setting.
 DMS_NULLS = ("", "NULL")
+NOT_CLOSED = "a quoted field is not closed"
 NEARBY = ", here or shortly after"
 
 
@@ -81,59 +74,7 @@ def build_settings(
     )
 
 
-def read_csv(spark: SparkSession, paths: Sequence[str], settings: CsvSettings) -> tuple[DataFrame, CsvLayout]:
-    """Read CSV files as strings. Return the DataFrame and the layout of one file, whose columns all must have.
-
-    The columns are ``src``, ``line`` (where the record starts), ``problem`` (why it is unreadable), ``rest`` (whether
-    the rest of the file was skipped too), ``raw`` (the text of an unreadable record), ``c0``, ``c1``, and so on, and
-    ``notes`` (in a file's last row, what was detected or skipped).
-
-    Raises:
-        InvalidRequest: The encoding or the header is invalid.
-
-    Cost: for remote files, one Spark job that fetches a file. The rows are read lazily, with one task per file.
-    """
-    for path, sample, complete, failure in _read_samples(spark, paths):
-        try:
-            layout = detect_csv_layout(sample, complete, path, settings)
-        except HeaderError as error:
-            line, reason = error.args
-            raise InvalidRequest(f"{path}, line {line}: {failure or reason}.") from error
-        if layout is not None:
-            columns = ", ".join(f"c{index} STRING" for index in range(len(layout.names)))
-            schema = f"src STRING, line BIGINT, problem STRING, rest BOOLEAN, raw STRING, {columns}, notes STRING"
-            read = functools.partial(read_batches, names=layout.names, of=path, settings=settings)
-            return map_files(spark, paths, read, schema), layout
-    raise InvalidRequest(f"{paths[0]}: a CSV file must start with a line of column names.")
-
-
-def _read_samples(spark: SparkSession, paths: Sequence[str]) -> Iterator[tuple[str, bytes, bool, str]]:
-    """Yield each file's path and the result of `read_sample`, lazily."""
-    for uri in list_input_files(spark.read.text(list(paths))):
-        path = format_file_path(uri)
-        if local := resolve_local_files(spark, [uri]):
-            try:
-                with open_stream(f"file:{local[0]}", None) as data:
-                    rows = next(read_sample(uri, data)).to_pylist()
-            except OSError as error:
-                raise InvalidRequest(f"{path} {describe_read_error(error)}. Nothing was written.") from error
-        else:
-            schema = "sample BINARY, complete BOOLEAN, failure STRING"
-            rows = map_files(spark, [escape_glob(unquote(uri))], read_sample, schema).collect()
-        for row in rows:
-            yield path, bytes(row["sample"]), row["complete"], row["failure"]
-
-
 # ---- runs on executors ----
-
-
-def read_sample(src: str, data: Any) -> Iterator[pyarrow.RecordBatch]:
-    """Yield one row: the start of a file, whether that is all of it, and why reading failed, if it did."""
-    import pyarrow
-
-    stream = SampledStream(data)
-    failure = describe_read_error(stream.error) if stream.error else ""
-    yield pyarrow.RecordBatch.from_pylist([{"sample": stream.sample, "complete": stream.complete, "failure": failure}])
 
 
 def read_batches(
@@ -153,17 +94,34 @@ def read_batches(
         reason = describe_read_error(stream.error) if stream.error else error.args[1]
         yield build_batch([(src, error.args[0], reason, True, "", *nulls)], "utf-8", settings)
         return
+    yield from build_batches(src, parse_records(stream, layout, settings), layout, settings)
+
+
+def build_batches(
+    src: str,
+    records: Iterable[tuple[int, list[str], str, str | None]],
+    layout: CsvLayout,
+    settings: CsvSettings,
+    *,
+    is_start: bool = True,
+    notes: Sequence[str] | None = None,
+) -> Iterator[pyarrow.RecordBatch]:
+    """Check the results of `parse_records` against the header, and yield them as Arrow batches.
+
+    For a part of a file, ``is_start`` says whether it is the first, and ``notes`` are those of the entire file.
+    """
+    nulls = [None] * len(layout.names)
     rows: list[tuple[Any, ...]] = []
     size, blank_rows, width = 0, 0, len(layout.header)
-    markers = frozenset(DMS_NULLS if settings.dms and settings.null is None else [settings.null or ""])
+    markers = frozenset(list_null_markers(settings))
     expected = "the header" if layout.has_header else "there are columns"
     unnamed = [index for index in range(layout.has_index, width) if not layout.header[index]]
-    has_unnamed = width > len(names)
-    for line, fields, raw, problem in parse_records(stream, layout, settings):
+    has_unnamed = width > len(nulls)
+    for line, fields, raw, problem in records:
         if problem is not None:
             rows.append((src, line, problem, True, "", *nulls))
             break
-        if (len(fields) != width or not any(fields)) and not raw.strip(f" \t\r\n{layout.delimiter}"):
+        if (len(fields) != width or not any(fields)) and is_blank(raw, layout):
             blank_rows += 1
             continue
         values = fields if markers.isdisjoint(fields) else replace_nulls(fields, raw, layout, markers)
@@ -177,7 +135,7 @@ def read_batches(
             for index in unnamed:
                 if fields[index].strip():
                     problem = f"column {index + 1} has no name, but has the value {fields[index][:60]!r}"
-        if problem is not None and not rows and len(fields) >= width and layout.has_header:
+        if problem is not None and is_start and not rows and len(fields) >= width and layout.has_header:
             problem += f". If line {layout.skip_lines + 1} is not the header, specify {settings.hints['skip_lines']}"
         if size >= MAX_BATCH_CHARACTERS or len(rows) >= MAX_BATCH_RECORDS:
             yield build_batch(rows, layout.encoding, settings)
@@ -185,9 +143,26 @@ def read_batches(
         rows.append((src, line, problem, False, raw, *(nulls if problem and not is_other_table else values)))
         size += len(raw)
     if rows:
-        name = unquote(src.rsplit("/", 1)[-1])
-        skipped = f"Skipped {blank_rows:,} {'row' if blank_rows == 1 else 'rows'} without values in {name}."
-        yield build_batch(rows, layout.encoding, settings, [*layout.notes, *([skipped] if blank_rows else [])])
+        yield build_batch(
+            rows, layout.encoding, settings, list_notes(src, layout, blank_rows) if notes is None else notes
+        )
+
+
+def list_null_markers(settings: CsvSettings) -> Sequence[str]:
+    """List the unquoted texts that mean NULL."""
+    return DMS_NULLS if settings.dms and settings.null is None else [settings.null or ""]
+
+
+def is_blank(raw: str, layout: CsvLayout) -> bool:
+    """Return whether a record has only delimiters and white space."""
+    return not raw.strip(f" \t\r\n{layout.delimiter}")
+
+
+def list_notes(src: str, layout: CsvLayout, blank_rows: int) -> list[str]:
+    """List what was detected or skipped in a file."""
+    name = unquote(src.rsplit("/", 1)[-1])
+    skipped = f"Skipped {blank_rows:,} {'row' if blank_rows == 1 else 'rows'} without values in {name}."
+    return [*layout.notes, *([skipped] if blank_rows else [])]
 
 
 def require_same_names(layout: CsvLayout, names: list[str], of: str) -> None:
@@ -202,10 +177,17 @@ def require_same_names(layout: CsvLayout, names: list[str], of: str) -> None:
 
 
 def parse_records(
-    stream: SampledStream, layout: CsvLayout, settings: CsvSettings
+    stream: Any, layout: CsvLayout, settings: CsvSettings, first_line: int = 1
 ) -> Iterator[tuple[int, list[str], str, str | None]]:
-    """Yield (first line number, fields, text, problem) for each record below the header, up to the first problem."""
-    text = io.TextIOWrapper(io.BufferedReader(stream), *choose_codec(layout.encoding), newline=layout.newline)
+    """Yield (first line number, fields, text, problem) for each record below the header, up to the first problem.
+
+    A byte stream that does not start at the file's first line must start at a record below the header.
+    """
+    csv.field_size_limit(2**31 - 1)
+    codec, errors = choose_codec(layout.encoding)
+    if first_line > 1:
+        codec, layout = codec.removesuffix("-sig"), layout._replace(skip_lines=0, has_header=False)
+    text = io.TextIOWrapper(io.BufferedReader(stream), codec, errors, newline=layout.newline)
     limit = settings.max_record_bytes
     raw: list[str] = []
 
@@ -220,7 +202,7 @@ def parse_records(
             yield line
 
     reader = csv.reader(track_lines(), delimiter=layout.delimiter, skipinitialspace=layout.padded, strict=True)
-    line, header_line = layout.skip_lines + 1, layout.skip_lines + layout.has_header
+    line, header_line = layout.skip_lines + first_line, layout.skip_lines + layout.has_header
     try:
         for fields in reader:
             if fields and line > header_line:
@@ -231,7 +213,7 @@ def parse_records(
     except csv.Error as error:
         reason = str(error).partition(" - ")[0]
         problem = f"is not CSV: {reason}; quotes within a field must be doubled, and line breaks quoted"
-        problem = "a quoted field is not closed" if "unexpected end" in reason else problem
+        problem = NOT_CLOSED if "unexpected end" in reason else problem
         if any('\\"' in part for part in raw):
             problem += """. If Spark wrote the file, write it again with option("escape", '"')"""
     except OverflowError:

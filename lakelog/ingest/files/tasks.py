@@ -56,7 +56,7 @@ def read_sizes(spark: SparkSession, paths: Sequence[str], uris: Sequence[str]) -
             uri: os.path.getsize(path) if os.path.isfile(path) else 0 for uri, path in zip(uris, local, strict=True)
         }
     files = spark.read.format("binaryFile").load(list(paths)).select("_metadata.file_path", "length")
-    return {uri: size for uri, size in sorted(files.collect())}
+    return {row["file_path"]: row["length"] for row in sorted(files.collect())}
 
 
 def ship_modules(*names: str) -> None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.columns import fold_name, list_names
-from lakelog.ingest.files import arrow, csv, delta, parquet, partitions
+from lakelog.ingest.files import arrow, csv, csv_files, delta, parquet, partitions
 from lakelog.ingest.files.detection import CsvSettings
 from lakelog.ingest.files.file_order import BY_CHARACTER, describe_reordering, list_as_given, rank_sources, sort_paths
 from lakelog.ingest.files.lines import read_lines
@@ -24,6 +24,7 @@ from lakelog.ingest.inputs.tabular import (
     CORRUPT,
     EXTRA,
     LINE,
+    PARSED,
     RAW,
     REST,
     SRC,
@@ -43,6 +44,7 @@ from lakelog.ingest.options import (
     parse_columns,
 )
 from lakelog.ingest.request import FILE_NOTES, RecordSource, Request
+from lakelog.ingest.values.texts import has_usual_spelling
 from lakelog.model.config import did_you_mean
 from lakelog.model.mapping import DMS, RowMapping, find_references
 from lakelog.model.names import TableRef, quote_identifier, to_local_path
@@ -55,6 +57,7 @@ from lakelog.storage.location import resolve_local_path
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
+    from pyspark.sql.types import DataType
 
 FORMATS = {"ndjson": "ndjson", "jsonl": "ndjson", "json": "ndjson", "csv": "csv", "tsv": "csv", "parquet": "parquet"}
 ORDER = ("src", "block", "row_order")
@@ -129,7 +132,7 @@ def open_input(
             items = source if isinstance(source, (list, tuple)) else ()
             directories = [item.directory for item in items if isinstance(item, partitions.FileInDirectory)]
             names, keys = flatten_types(types), list_names("key", types.key)
-            return open_files(spark, paths, options, names, limit, keys=keys, directories=directories)
+            return open_files(spark, paths, options, names, limit, keys=keys, directories=directories, types=names)
     if options != FileOptions(decode=options.decode):
         raise InvalidRequest(
             "Options such as format, delimiter and date_format are for files, but the source is not a file."
@@ -176,6 +179,7 @@ def open_files(
     *,
     keys: Sequence[str] = (),
     directories: Sequence[str] = (),
+    types: Mapping[str, DataType] | None = None,
 ) -> TabularInput | RecordSource:
     """Open files of one format, or a Delta table.
 
@@ -187,6 +191,7 @@ def open_files(
         limit: The maximum length of a record in a text file.
         keys: The key columns among ``known_names``.
         directories: Directories above ``paths`` whose subfolders may name partitions.
+        types: The types of ``known_names``, which let the reader of large CSV files convert their usual values.
     """
     paths = [resolve_relative_path(spark, path) for path in paths]
     form = detect_format(paths, options.form, messages=bool(options.decode))
@@ -201,12 +206,12 @@ def open_files(
     exact = [escape_path(path) for path in paths]
     opened: TabularInput | JsonLines
     if form == "csv":
-        opened = _open_csv(spark, exact, build_csv_settings(options, known_names, keys, limit))
+        opened = _open_csv(spark, exact, build_csv_settings(options, known_names, keys, limit), options, types or {})
     elif form == "parquet":
         opened = _open_parquet(spark, exact, partial=options.mapping.partial)
     else:
         opened = JsonLines(read_lines(spark, exact, limit))
-    uris = list_input_files(opened.origin.rows)
+    uris = list(opened.origin.files) or list_input_files(opened.origin.rows)
     if not options.decode:
         referenced = [path[0] for path in find_references(*options.mapping.expressions)]
         found = partitions.find_partitions(uris, [*directories, *paths], [*referenced, *known_names])
@@ -328,18 +333,38 @@ def escape_path(path: str) -> str:
     return escaped if escaped != path and (os.path.exists(to_local_path(path) or "") or is_file(path)) else path
 
 
-def _open_csv(spark: SparkSession, paths: Sequence[str], settings: CsvSettings) -> TabularInput:
-    frame, layout = csv.read_csv(spark, paths, settings)
+def _open_csv(
+    spark: SparkSession,
+    paths: Sequence[str],
+    settings: CsvSettings,
+    options: FileOptions,
+    types: Mapping[str, DataType],
+) -> TabularInput:
+    # The topic's columns that have their usual spelling, by the folded name of the column that feeds them.
+    targets = {
+        fold_name(source): name
+        for source, name in options.mapping.trace_columns({name: name for name in types}).items()
+        if has_usual_spelling(types[name].simpleString(), options.formats)
+    }
+    frame, layout, uris = csv_files.read_csv(
+        spark, paths, settings, {source: types[targets[source]] for source in targets}
+    )
     names = layout.names
+    parsed = {
+        PARSED + targets[fold_name(name)]: F.expr(f"named_struct('text', c{index}, 'value', v{index})")
+        for index, name in enumerate(names)
+        if f"v{index}" in frame.columns
+    }
     rows = frame.select(
         F.col("src").alias(SRC),
-        F.lit(0).cast("bigint").alias(BLOCK),
+        F.col("block").alias(BLOCK),
         F.col("line").alias(LINE),
         F.col("problem").alias(CORRUPT),
         F.col("rest").alias(REST),
         F.col("raw").alias(RAW),
         F.col("notes").alias(EXTRA + FILE_NOTES),
         *[F.col(f"c{index}").alias(name) for index, name in enumerate(names)],
+        *[column.alias(name) for name, column in parsed.items()],
     )
     hazards = []
     if settings.key_columns and not layout.has_header:
@@ -348,7 +373,9 @@ def _open_csv(spark: SparkSession, paths: Sequence[str], settings: CsvSettings) 
             f" Confirm or correct that order with {settings.hints['columns']}, or set AddColumnName=true in DMS."
         )
     return TabularInput(
-        Request(rows, numbered=True, warnings=dict.fromkeys(layout.notes, 0), hazards=tuple(hazards)),
+        Request(
+            rows, numbered=True, warnings=dict.fromkeys(layout.notes, 0), hazards=tuple(hazards), files=tuple(uris)
+        ),
         flat="key" not in names,
         text=frozenset(names),
         null_is_delete=settings.null is not None,

@@ -27,6 +27,13 @@ def is_number(type_name: str) -> bool:
     return is_exact_number(type_name) or type_name in numbers.FLOATS
 
 
+def has_usual_spelling(type_name: str, formats: ValueFormats) -> bool:
+    """Return whether a type is parsed from text, and no stated format changes how `canonical` would read it."""
+    if type_name in times.DATETIME_PATTERNS:
+        return formats.date_format is None and formats.timestamp_format is None
+    return not numbers.has_separators(formats) if is_number(type_name) else type_name == "boolean"
+
+
 def parse_text(text: Column, type_name: str, formats: ValueFormats | None) -> Column:
     """Parse text as a number, boolean, date or timestamp. The result is NULL unless there is one lossless reading.
 
