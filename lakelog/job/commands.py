@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import sys
 import traceback
 from argparse import Namespace
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
@@ -18,15 +19,18 @@ from lakelog.job.republish import Republished, find_worst_error, republish
 from lakelog.job.settings import Settings, get_root_override, load
 from lakelog.job.source_options import parse_inputs, select_sources
 from lakelog.model.checks import build_report, list_failed
+from lakelog.storage.activity import print_activity
 from lakelog.storage.crashes import translate_crash, translate_crashes
 
 if TYPE_CHECKING:
     from lakelog.api.lake import Lake
     from lakelog.api.topic import Topic
     from lakelog.job.cycles import Cycle
+    from lakelog.job.engines import Engines
     from lakelog.model.loads import Reverted
     from lakelog.model.results import Restored, Result
     from lakelog.sources.configured import Source
+    from lakelog.sources.protocol import ProgressCallback
 
 
 @dataclass(frozen=True)
@@ -65,7 +69,9 @@ def run_command(args: Namespace, signals: Signals | None = None) -> Outcome:
         if args.verb == "apply" and not settings.databases:
             settings.select_topics(args.topic)
         read = {"apply": settings.list_streams(), "compare": settings.list_all_sources()}.get(args.verb, sources)
-        return _COMMANDS[args.verb](JobContext(args, settings.with_sources(read).open_lake(), sources, settings))
+        lake = settings.with_sources(read).open_lake()
+        with print_activity(f"{args.verb}: running", lambda: lake.spark):
+            return _COMMANDS[args.verb](JobContext(args, lake, sources, settings))
     except LakelogError as error:
         return build_failure(error, args.topic)
 
@@ -78,6 +84,7 @@ def build_failure(error: LakelogError, topic: str | None = None, report: str | N
 
 def _run(args: Namespace, signals: Signals) -> Outcome:
     """Run every step that is due. A run that cannot start also produces a report."""
+    from lakelog.job.run import QUIET, Watcher
     from lakelog.job.start import Caller, RunOptions, start_run
 
     class JobCaller(Caller):
@@ -87,6 +94,14 @@ def _run(args: Namespace, signals: Signals) -> Outcome:
             if isinstance(error, Exception) and not isinstance(error, LakelogError) and signals.received is None:
                 traceback.print_exception(error)
             return signals.as_error(error)
+
+        def watch(self, engines: Engines, topic: str) -> Watcher:
+            @contextlib.contextmanager
+            def during(step: str) -> Iterator[ProgressCallback]:
+                with print_activity(f"{topic}: {step}: running", lambda: engines.started and engines.started.spark):
+                    yield lambda done, total: None
+
+            return replace(QUIET, during=during)
 
         def show_cycle(self, cycle: Cycle) -> None:
             sys.stdout.write(cycle.to_json() + "\n")

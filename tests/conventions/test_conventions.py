@@ -31,6 +31,8 @@ BANNED_CALLS = {
 }
 # Exceptions for the modules that first check for a classic session.
 CLASSIC = {
+    ("storage.activity", "sparkContext"),
+    ("storage.activity", "_jsc"),
     ("storage.stopping", "sparkContext"),
     ("storage.stopping", "_jvm"),
     ("storage.session", "_jvm"),

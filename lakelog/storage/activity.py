@@ -1,0 +1,92 @@
+"""Report how far the running Spark stages are, in bytes, rows and tasks."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from lakelog.model.text import format_count, format_size
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+    # A session, or a function that returns it once it has started.
+    Watched = SparkSession | Callable[[], SparkSession | None] | None
+
+LINE_SECONDS = 30.0
+# A line is printed only for stages that have read this many bytes or written this many rows.
+MIN_BYTES, MIN_ROWS = 10_000_000, 100_000
+
+
+class Activity(NamedTuple):
+    """The totals of the active stages. Running tasks report their bytes and rows with each executor heartbeat."""
+
+    finished_tasks: int
+    tasks: int
+    bytes_read: int
+    rows_written: int
+
+    def describe(self) -> str:
+        """Format the totals, for example ``1.2 GB read, 3,000,000 rows written, 9 of 40 tasks``."""
+        parts = {
+            f"{format_size(self.bytes_read)} read": self.bytes_read,
+            f"{format_count(self.rows_written, 'row')} written": self.rows_written,
+            f"{self.finished_tasks} of {self.tasks} tasks": True,
+        }
+        return ", ".join(text for text, is_shown in parts.items() if is_shown)
+
+
+def read_activity(watched: Watched) -> Activity | None:
+    """Sum the progress of the active stages. Return None if there are none, or over Spark Connect."""
+    try:
+        spark: Any = watched() if callable(watched) else watched
+        context = spark.sparkContext
+        stages = list(
+            map(context._jsc.sc().statusStore().lastStageAttempt, context.statusTracker().getActiveStageIds())
+        )
+        activity = Activity(
+            finished_tasks=sum(stage.numCompleteTasks() for stage in stages),
+            tasks=sum(stage.numTasks() for stage in stages),
+            bytes_read=sum(stage.inputBytes() + stage.shuffleReadBytes() for stage in stages),
+            rows_written=sum(stage.outputRecords() + stage.shuffleWriteRecords() for stage in stages),
+        )
+    except Exception:
+        return None
+    return activity if stages else None
+
+
+@contextlib.contextmanager
+def poll_activity(watched: Watched, seconds: float, show: Callable[[Activity | None], None]) -> Iterator[None]:
+    """Pass the activity to ``show`` at intervals, from another thread, while the block runs."""
+    ended = threading.Event()
+
+    def poll() -> None:
+        while not ended.wait(seconds):
+            show(read_activity(watched))
+
+    thread = threading.Thread(target=poll, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join(2)
+
+
+@contextlib.contextmanager
+def print_activity(description: str, watched: Watched) -> Iterator[None]:
+    """Print a line of progress to standard error at intervals, while the block processes a lot of data."""
+    start = time.monotonic()
+
+    def show(activity: Activity | None) -> None:
+        if activity is not None and (activity.bytes_read >= MIN_BYTES or activity.rows_written >= MIN_ROWS):
+            with contextlib.suppress(OSError, ValueError):
+                sys.stderr.write(f"{description} for {time.monotonic() - start:,.0f} s: {activity.describe()}\n")
+                sys.stderr.flush()
+
+    with poll_activity(watched, LINE_SECONDS, show):
+        yield
