@@ -33,6 +33,9 @@ variables:
   run_schedule:
     description: PAUSED or UNPAUSED. Unpause the run job once the apply job has created the topics.
     default: PAUSED
+  run_continuously:
+    description: PAUSED or UNPAUSED. Unpause the continuous job instead of the run job, never both.
+    default: PAUSED
   alert_email:
     description: The address to notify about failed and slow runs
     default: oncall@example.com

@@ -30,6 +30,12 @@ targets:
                     package: fastavro>=1.9,<2
                 - pypi:
                     package: confluent-kafka[schemaregistry]>=2.16,<3
+        continuous:
+          job_clusters: *clusters
+          tasks:
+            - task_key: run
+              job_cluster_key: lakelog
+              libraries: *libraries
         maintain:
           job_clusters: *clusters
           tasks:

@@ -17,6 +17,11 @@ targets:
           tasks:
             - task_key: run
               environment_key: lakelog
+        continuous:
+          environments: *environments
+          tasks:
+            - task_key: run
+              environment_key: lakelog
         maintain:
           environments: *environments
           tasks:

@@ -39,7 +39,7 @@ def test_bundle_parameters_parse(target: str) -> None:
             texts = [referred(text, values) for text in wheel["parameters"]]
             assert not any("{{" in text or "${" in text for text in texts)
             call = parse(texts)
-            assert call.verb == name and takes_all(call)
+            assert call.verb == {"continuous": "run"}.get(name, name) and takes_all(call)
 
 
 @pytest.mark.parametrize("target", TARGETS)
@@ -47,9 +47,12 @@ def test_bundle_concurrency_timeouts_and_alerts(target: str) -> None:
     for name, job in bundle(target).items():
         assert job["max_concurrent_runs"] == 1, "development mode would make it 4"
         assert job["queue"] == {"enabled": False}
+        assert job["email_notifications"]["on_failure"] == [ALERT]
+        if name == "continuous":
+            # It has neither a schedule nor an end; see test_continuous_recipes.py.
+            continue
         (rule,) = job["health"]["rules"]
         assert 0 < rule["value"] < job["timeout_seconds"] <= 14_400
-        assert job["email_notifications"]["on_failure"] == [ALERT]
         if name in ("restore", "revert"):
             assert not {"schedule", "trigger", "continuous"} & set(job)
             assert [task["task_key"] for task in job["tasks"]] == ["plan", "confirmed", name]
