@@ -58,9 +58,19 @@ CONNECT = os.environ.get("LAKELOG_TEST_SESSION") == "connect"
 TIME_LIMITS = {"soak": 6 * 3600, "long": 3600}
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    """Hide Java from ``-m fast``, so that a test which needs it without saying so fails at once."""
+    if config.option.markexpr == "fast":
+        os.environ["JAVA_HOME"] = "/mark-this-test-with-pytest.mark.java"
+
+
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Give the slower tiers their time limits, and skip tests marked ``classic`` when running over Spark Connect."""
+    """Mark the fast tests, give the slower tiers their time limits, and skip ``classic`` tests over Spark Connect."""
     for item in items:
+        needs_java = "spark" in item.fixturenames or item.get_closest_marker("java")
+        if not needs_java and not any(map(item.get_closest_marker, TIME_LIMITS)):
+            item.add_marker(pytest.mark.fast)
         for tier, seconds in TIME_LIMITS.items():
             if item.get_closest_marker(tier):
                 item.add_marker(pytest.mark.timeout(seconds))
