@@ -22,6 +22,7 @@ from lakelog.cli import (
     cleaning,
     consumers,
     databases,
+    init,
     loads,
     monitoring,
     publishing,
@@ -73,13 +74,17 @@ def lakelog(
         bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Show the version.")
     ] = False,
 ) -> None:
-    """Kafka-style compacted topics on Delta Lake."""
+    """Keep a Delta table current from changes that arrive late, twice or out of order.
+
+    Set a table up with init, replicate or adopt, and then schedule `lakelog run --all`. If a load was bad, revert it.
+    """
     context.obj = CommandContext(root, config, json, yes, debug, context.obj or Signals())
 
 
 # ---- commands ----
 
 for section in (
+    init,
     apply,
     databases,
     records,
@@ -163,7 +168,7 @@ def demo(
         Path | None, typer.Option(help="A new or empty directory. Default: a temporary one, kept afterwards.")
     ] = None,
 ) -> None:
-    """Run a guided tour on real data."""
+    """Run a guided tour: late changes, a bad file and a revert."""
     from lakelog.cli import demo as demo_module
 
     demo_module.run(main, folder=into)

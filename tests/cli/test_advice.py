@@ -4,15 +4,21 @@ from __future__ import annotations
 
 import ast
 import re
+import shlex
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+import typer
 from pyspark.sql import SparkSession
 
 from lakelog import Lake
+from lakelog.cli.console.failure import UsageError
+from lakelog.cli.main import app
 from lakelog.job.placeholders import fill_topic
+from lakelog.model import hints
+from lakelog.model.text import command_line_hints
 from tests.conftest import CliResult
 from tests.conventions.modules import get_module_name, parse_modules
 
@@ -79,6 +85,58 @@ def test_python_errors_have_no_cli_options() -> None:
             if isinstance(node, ast.Constant) and node not in allowed and re.search(r"(?<![\w-])--[a-z]", _text(node))
         ]
     assert not wrong, "give both spellings with lakelog.model.text.choose_hint"
+
+
+def list_advised_commands() -> Iterator[tuple[str, str]]:
+    """Yield the location and arguments of each command in backticks in any message, with x for other values."""
+    for path, tree in parse_modules():
+        docstrings = {node.value for node in ast.walk(tree) if isinstance(node, ast.Expr)}
+        parts = {part for node in ast.walk(tree) if isinstance(node, ast.JoinedStr) for part in node.values}
+        for node in ast.walk(tree):
+            if isinstance(node, (ast.Constant, ast.JoinedStr)) and node not in docstrings and node not in parts:
+                for command in re.findall(r"`lakelog ([^`]+)`", _text(node)):
+                    yield f"{get_module_name(path)}:{node.lineno}", command
+
+
+def find_parse_error(command: str) -> str | None:
+    """Parse a command with the CLI's own parser. Advice may leave out arguments, and name an option without a value."""
+    words, current = shlex.split(command), typer.main.get_command(app)
+    while True:
+        parser = current.make_parser(current.context_class(current))
+        try:
+            _, rest, _ = parser.parse_args([*words])
+        except UsageError as error:
+            return None if "requires an argument" in str(error) else str(error)
+        if not rest:
+            return None
+        if not hasattr(current, "commands"):
+            return f"unexpected arguments {rest}"
+        if rest[0] not in current.commands:
+            return None if rest[0] == "x" else f"no command {rest[0]}"
+        current, words = current.commands[rest[0]], rest[1:]
+
+
+def test_every_advised_command_parses() -> None:
+    with command_line_hints():
+        built = [
+            hints.configure_hint("orders", "publish.table", "true"),
+            hints.copy_hint("orders", key="id BIGINT", partitions=2, config={"silver.buckets": 4}),
+            hints.compare_hint("orders", "repair", "confirm"),
+        ]
+    advised = [*list_advised_commands(), *(("hints", text.strip("`").removeprefix("lakelog ")) for text in built)]
+    assert len(advised) > 60
+    assert [(where, command, error) for where, command in advised if (error := find_parse_error(command))] == []
+
+
+@pytest.mark.parametrize("command", ["merge orders --rebiuld", "loads orders now", "topic change orders"])
+def test_wrong_advice_is_found(command: str) -> None:
+    assert find_parse_error(command)
+
+
+def test_run_says_where_input_options_belong(cli: Cli) -> None:
+    answer = cli("run orders --delete-when x")
+    assert answer.code == 2
+    assert "Set delete_when on the topic's source in lakelog.toml" in answer.err
 
 
 def test_topic_placeholder_is_filled_only_in_commands() -> None:

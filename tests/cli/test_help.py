@@ -24,7 +24,7 @@ GROUPS = ("topic", "lake", "snapshot", "quarantine")
 # Commands that change the lake, in a workable order. The others run between the two lists.
 FIRST = ["topic create", "append", "merge", "snapshot create", "restore"]
 # tests/databases runs these.
-WITH_DATABASE = SECTIONS["Replicate a database"]
+WITH_DATABASE = ("replicate", "compare")
 LAST = [
     "quarantine list",
     "quarantine requeue",
@@ -39,7 +39,7 @@ LAST = [
 
 def commands(cli: Cli) -> list[str]:
     """List every command by parsing the help."""
-    names = re.findall(r"^  ([\w-]+)  ", cli("--help").out.partition("Get started:")[2], re.MULTILINE)
+    names = re.findall(r"^  ([\w-]+)  ", cli("--help").out.partition("Everyday commands:")[2], re.MULTILINE)
     inside = {
         group: re.findall(r"^  ([\w-]+)  ", cli(f"{group} --help").out.partition("Commands:")[2], re.MULTILINE)
         for group in GROUPS
@@ -91,6 +91,8 @@ def customers(spark: SparkSession) -> Iterator[None]:
 def test_help_examples_work(cli: Cli, spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "lakelog.toml").write_text('root = "./lake"\n[topics.orders]\n')
     (tmp_path / "products.csv").write_text("sku,price\napple,135\n")
+    (tmp_path / "in").mkdir()
+    (tmp_path / "in" / "1.csv").write_text("sku,price,updated_at,op\napple,135,2026-05-06T10:00:00Z,I\n")
     (tmp_path / "orders.ndjson").write_text(ORDERS)
     monkeypatch.chdir(tmp_path)
     assert cli('topic create products --key "sku STRING" --value "price INT"').code == 0

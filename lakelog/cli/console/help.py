@@ -8,14 +8,14 @@ from typing import Any
 from typer.core import TyperGroup
 
 SECTIONS: Mapping[str, Sequence[str]] = {
+    "Everyday commands": ("init", "replicate", "adopt", "run", "status", "sql", "revert"),
     "Get started": ("demo", "doctor"),
-    "Manage topics": ("topic", "adopt", "apply", "lake"),
-    "Load data": ("append", "sync", "merge", "publish", "run"),
-    "Replicate a database": ("replicate", "compare"),
-    "Query": ("sql", "latest", "get", "history", "shell", "explain", "what-if"),
+    "Manage topics": ("topic", "apply", "lake"),
+    "Load data": ("append", "sync", "merge", "publish"),
+    "Query": ("latest", "get", "history", "shell", "explain", "what-if"),
     "Consume the log": ("read", "changes", "commit", "lag"),
-    "Monitor and validate": ("status", "check", "quarantine", "verify"),
-    "Snapshot and restore": ("loads", "revert", "snapshot", "restore"),
+    "Validate": ("check", "quarantine", "verify", "compare"),
+    "Snapshot and restore": ("loads", "snapshot", "restore"),
     "Compact and remove data": ("clean", "maintain", "truncate", "erase"),
 }
 

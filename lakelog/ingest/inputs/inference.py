@@ -107,10 +107,10 @@ def types_like(
         thousands_separator=thousands_separator,
         columns=columns,
     )
-    return _split_schema(spark, _infer_schema(spark, source, options, key_columns)[0], key_columns)
+    return split_schema(spark, _infer_schema(spark, source, options, key_columns)[0], key_columns)
 
 
-def _split_schema(spark: SparkSession, schema: StructType, key_columns: Sequence[str]) -> dict[str, str]:
+def split_schema(spark: SparkSession, schema: StructType, key_columns: Sequence[str]) -> dict[str, str]:
     """Divide the columns of a sample into a key type and a value type."""
     schema = _clean_names(schema)
     instant_type = _get_instant_type(spark)
@@ -151,7 +151,7 @@ def infer_topic(
     names = [key_columns] if isinstance(key_columns, str) else key_columns
     if not decode:
         schema, notes = _infer_schema(spark, source, FileOptions.of(**options), names)
-        return DerivedTopic(config={}, warnings=notes, **_split_schema(spark, schema, names))
+        return DerivedTopic(config={}, warnings=notes, **split_schema(spark, schema, names))
     paths = list_paths(source)
     if not paths:
         raise InvalidRequest(f"With decode, like must be a file of messages, got {type(source).__name__}.")
@@ -272,13 +272,23 @@ def _infer_file_schema(
 ) -> tuple[StructType, tuple[str, ...]]:
     with tables.translate_errors(", ".join(paths[:3])), tables.translate_input_errors(), frames.activate_session(spark):
         opened = open_files(spark, paths, options, key_columns)
+        assert isinstance(opened, (TabularInput, JsonLines))
+        return infer_columns(opened, paths[0])
+
+
+def infer_columns(opened: TabularInput | JsonLines, name: str) -> tuple[StructType, tuple[str, ...]]:
+    """Return the columns of an open input, and notes on what was detected or skipped. Errors call it ``name``."""
+    notes: tuple[str, ...] = ()
+    with frames.activate_session(opened.origin.rows.sparkSession):
         if isinstance(opened, JsonLines):
             # Spark drops the zeros of 12.00, and combines it with a BIGINT into DECIMAL(20,0).
-            return _widen_decimals(_infer_ndjson_schema(opened.origin, paths[0]), integer_digits=21), ()
-        assert isinstance(opened, TabularInput)
-        if LINE in opened.rows.columns:
-            return _widen_decimals(_infer_csv_schema(opened), integer_digits=0), tuple(opened.origin.warnings)
-        return build_struct(opened.columns), ()
+            schema = _widen_decimals(_infer_ndjson_schema(opened.origin, name), integer_digits=21)
+        elif LINE in opened.rows.columns:
+            schema = _widen_decimals(_infer_csv_schema(opened), integer_digits=0)
+            notes = tuple(opened.origin.warnings)
+        else:
+            schema = build_struct(opened.columns)
+    return _clean_names(schema), notes
 
 
 def _infer_csv_schema(table: TabularInput) -> StructType:

@@ -1,0 +1,188 @@
+"""The ``init`` command."""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import replace
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from lakelog.cli.console import output
+from lakelog.cli.console.context import CommandContext, InputOptions, Inputs, TopicArgument, register_command
+from lakelog.errors import InvalidRequest
+from lakelog.ingest.options import FILE_OPTIONS
+from lakelog.model.names import check_topic_name
+
+if TYPE_CHECKING:
+    from lakelog.api.lake import Lake
+    from lakelog.job.draft import ConfigDraft
+    from lakelog.job.init import Choices
+    from lakelog.job.sampling import Sample
+
+commands = typer.Typer()
+QUESTIONS = {
+    "key_columns": "Which columns identify a row?",
+    "order_by": "Which column says which change of a row is the newest? With none, the last to arrive wins.",
+    "delete_when": "Which SQL condition marks a row as deleted?",
+}
+
+
+@register_command(
+    commands, example="lakelog init prices ./in --key-columns sku --order-by updated_at --delete-when \"op = 'D'\""
+)
+def init(
+    call: CommandContext,
+    topic: TopicArgument,
+    location: Annotated[str, typer.Argument(metavar="SOURCE", help="A directory, or kafka://HOST:PORT/TOPIC.")],
+    key_columns: Annotated[
+        str | None, typer.Option(metavar="NAMES", help="The columns that identify a row, separated by commas.")
+    ] = None,
+    order_by: Annotated[
+        str | None,
+        typer.Option(metavar="NAMES", help="The columns that decide which change is the newest, or none for arrival."),
+    ] = None,
+    delete_when: Annotated[
+        str | None, typer.Option(metavar="SQL", help="The condition that marks a row as deleted, or none.")
+    ] = None,
+    pattern: Annotated[str | None, typer.Option(help="Load only files whose names match, such as '*.csv'.")] = None,
+    recursive: Annotated[bool, typer.Option("--recursive", help="Also load the files in subdirectories.")] = False,
+    start_over: Annotated[
+        bool,
+        typer.Option("--replace", help="Delete the topic and its published table, so that all is loaded again."),
+    ] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the section, and write nothing.")] = False,
+    *,
+    inputs: Annotated[Inputs, InputOptions("decode", "where", *FILE_OPTIONS)],
+) -> None:
+    """Set up a table that follows a directory of files or a Kafka topic.
+
+    Infers the columns, adds a section to lakelog.toml and creates the topic. Afterwards, `lakelog run --all` loads and
+    publishes it. In a terminal, it proposes the key, the ordering column and the delete condition. Without one, it
+    stops and prints its proposals, unless --yes accepts them.
+    """
+    from lakelog.api.declarations import apply_declarations
+    from lakelog.cli.console import root
+    from lakelog.job import init as setup
+    from lakelog.job import sampling
+    from lakelog.job.draft import ConfigDraft
+    from lakelog.publishing.target import SETTING
+    from lakelog.sources.configured import parse_source
+    from lakelog.sources.directory import DirectorySource
+    from lakelog.sources.kafka_source import KafkaSource
+
+    check_topic_name(topic)
+    draft = ConfigDraft(root=call.root, config=call.config)
+    options = {name: value for name, value in {"pattern": pattern, "recursive": recursive}.items() if value}
+    table = setup.describe_source(location, options | inputs, draft.file.parent)
+    source = parse_source(table, "init", draft.file.parent.resolve())
+    if isinstance(source, DirectorySource):
+        # Find a missing directory or a stray file before Spark starts.
+        sampling.choose_files(source)
+    settings = draft.settings.with_sources([source])
+    root.validate_lake(settings, creating=True)
+    lake = call.start_spark(settings, writing=not dry_run)
+
+    choices = setup.Choices(key_columns, order_by, delete_when)
+    with output.show_spinner(f"reading {location}"):
+        if isinstance(source, KafkaSource):
+            sample = sampling.sample_kafka(lake.spark, source, setup.split_names(key_columns))
+        else:
+            assert isinstance(source, DirectorySource)
+            sample = sampling.sample_directory(lake.spark, source, setup.split_names(key_columns))
+    if isinstance(sample, sampling.Sample):
+        choices = _complete(call, topic, sample, choices, dry_run=dry_run)
+    section = setup.build_section(lake.spark, sample, choices, table, publish=SETTING not in settings.defaults)
+    for warning in section.warnings:
+        output.print_message(f"Warning: {warning}")
+
+    existing = draft.content.get("topics", {}).get(topic)
+    is_repeated = existing is not None and setup.is_same_topic(existing, section.content) and not start_over
+    if not is_repeated:
+        draft.put("topics", topic, section.content, setup.COMMENTS)
+    if not dry_run:
+        if not is_repeated:
+            _make_room(call, lake, draft, topic, start_over=start_over)
+        # An invalid declaration must not end up in the file.
+        apply_declarations(lake, draft.settings.select_topics(topic), dry_run=True)
+        draft.write()
+        apply_declarations(lake, draft.settings.select_topics(topic), dry_run=False)
+    _print_outcome(call, lake, draft, topic, existing if is_repeated else section.content, dry_run=dry_run)
+
+
+def _complete(call: CommandContext, topic: str, sample: Sample, given: Choices, *, dry_run: bool) -> Choices:
+    """Settle the open choices: by asking in a terminal, and otherwise by --yes. Nothing is guessed silently."""
+    from lakelog.job.init import NONE, Choices, propose
+
+    proposed = propose(topic, sample, given)
+    proposals = {name: text for name, text in vars(proposed).items() if text is not None}
+    columns = ", ".join(f"{column.name} {column.dataType.simpleString().upper()}" for column in sample.schema)
+    needs_key = not (given.key_columns or sample.key_columns)
+    if call.will_prompt:
+        unsettled = [name for name in QUESTIONS if (needs_key if name == "key_columns" else vars(given)[name] is None)]
+        if unsettled:
+            output.print_message(f"Columns: {columns}")
+        defaults = {"order_by": NONE, "delete_when": NONE, **proposals}
+        answers = {name: typer.prompt(QUESTIONS[name], default=defaults.get(name), err=True) for name in unsettled}
+        return replace(given, **answers)
+    if needs_key and not proposed.key_columns:
+        raise InvalidRequest(
+            f"Name the columns that identify a row with --key-columns. Nothing was written. Columns: {columns}."
+        )
+    if proposals and not (call.yes or dry_run):
+        declined = Choices(**{name: NONE for name in proposals if name != "key_columns"}).format_options()
+        raise InvalidRequest(
+            f"The data suggests {proposed.format_options()}. Nothing was written. Add that to the command, or --yes to"
+            f" accept it.{f' To do without, add {declined}.' if declined else ''}",
+            proposed=proposals,
+        )
+    if proposals:
+        output.print_message(f"Using {proposed.format_options()}.")
+    return replace(given, **proposals)
+
+
+def _make_room(call: CommandContext, lake: Lake, draft: ConfigDraft, topic: str, *, start_over: bool) -> None:
+    """Delete what an earlier attempt left, if the user asked for that, and otherwise refuse to touch it."""
+    from lakelog.job.init import drop_published, find_published
+
+    exists = lake._context.is_lake() and topic in lake.topics()
+    published = find_published(lake, topic)
+    found = [
+        *([f"[topics.{topic}] in {draft.file}"] if topic in draft.content.get("topics", {}) else []),
+        *([f"the topic {topic} with all its records"] if exists else []),
+        *([f"the published table {published}"] if published else []),
+    ]
+    if not found:
+        return
+    if not start_over:
+        raise InvalidRequest(
+            f"{topic} is set up differently already. Nothing was written. Choose another name, or add --replace to"
+            f" delete {' and '.join(found)}, and load the source again.",
+            name="TOPIC_ALREADY_EXISTS",
+        )
+    call.confirm(f"Delete {' and '.join(found)}. Only what the source still has will be loaded again. Continue")
+    if exists:
+        lake.delete_topic(topic)
+    if published:
+        drop_published(lake, published)
+
+
+def _print_outcome(
+    call: CommandContext, lake: Lake, draft: ConfigDraft, topic: str, section: Any, *, dry_run: bool
+) -> None:
+    from lakelog.publishing import target
+
+    table = None if dry_run else target.locate(lake.topic(topic).log)
+    if call.json:
+        document = {"topic": topic, "file": str(draft.file), "section": section, "published": table and str(table)}
+        return output.print_json({**document, "dry_run": dry_run})
+    if draft.addition:
+        output.print_line(f"{'Would add' if dry_run else 'Added'} to {draft.file}:\n\n{draft.addition}")
+    else:
+        output.print_line(f"{draft.file} has [topics.{topic}] already.")
+    if not dry_run:
+        command = shlex.join(["lakelog", "run", "--all", *(["--config", call.config] if call.config else [])])
+        destination = f" and publish it to {table}" if table else ""
+        output.print_line(f"Next, run `{command}` to load the source{destination}.")
+        output.print_line("If a choice was wrong, repeat this command with --replace.")
+    return None

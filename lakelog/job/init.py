@@ -1,0 +1,218 @@
+"""Derive a topic's section of lakelog.toml from a sample of its source, as ``lakelog init`` does."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import InvalidRequest
+from lakelog.ingest.columns import match_names
+from lakelog.ingest.inputs.inference import split_schema
+from lakelog.ingest.inputs.mapping import apply_mapping
+from lakelog.ingest.messages.kafka import DerivedTopic
+from lakelog.job.sampling import Sample
+from lakelog.model import proposals
+from lakelog.model.config import did_you_mean
+from lakelog.model.mapping import RowMapping, find_references
+from lakelog.model.names import TableRef, to_local_path
+from lakelog.model.records import UNUSED_FIELD, Types
+from lakelog.model.widening import build_struct
+from lakelog.publishing.target import DEFAULT_NAME, SETTING
+from lakelog.sources.directory import DirectorySource
+from lakelog.sources.kafka_source import parse_uri
+from lakelog.storage import filesystem, frames, table_properties, tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+    from lakelog.api.lake import Lake
+
+# The value of an option that declines its proposal.
+NONE = "none"
+COMMENTS = {
+    "key": "The columns that identify a row.",
+    "value": "The other columns. To add or widen one, edit this line and run `lakelog apply`.",
+    "order_by": "Of the changes to a row, the highest value wins, whenever it arrives.",
+    "settings": "publish.table keeps an ordinary Delta table with the live rows.",
+    "sources": "`lakelog run --all` loads what is new here, exactly once.",
+}
+
+
+@dataclass(frozen=True)
+class Choices:
+    """What the user has decided, as the text of each option. None is undecided, and `NONE` declines."""
+
+    key_columns: str | None = None
+    order_by: str | None = None
+    delete_when: str | None = None
+
+    def format_options(self) -> str:
+        """Format the decided choices as command-line options."""
+        given = {name.replace("_", "-"): text for name, text in vars(self).items() if text is not None}
+        return " ".join(f"--{name} {_quote(text)}" for name, text in given.items())
+
+
+def _quote(text: str) -> str:
+    return f'"{text}"' if "'" in text and not set(text) & set('"$`\\!') else shlex.quote(text)
+
+
+def split_names(text: str | None) -> list[str]:
+    """Return the columns that an option names."""
+    return [] if text in (None, NONE) else [name.strip() for name in str(text).split(",") if name.strip()]
+
+
+def describe_source(location: str, options: Mapping[str, Any], folder: Path) -> dict[str, Any]:
+    """Return a source's table for a lakelog.toml in ``folder``. A directory below that folder stays relative."""
+    if location.startswith("kafka:"):
+        source = parse_uri(location)
+        return {"kafka": source.topic, "bootstrap_servers": source.bootstrap_servers, **options}
+    directory = DirectorySource.parse_location(location, Path.cwd()).directory
+    local = to_local_path(directory)
+    if local is not None and os.path.isfile(local):
+        raise InvalidRequest(
+            f"{location} is a file. Nothing was written. Name its directory, and select files in it with --pattern."
+        )
+    if local is not None and Path(local).is_relative_to(folder.resolve()):
+        relative = Path(local).relative_to(folder.resolve()).as_posix()
+        if relative == "." and "pattern" not in options:
+            raise InvalidRequest(
+                f"{location} will also hold lakelog.toml. Nothing was written. Select the files to load, for example"
+                " with --pattern '*.csv', or move them to a directory of their own."
+            )
+        directory = "." if relative == "." else f"./{relative}"
+    return {"directory": directory, **options}
+
+
+def propose(topic: str, sample: Sample, given: Choices) -> Choices:
+    """Return a proposal for each open choice that the sample suggests something for."""
+    types = _list_types(sample)
+    keys = split_names(given.key_columns) or list(sample.key_columns)
+    proposed_keys = [] if keys else proposals.propose_key(topic, types, sample.rows)
+    order = [] if given.order_by is not None else proposals.propose_order(types, keys or proposed_keys)
+    marker = None if given.delete_when is not None else proposals.propose_deletes(types, sample.rows)
+    return Choices(",".join(proposed_keys) or None, ",".join(order) or None, marker.condition if marker else None)
+
+
+def _list_types(sample: Sample) -> dict[str, str]:
+    return {column.name: column.dataType.simpleString() for column in sample.schema}
+
+
+@dataclass(frozen=True)
+class Section:
+    """A topic's section of lakelog.toml, and warnings about it."""
+
+    content: dict[str, Any]
+    warnings: Sequence[str]
+
+
+def build_section(
+    spark: SparkSession, sample: Sample | DerivedTopic, choices: Choices, source: Mapping[str, Any], *, publish: bool
+) -> Section:
+    """Build the section for a source's table from `describe_source`.
+
+    Raises:
+        InvalidRequest: A choice names a column that the sample lacks, or a condition is invalid.
+    """
+    source = dict(source)
+    if choices.delete_when not in (None, NONE, ""):
+        source["delete_when"] = choices.delete_when
+    settings: dict[str, Any] = {SETTING: True} if publish else {}
+    order = split_names(choices.order_by)
+    if isinstance(sample, DerivedTopic):
+        types, warnings = {"key": sample.key, "value": sample.value}, list(sample.warnings)
+        settings |= {} if order else sample.config
+    else:
+        keys = _find_columns(sample, split_names(choices.key_columns) or sample.key_columns, "--key-columns")
+        order = _find_columns(sample, order, "--order-by")
+        if set(keys) & set(order):
+            raise InvalidRequest(
+                f"--order-by {choices.order_by} names a key column, which is the same in all changes of a row. Nothing"
+                " was written. Name a column that grows with each change, or give --order-by none."
+            )
+        types, warnings = _derive_types(spark, sample, keys, order, source)
+        if "kafka" in source:
+            source |= _describe_messages(sample, keys, source)
+    if order and "kafka" in source:
+        # A Kafka tombstone has no value, and so no version. It would lose to every other record.
+        settings["tombstone.unversioned"] = "win_by_offset"
+    content = {**types, "order_by": order[0] if len(order) == 1 else order, "settings": settings, "sources": [source]}
+    return Section({name: value for name, value in content.items() if value}, warnings)
+
+
+def _find_columns(sample: Sample, names: Sequence[str], option: str) -> list[str]:
+    known = sample.schema.names
+    spellings = match_names(names, known)
+    for name in names:
+        if spellings.get(name, name) not in known:
+            raise InvalidRequest(
+                f"{option}: the source has no column {name}.{did_you_mean(name, known)} Nothing was written. Columns:"
+                f" {', '.join(known)}.",
+                column=name,
+            )
+    return [spellings.get(name, name) for name in names]
+
+
+def _derive_types(
+    spark: SparkSession, sample: Sample, keys: Sequence[str], order: Sequence[str], source: Mapping[str, Any]
+) -> tuple[dict[str, str], list[str]]:
+    """Return the key and value types, and warnings. A column that only marks deletes is not part of the table."""
+    from pyspark.sql.types import BooleanType
+
+    columns = {column.name: column.dataType for column in sample.schema}
+    warnings = list(sample.warnings)
+    condition = source.get("delete_when", "")
+    marker = proposals.propose_deletes(_list_types(sample), sample.rows)
+    if marker and marker.column.lower() in [path[0].lower() for path in find_references(condition)]:
+        if marker.column not in (*keys, *order):
+            del columns[marker.column]
+        if "=" in condition and marker.words and not any(f"'{word}'" in condition for word in marker.words):
+            warnings.append(f"The source seems to mark deletes with {marker.condition}, and not with {condition}.")
+    warnings += [
+        f"{name} was not recognized as a time or a number, so it is ordered as text. If it is a time, repeat the"
+        " command with --replace and --timestamp-format."
+        for name in order
+        if columns[name].typeName() == "string"
+    ]
+    if columns.keys() <= set(keys):
+        columns[UNUSED_FIELD] = BooleanType()
+    types = split_schema(spark, build_struct(columns), keys)
+    if mapping := RowMapping.of(where=source.get("where"), delete_when=condition or None):
+        parsed = Types(*(frames.parse_type(spark, types[side], what=side) for side in ("key", "value")))
+        with tables.translate_input_errors():
+            apply_mapping(sample.opened, mapping, parsed, raw=False, ignore_unknown=False)
+    return types, warnings
+
+
+def _describe_messages(sample: Sample, keys: Sequence[str], source: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings with which a Kafka source reads the sampled messages."""
+    if sample.key_columns and set(keys) != set(sample.key_columns):
+        raise InvalidRequest(
+            f"The messages have the key {','.join(sample.key_columns)}, and their tombstones would not say which"
+            f" {','.join(keys)} to delete. Nothing was written. Leave out --key-columns."
+        )
+    # A mapping reads a message as one row, so the value may repeat or supply the key columns.
+    has_mapping = "where" in source or "delete_when" in source
+    return {"decode": dict(sample.decode), **({} if has_mapping else {"select": "*"})}
+
+
+def is_same_topic(existing: Mapping[str, Any], section: Mapping[str, Any]) -> bool:
+    """Return whether two sections make the same choices. Their value types may have been inferred from other rows."""
+    return all(existing.get(name) == section.get(name) for name in ("key", "order_by", "sources"))
+
+
+def find_published(lake: Lake, topic: str) -> TableRef | None:
+    """Return the table that ``publish.table=true`` names for a topic, if it exists."""
+    table = TableRef.of(lake.root, topic, DEFAULT_NAME)
+    return None if table_properties.read(lake.spark, table) is None else table
+
+
+def drop_published(lake: Lake, table: TableRef) -> None:
+    """Delete a table from `find_published`, with its files."""
+    if table.path is None:
+        tables.drop(lake.spark, table)
+    else:
+        filesystem.remove(lake.spark, table.path)

@@ -1,0 +1,227 @@
+"""Read a sample of a directory or a Kafka topic, from which ``lakelog init`` derives a topic."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from decimal import Decimal
+from functools import reduce
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import InvalidRequest
+from lakelog.ingest.columns import clean_name, fold_name
+from lakelog.ingest.files.ndjson import serialize_records
+from lakelog.ingest.inputs.inference import infer_columns, infer_topic
+from lakelog.ingest.inputs.json_lines import JsonLines
+from lakelog.ingest.inputs.opening import FileOptions, detect_format, open_files
+from lakelog.ingest.inputs.tabular import TabularInput
+from lakelog.ingest.messages.decoding import SIDES, Decoding
+from lakelog.ingest.messages.kafka import DerivedTopic, KafkaRecords, derive_topic
+from lakelog.ingest.request import Request
+from lakelog.model.names import quote_identifier
+from lakelog.model.records import Types
+from lakelog.model.widening import add_fields, build_struct
+from lakelog.sources import kafka_reader
+from lakelog.sources.directory import BATCH_BYTES, BATCH_FILES, DirectorySource, sort_names
+from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.listing import File, fingerprint_file, list_files
+from lakelog.storage import tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+    from pyspark.sql.types import DataType, StructType
+
+# The number of rows or messages from which the key, the ordering and the deletes are proposed.
+SAMPLE_ROWS = 5000
+
+
+@dataclass(frozen=True)
+class Sample:
+    """The columns of a source, and some of its rows.
+
+    Attributes:
+        rows: Values by column name. Those of a text file may still be text.
+        opened: An input with these rows, against which a mapping can be checked.
+        key_columns: The fields of the messages' own keys.
+        decode: The formats of the messages.
+    """
+
+    schema: StructType
+    rows: Sequence[Mapping[str, Any]]
+    opened: TabularInput | JsonLines
+    warnings: tuple[str, ...] = ()
+    key_columns: tuple[str, ...] = ()
+    decode: Mapping[str, str] = field(default_factory=dict)
+
+
+def choose_files(source: DirectorySource) -> list[File]:
+    """Return the first files of a directory, as many as one append takes, and the last, which has the newest columns.
+
+    Raises:
+        InvalidRequest: The directory has no file to load, or a file's format is unknown.
+    """
+    listed = list_files(source.directory, recursive=source.recursive)
+    files = {
+        file.name: file
+        for file in listed
+        if file.size and source.takes(file.name) and not source.is_unfinished(file.name)
+    }
+    if not files:
+        raise InvalidRequest(
+            f"{source} has no file to infer the columns from. Nothing was written. Put a first file there, or include"
+            " its subdirectories with `lakelog init --recursive`."
+        )
+    *earlier, last = (files[name] for name in sort_names(files, source))
+    chosen: list[File] = []
+    for file in earlier[:BATCH_FILES]:
+        if sum(item.size for item in chosen) + file.size > BATCH_BYTES:
+            break
+        chosen.append(file)
+    for file in files.values():
+        detect_format([file.path], source.files.get("format"), messages=bool(source.decode))
+    return [*chosen, last]
+
+
+def sample_directory(spark: SparkSession, source: DirectorySource, keys: Sequence[str]) -> Sample | DerivedTopic:
+    """Sample a directory of rows, or derive the topic of a directory of messages."""
+    files = choose_files(source)
+    if source.decode:
+        return infer_topic(spark, [file.path for file in files], keys, source.decode, **source.files)
+    options = FileOptions.of(**source.files, file_order="path")
+    samples = []
+    for paths in _group_by_layout(files, options):
+        with tables.translate_errors(source.directory), tables.translate_input_errors():
+            opened = open_files(spark, paths, options, keys)
+            assert isinstance(opened, (TabularInput, JsonLines))
+            schema, notes = infer_columns(opened, paths[0])
+            samples.append(Sample(schema, _collect_rows(opened), opened, notes))
+    return reduce(_combine_samples, samples)
+
+
+def _group_by_layout(files: Sequence[File], options: FileOptions) -> list[list[str]]:
+    """Group the paths of files that can be read together: those of one format and, for CSV, one first line."""
+    groups: dict[tuple[str, bytes], list[str]] = {}
+    for file in files:
+        form = detect_format([file.path], options.form)
+        has_header = form == "csv" and not options.csv.columns
+        header = fingerprint_file(file).head.partition(b"\n")[0] if has_header else b""
+        groups.setdefault((form, header), []).append(file.path)
+    return list(groups.values())
+
+
+def _collect_rows(opened: TabularInput | JsonLines) -> list[dict[str, Any]]:
+    if isinstance(opened, JsonLines):
+        lines = opened.origin.rows.filter("trim(text) != ''").select("text").limit(SAMPLE_ROWS).collect()
+        rows = [json.loads(line["text"]) for line in lines]
+    else:
+        # As text, because Python cannot represent every date.
+        texts = [f"string({quote_identifier(name)})" for name in opened.columns]
+        collected = opened.rows.selectExpr(*texts).limit(SAMPLE_ROWS).collect()
+        rows = [dict(zip(opened.columns, row, strict=True)) for row in collected]
+    return [{clean_name(name): value for name, value in row.items()} for row in rows]
+
+
+def _combine_samples(earlier: Sample, later: Sample) -> Sample:
+    """Combine the samples of two layouts. A column keeps its first spelling."""
+    types = {column.name: column.dataType for column in earlier.schema}
+    spellings = {fold_name(name): name for name in types}
+    renames = {name: spellings.get(fold_name(name), name) for name in later.schema.names}
+    for column in later.schema:
+        name = renames[column.name]
+        types[name] = _combine_types(types.get(name, column.dataType), column.dataType)
+    rows = [{renames.get(name, name): value for name, value in row.items()} for row in later.rows]
+    warnings = tuple(dict.fromkeys((*earlier.warnings, *later.warnings)))
+    return Sample(build_struct(types), [*earlier.rows, *rows], later.opened, warnings)
+
+
+def _combine_types(first: DataType, second: DataType) -> DataType:
+    """Return a type that holds the values of both."""
+    from pyspark.sql import types
+
+    kinds = {first.typeName(), second.typeName()}
+    if first == second or "void" in kinds or kinds in ({"struct"}, {"array"}):
+        return add_fields(first, second)
+    if all(isinstance(item, types.IntegralType) for item in (first, second)):
+        return types.LongType()
+    if all(isinstance(item, (types.IntegralType, types.DecimalType)) for item in (first, second)):
+        return types.DecimalType(38, max(getattr(item, "scale", 0) for item in (first, second)))
+    if all(isinstance(item, types.NumericType) for item in (first, second)):
+        return types.DoubleType()
+    return types.TimestampType() if kinds <= {"date", "timestamp", "timestamp_ntz"} else types.StringType()
+
+
+def sample_kafka(spark: SparkSession, source: KafkaSource, keys: Sequence[str]) -> Sample | DerivedTopic:
+    """Sample the newest messages of a Kafka topic, or derive the topic of a change stream. The default format is JSON.
+
+    Raises:
+        InvalidRequest: The Kafka topic has no message with a value, or a value is not an object.
+    """
+    from pyspark.sql.types import BinaryType, StringType
+
+    decode = {"value": "json", **source.decode}
+    decoding = Decoding.of(decode, "decode")
+    messages = _read_messages(spark, source, decoding)
+    if decoding.value_format.has_changes:
+        lines = [b'{"key": %s, "value": %s}' % (key or b"null", value) for key, value in messages]
+        forms = {side: decoding.forms[side] for side in SIDES if side in decoding.forms}
+        return derive_topic(lines, replace(decoding, settings={**decoding.settings, **forms}, readers={}), keys)
+    key_objects = [_parse_object(key) for key, _ in messages if key is not None]
+    has_object_keys = bool(key_objects) and None not in key_objects
+    rows = []
+    for key, value in messages:
+        if (row := _parse_object(value)) is None:
+            raise InvalidRequest(
+                f"{source}: the value {value[:60]!r} is not a JSON object. Nothing was written. Name the format of the"
+                " messages with `lakelog init --decode FORMAT`."
+            )
+        rows.append({**(_parse_object(key) or {}), **row} if has_object_keys else row)
+    if has_object_keys:
+        key_columns = tuple(dict.fromkeys(name for key in key_objects for name in key or ()))
+        decode = {"key": "json", **decode}
+    elif key_objects:
+        key_columns = (_name_text_key(rows, [key for key, _ in messages], keys),)
+    else:
+        key_columns = ()
+    opened = JsonLines(Request(serialize_records(spark, rows, Types(BinaryType(), BinaryType())), held=True))
+    schema, _ = infer_columns(opened, str(source))
+    if key_objects and not has_object_keys and key_columns[0] not in schema.names:
+        schema = build_struct({key_columns[0]: StringType(), **{column.name: column.dataType for column in schema}})
+    return Sample(schema, rows, opened, key_columns=key_columns, decode=decode)
+
+
+def _read_messages(spark: SparkSession, source: KafkaSource, decoding: Decoding) -> list[tuple[bytes | None, bytes]]:
+    """Return the keys and values of recent messages, with Avro and Protobuf as JSON. Tombstones are left out."""
+    connection = kafka_reader.Connection(source.bootstrap_servers, source.topic)
+    ends = kafka_reader.fetch_end_offsets(spark, connection)
+    firsts = kafka_reader.fetch_first_offsets(spark, connection, list(ends), ends)
+    share = max(1, SAMPLE_ROWS // len(ends))
+    spans = {index: (max(firsts[index], end - share), end) for index, end in ends.items() if firsts[index] < end}
+    rows = []
+    if spans:
+        frame = kafka_reader.read_messages(spark, connection, spans).filter("value IS NOT NULL")
+        with kafka_reader.translate_errors(connection):
+            rows = KafkaRecords(frame, decoding).read_json().select("key", "value", "problem").collect()
+    if not rows:
+        raise InvalidRequest(
+            f"{source} has no message to infer the columns from. Nothing was written. Produce one, and try again."
+        )
+    if problem := next((row["problem"] for row in rows if row["problem"]), None):
+        raise InvalidRequest(f"{source}: a message's {problem}. Nothing was written.")
+    return [(row["key"] and bytes(row["key"]), bytes(row["value"])) for row in rows]
+
+
+def _parse_object(text: bytes | None) -> dict[str, Any] | None:
+    try:
+        parsed = json.loads(text or b"null", parse_float=Decimal)
+    except ValueError:
+        return None
+    return parsed if isinstance(parsed, dict) else None
+
+
+def _name_text_key(rows: Sequence[Mapping[str, Any]], texts: Sequence[bytes | None], keys: Sequence[str]) -> str:
+    """Name the column for plain text keys: the field that repeats them, or else the one that the user gave, or id."""
+    pairs = [(row, text.decode(errors="replace")) for row, text in zip(rows, texts, strict=True) if text is not None]
+    repeating = [name for name in rows[0] if all(str(row.get(name)) == text for row, text in pairs)]
+    unused = [name for name in (*keys, "id", "message_key") if not any(name in row for row in rows)]
+    return next((name for name in keys if name in repeating), None) or (repeating or unused)[0]

@@ -1,0 +1,134 @@
+"""Two commands turn a directory or a Kafka topic into a right published table."""
+
+import json
+from decimal import Decimal
+from pathlib import Path
+
+import pytest
+
+from lakelog.cli.console.context import CommandContext
+from tests.api.kafka.broker import running
+from tests.api.kafka.topics import Message, create, produce
+
+CHANGES = """Product ID,Unit Price,updated_at,op
+1,2.50,2026-05-06T10:00:00Z,U
+1,1.00,2026-05-06T09:00:00Z,I
+2,3.00,2026-05-06T09:00:00Z,I
+2,,2026-05-06T11:00:00Z,D
+"""
+INIT = "init products ./in --key-columns product_id --order-by updated_at --delete-when \"op = 'D'\""
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("in").mkdir()
+    Path("in/1.csv").write_text(CHANGES)
+
+
+def succeed(cli, command, stdin=""):
+    answer = cli(command, stdin)
+    assert answer.code == 0, answer
+    return answer
+
+
+def read_published(spark, topic, *columns):
+    rows = spark.read.format("delta").load(str(Path("lake", topic, "published").absolute()))
+    return sorted(map(tuple, rows.select(*columns).collect()))
+
+
+@pytest.mark.smoke
+def test_file_is_published_and_reverted(spark, cli):
+    succeed(cli, INIT)
+    succeed(cli, "run --all")
+    assert read_published(spark, "products", "product_id", "unit_price") == [(1, Decimal("2.50"))]
+    succeed(cli, "revert products 1.csv --yes")
+    assert read_published(spark, "products", "product_id") == []
+
+
+@pytest.mark.parametrize(
+    ("source", "message"),
+    [
+        ("./in/1.csv", "Name its directory"),
+        ("./missing", "missing"),
+        (".", "--pattern"),
+        ("./in --pattern '*.json'", "has no file to infer the columns from"),
+        ("kafka://broker", "kafka://HOST:PORT/TOPIC"),
+    ],
+)
+def test_wrong_source_writes_nothing(cli, source, message):
+    answer = cli(f"init products {source} --key-columns id")
+    assert answer.code in (2, 5)
+    assert message in answer.err
+    assert [path.name for path in Path().iterdir()] == ["in"]
+
+
+@pytest.mark.long
+def test_nothing_is_guessed_silently(spark, cli):
+    answer = cli("init products ./in --key-columns product_id")
+    assert answer.code == 2
+    assert "suggests --order-by updated_at --delete-when \"op = 'D'\"" in answer.err
+    assert "Did you mean updated_at" in cli("init products ./in --order-by updated --yes").err
+    assert "Invalid delete_when" in cli("init products ./in --delete-when \"kind = 'D'\" --yes").err
+    assert "seems to mark deletes with op = 'D'" in cli("init products ./in --delete-when \"op = 'd'\" --dry-run").err
+    assert [path.name for path in Path().iterdir()] == ["in"]
+
+
+@pytest.mark.long
+def test_terminal_proposes_each_choice(spark, cli, monkeypatch):
+    monkeypatch.setattr(CommandContext, "will_prompt", True)
+    answer = succeed(cli, "init products ./in --dry-run", "\nnone\n\n")
+    assert "[product_id]" in answer.err
+    assert "[updated_at]" in answer.err
+    assert "order_by" not in answer.out
+    assert "delete_when = \"op = 'D'\"" in answer.out
+
+
+@pytest.mark.long
+def test_wrong_first_attempt_is_redone(spark, cli):
+    """The files also differ in format and columns."""
+    line = {"product_id": 3, "unit_price": 4, "updated_at": "2026-05-07T10:00:00Z", "op": "I", "note": "new"}
+    Path("in/2.ndjson").write_text(json.dumps(line) + "\n")
+    succeed(cli, "init products ./in --key-columns product_id --order-by none --delete-when none")
+    succeed(cli, "run --all")
+    assert read_published(spark, "products", "product_id", "op") == [(1, "I"), (2, "D"), (3, "I")]
+
+    assert "add --replace" in cli(INIT).err
+    assert "Pass --yes" in cli(f"{INIT} --replace").err
+    succeed(cli, f"{INIT} --replace --yes")
+    succeed(cli, "run --all")
+    rows = read_published(spark, "products", "product_id", "unit_price", "note")
+    assert rows == [(1, Decimal("2.50"), None), (3, Decimal("4.00"), "new")]
+    assert "has [topics.products] already" in succeed(cli, INIT).out
+    assert Path("lakelog.toml").read_text().count("[topics.products]") == 1
+
+
+@pytest.mark.long
+def test_kafka_topics(spark, cli, tmp_path):
+    def order(number, status, hour):
+        return {"order_id": number, "status": status, "updated_at": f"2026-05-06T{hour}:00:00Z"}
+
+    def change(number, status, lsn):
+        source = {"connector": "mysql", "db": "shop", "table": "orders", "file": "binlog.000001", "pos": lsn, "row": 0}
+        return {"before": None, "after": {"order_id": number, "status": status}, "op": "c", "source": source}
+
+    def encode(value):
+        return None if value is None else json.dumps(value).encode()
+
+    rows = [(1, order(1, "paid", 11)), (1, order(1, "new", 10)), (2, order(2, "new", 10)), (2, None)]
+    topics = {
+        "json_keys": [({"order_id": key}, value) for key, value in rows],
+        "text_keys": rows,
+        "no_keys": [(None, value) for key, value in rows if key == 1],
+        "changes": [({"order_id": 1}, change(1, "paid", 20)), ({"order_id": 1}, change(1, "new", 10))],
+    }
+    with running(tmp_path / "broker") as broker:
+        for name, messages in topics.items():
+            create(broker, name, 2)
+            produce(broker, name, [Message(0, encode(key), encode(value)) for key, value in messages])
+            decode = "--decode debezium" if name == "changes" else ""
+            succeed(cli, f"init {name} kafka://{broker.address}/{name} --yes {decode}")
+        succeed(cli, "run --all")
+    assert {name: read_published(spark, name, "order_id", "status") for name in topics} == {
+        name: [(1, "paid")] for name in topics
+    }

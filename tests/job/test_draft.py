@@ -1,0 +1,57 @@
+"""Sections are added to lakelog.toml and replaced without touching the rest, and order_by declares an ordering."""
+
+import pytest
+
+from lakelog import InvalidConfig
+from lakelog.job.draft import ConfigDraft
+from lakelog.job.settings import load
+
+BEFORE = """# Our lake
+root = "./lake"
+
+[topics.orders]
+# old
+key = "id INT"
+
+[[topics.orders.sources]]
+directory = "./old"
+
+# Prices come from the ERP.
+[topics.prices]
+sources = ["./prices"]
+"""
+
+
+@pytest.fixture
+def file(tmp_path):
+    return tmp_path / "lakelog.toml"
+
+
+def test_replacing_keeps_other_sections_and_comments(file):
+    file.write_text(BEFORE)
+    draft = ConfigDraft(root=None, config=str(file))
+    draft.put("topics", "orders", {"sources": [{"directory": "./in", "delete_when": 'op = "D"'}]}, {"sources": "New."})
+    draft.write()
+    assert file.read_text() == (
+        '# Our lake\nroot = "./lake"\n\n# Prices come from the ERP.\n[topics.prices]\nsources = ["./prices"]\n\n'
+        '[topics.orders]\n# New.\nsources = [{directory = "./in", delete_when = "op = \\"D\\""}]\n'
+    )
+
+
+def test_inline_section_is_not_replaced(file):
+    file.write_text('root = "./lake"\n[topics]\norders = {key = "id INT"}\n')
+    with pytest.raises(InvalidConfig, match="no section of its own"):
+        ConfigDraft(root=None, config=str(file)).put("topics", "orders", {"key": "id BIGINT"})
+
+
+@pytest.mark.parametrize("order_by", ['"day, revision"', '["day", "revision"]'])
+def test_order_by_overrides_the_defaults(file, order_by):
+    file.write_text(f'[defaults.settings]\n"compaction.strategy" = "timestamp"\n[topics.a]\norder_by = {order_by}\n')
+    settings = load(config=str(file)).topics["a"].settings
+    assert settings == {"compaction.strategy": "column", "compaction.strategy.column": "day,revision"}
+
+
+def test_order_by_must_agree_with_the_settings(file):
+    file.write_text('[topics.a]\norder_by = "day"\nsettings = {"compaction.strategy" = "offset"}\n')
+    with pytest.raises(InvalidConfig, match="topics.a: Ordering by day contradicts compaction.strategy=offset"):
+        load(config=str(file))
