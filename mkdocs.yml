@@ -20,6 +20,7 @@ nav:
   - Home: index.md
   - Start:
       - install.md
+      - tutorial.md
       - concepts.md
       - guides/replace-merge.md
       - comparison.md

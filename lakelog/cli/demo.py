@@ -1,88 +1,79 @@
-"""``lakelog demo``: a guided tour on the change history of a public git repository (requests).
-
-Each record is one change to one file. The key is the path, the value identifies the commit and the content, and a
-tombstone is a deletion. Records are in the order in which they entered the repository. Their ``timestamp`` is the
-author date, so some arrive out of order. Every step runs a CLI command exactly as shown.
-"""
+"""``lakelog demo``: the tutorial's story of late changes, a bad file and a revert. Each command runs as it is shown."""
 
 from __future__ import annotations
 
 import contextlib
-import gzip
 import os
 import shlex
 import sys
 import tempfile
 import textwrap
 from collections.abc import Callable, Iterator, Sequence
-from importlib import resources
 from pathlib import Path
+from typing import NamedTuple
 
 from lakelog.cli.console import output
 from lakelog.errors import InvalidRequest, LakelogError
 from lakelog.job.settings import CONFIG_FILE
 
-# Record 979 changes requests/sessions.py. It was authored two days before record 964, which changes the same file.
-LATE = 979
-PARTS = {"2011.ndjson": slice(0, LATE), "late.ndjson": slice(LATE, LATE + 1), "2012-2026.ndjson": slice(LATE + 1, None)}
-VALUE = "commit STRING, blob STRING, mode STRING"
-ONE_FILE = "SELECT key, left(commit, 8) AS commit, _timestamp, _offset FROM files WHERE key = 'requests/sessions.py'"
-FOLDERS = "SELECT split(key, '/')[0] AS name, count(*) AS files FROM files GROUP BY 1 ORDER BY files DESC, name LIMIT 5"
-DELETED_FILES = (
-    "SELECT key, left(commit, 8) AS deleted_by, _timestamp FROM files_deleted ORDER BY _timestamp DESC LIMIT 3"
-)
-FILE_COUNT = "SELECT count(*) AS files FROM files"
-
 # A JVM that runs for a minute spends most of it on JIT compilation. Use only the fast compiler.
 FAST_JIT_OPTION = "-XX:TieredStopAtLevel=1"
+HEADER = "order_id,status,amount,updated_at,op"
+FILES = {
+    "day1.csv": (
+        "1001,new,19.90,2026-05-04T09:00:00Z,I",
+        "1002,new,5.00,2026-05-04T09:30:00Z,I",
+        "1003,new,42.00,2026-05-04T10:00:00Z,I",
+    ),
+    "day2.csv": (
+        "1001,shipped,19.90,2026-05-05T16:00:00Z,U",
+        "1001,packed,19.90,2026-05-05T11:00:00Z,U",
+        "1002,,,2026-05-05T12:00:00Z,D",
+    ),
+    "day3.csv": ("1003,paid,4200.00,2026-05-06T08:00:00Z,U",),
+    "day4.csv": ("1004,new,7.50,2026-05-07T09:00:00Z,I", "1002,paid,5.00,2026-05-04T18:00:00Z,U"),
+}
+INIT = (
+    *("init", "orders", "./in"),
+    *("--key-columns", "order_id", "--order-by", "updated_at", "--delete-when", "op = 'D'"),
+)
+RUN = ("run", "--all")
+QUERY = "SELECT order_id, status, amount FROM orders ORDER BY order_id"
+READ_WITH_DUCKDB = f"""import duckdb, deltalake
+orders = deltalake.DeltaTable("lake/orders/published").to_pyarrow_dataset()
+print(duckdb.sql("{QUERY}"))"""
 
-STEPS: Sequence[tuple[str, Sequence[Sequence[str]]]] = (
-    (
-        "A topic is a log plus a table of the latest record per key. Here the key is a file path, and the record with"
-        " the highest timestamp wins, regardless of arrival order.",
-        [
-            [
-                "topic",
-                "create",
-                "files",
-                "--key",
-                "STRING",
-                "--value",
-                VALUE,
-                "--config",
-                "compaction.strategy=timestamp",
-            ]
-        ],
+
+class Step(NamedTuple):
+    """What a step says, the files that arrive in it, and its commands."""
+
+    explanation: str
+    files: Sequence[str]
+    commands: Sequence[Sequence[str]]
+
+
+STEPS = (
+    Step(
+        "A shop exports its changed orders every day. On the second day, order 1001 is shipped, its older status"
+        " arrives late, and order 1002 is deleted. One command sets up the table.",
+        ["day1.csv", "day2.csv"],
+        [INIT],
     ),
-    (
-        "Append the first year of the history to the log, and merge the log into the table.",
-        [["append", "files", "2011.ndjson"], ["merge", "files"]],
+    Step("A run loads the new files, merges them and publishes the table. Schedule it.", [], [RUN, ("sql", QUERY)]),
+    Step(
+        "The third file is bad: its amount is in cents. The fourth is good, but also has a late update of the deleted"
+        " order, which must not bring it back.",
+        ["day3.csv", "day4.csv"],
+        [RUN, ("sql", QUERY)],
     ),
-    ("Query with SQL: which directories have the most files?", [["sql", FOLDERS]]),
-    (
-        "Out of order: this change to requests/sessions.py is older than the one in the table, but arrives later. It is"
-        " appended like any record. The merge counts it as late and leaves the row unchanged.",
-        [["sql", ONE_FILE], ["append", "files", "late.ndjson"], ["merge", "files"], ["sql", ONE_FILE]],
-    ),
-    ("Load the remaining fourteen years.", [["append", "files", "2012-2026.ndjson"], ["merge", "files"]]),
-    (
-        "Tombstones: a deleted file disappears from `files`. `files_deleted` shows it with the tombstone's value.",
-        [["sql", FILE_COUNT], ["sql", DELETED_FILES]],
-    ),
-    ("Time travel: every merge creates a version that you can query.", [["sql", FILE_COUNT, "--at", "1"]]),
-    ("Check the topic's status.", [["status", "files"]]),
+    Step("Take out the bad file. The good one after it stays.", [], [("revert", "orders", "day3.csv", "--yes")]),
 )
 # Suggested next commands. None of them starts Spark.
 NEXT_COMMANDS: Sequence[Sequence[str]] = (
-    [
-        "sql",
-        "--engine",
-        "duckdb",
-        "SELECT key, count(*) AS changes FROM files_log GROUP BY key ORDER BY changes DESC LIMIT 5",
-    ],
-    ["read", "files", "--offset", "978", "--limit", "3"],
-    ["latest", "files", "--at", "1", "--limit", "5"],
-    ["topic", "describe", "files"],
+    ("status",),
+    ("loads", "orders"),
+    ("history", "orders", "1001"),
+    ("latest", "orders", "--at", "1"),
 )
 
 
@@ -101,41 +92,36 @@ def run(main: Callable[[Sequence[str]], int], *, folder: Path | None = None) -> 
     directory.mkdir(parents=True, exist_ok=True)
     if any(directory.iterdir()):
         raise InvalidRequest(f"{directory} is not empty. Pass a new or empty directory to --into.")
-    total = unpack(directory)
-    print_paragraph(
-        f"Wrote {total:,} changes to the files of a public git repository (requests, 2011 to 2026) as NDJSON records in"
-        f" {directory}. The {CONFIG_FILE} next to them sets the lake root. Starting Spark…"
-    )
-    output.print_line(f"\n$ cd {shlex.quote(str(directory))}")
+    (directory / "in").mkdir()
+    # Without its own file, the demo would add its topic to a lakelog.toml in a parent directory.
+    (directory / CONFIG_FILE).write_text('root = "./lake"\n', encoding="utf-8")
+    output.print_line(f"$ cd {shlex.quote(str(directory))}")
     with enter_directory(directory):
-        for number, (explanation, commands) in enumerate(STEPS, start=1):
+        for number, step in enumerate(STEPS, start=1):
             output.print_line("")
-            print_paragraph(f"{number}. {explanation}")
-            for command in commands:
-                output.print_line(f"\n$ {format_command('lakelog', command)}")
-                if code := main(command):
-                    raise LakelogError(
-                        f"The demo stopped: `{format_command('lakelog', command)}` ended with exit code {code}.",
-                        name="DEMO",
-                    )
-    output.print_line("")
-    print_paragraph(
-        f"The lake is stored as plain Delta tables in {directory / 'lake'}."
-        f" Remove {directory} when you are done. Try next:"
-    )
+            print_paragraph(f"{number}. {step.explanation}")
+            _run_step(main, step)
+        output.print_line("")
+        print_paragraph(f"{len(STEPS) + 1}. The result is an ordinary Delta table. DuckDB reads it without lakelog.")
+        output.print_line(f"\n{textwrap.indent(READ_WITH_DUCKDB, '>>> ')}")
+        exec(READ_WITH_DUCKDB, {})
+    print_paragraph(f"Remove {directory} when you are done. Try next:")
     output.print_line(f"\n  cd {shlex.quote(str(directory))}")
     for command in NEXT_COMMANDS:
         output.print_line("  " + format_command(find_program(), command))
 
 
-def unpack(folder: Path) -> int:
-    """Write the bundled records as NDJSON files, plus a lakelog.toml. Return the number of records."""
-    packed = resources.files("lakelog").joinpath("data/records.ndjson.gz").read_bytes()
-    lines = gzip.decompress(packed).decode("utf-8").splitlines(keepends=True)
-    for name, part in PARTS.items():
-        (folder / name).write_text("".join(lines[part]), encoding="utf-8")
-    (folder / CONFIG_FILE).write_text('root = "./lake"\n', encoding="utf-8")
-    return len(lines)
+def _run_step(main: Callable[[Sequence[str]], int], step: Step) -> None:
+    for name in step.files:
+        text = "".join(f"{line}\n" for line in (HEADER, *FILES[name]))
+        Path("in", name).write_text(text, encoding="utf-8")
+        output.print_line(f"\n$ cat in/{name}\n{text.rstrip()}")
+    for command in step.commands:
+        output.print_line(f"\n$ {format_command('lakelog', command)}")
+        if code := main(command):
+            raise LakelogError(
+                f"The demo stopped: `{format_command('lakelog', command)}` ended with exit code {code}.", name="DEMO"
+            )
 
 
 def print_paragraph(text: str) -> None:

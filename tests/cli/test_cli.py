@@ -24,7 +24,7 @@ from lakelog.cli.console import output
 from lakelog.errors import InvalidConfig
 from lakelog.job.settings import Settings, load
 from tests.conftest import CliResult
-from tests.docs.pages import find_block, matches, split_commands
+from tests.docs.pages import find_block
 
 ROOT = Path(__file__).parent.parent.parent
 Cli = Callable[..., CliResult]
@@ -289,11 +289,10 @@ def test_demo_and_next_commands(spark: SparkSession, cli: Cli, tmp_path: Path, m
     answer = cli(["demo", "--into", str(tmp_path / "demo")])
 
     assert (answer.code, answer.err) == (0, "")
-    assert answer.out.count("2f6b5feb") == 2, "the late change has not replaced the newer one"
-    assert "merged 1 record into version 2: 0 inserted, 0 updated, 0 deleted, 1 late" in answer.out
-    counts = re.findall(r"^files\n─+\n +(\d+)$", answer.out, re.MULTILINE)
-    assert counts == ["130", "82"], "130 files today (as in the repository), 82 at version 1"
-    assert re.search(r"^files +130 +306 +6034 +0 .*\nfiles: .* log \[0, 6034\)", answer.out, re.MULTILINE)
+    before_revert, _, after_revert = answer.out.rpartition(">>> ")
+    assert re.search(r"1003 +paid +4200.00", before_revert)
+    rows = re.findall(r"(\d{4}) +│ (\w+) +│ +([\d.]+)", after_revert)
+    assert rows == [("1001", "shipped", "19.90"), ("1003", "new", "42.00"), ("1004", "new", "7.50")]
 
     monkeypatch.chdir(tmp_path / "demo")
     assert answer.out.count("\n  lakelog ") == len(demo.NEXT_COMMANDS)
@@ -303,8 +302,9 @@ def test_demo_and_next_commands(spark: SparkSession, cli: Cli, tmp_path: Path, m
         assert (following.code, following.err) == (0, ""), command
         assert following.out
     monkeypatch.chdir(tmp_path)
-    first = find_block("docs/install.md", "after: demo")
-    for command, shown in split_commands(first.text):
-        following = cli(command.removeprefix("lakelog "))
-        assert matches(shown, following.out + following.err), following
     assert cli(["demo", "--into", str(tmp_path / "demo")]).code == 2
+
+
+def test_demo_and_tutorial_have_the_same_files() -> None:
+    for name, rows in demo.FILES.items():
+        assert find_block("docs/tutorial.md", f"file: in/{name}").text.splitlines() == [demo.HEADER, *rows]
