@@ -72,7 +72,8 @@ def copy_topic(
         if IDENTITY not in stored:
             if name in context.table.topics():
                 create.require_no_orphaned_data(context.spark, context.root, name)
-            create.require_names_available(context.spark, context.root, name)
+            published = target.resolve(context.spark, context.root, name, changes.get(target.SETTING, ""))
+            create.require_names_available(context.spark, context.root, name, published)
             audited = _audit_original(old) if take_published and _is_audited_table(old) else None
             _create_log(
                 old, name, reshaping, partitions or old.partitions, changes, request, take_published=take_published
