@@ -30,6 +30,7 @@ nav:
       - guides/kafka.md
       - guides/cdc.md
       - guides/databases.md
+      - guides/postgresql-log.md
       - guides/replicate-postgresql.md
       - guides/change-formats.md
       - guides/delta-source.md

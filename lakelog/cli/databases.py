@@ -39,6 +39,10 @@ def replicate(
         str | None,
         typer.Option(metavar="COLUMN", help="In tables with this column, read only recent rows after the first run."),
     ] = None,
+    slot: Annotated[
+        str | None,
+        typer.Option(metavar="NAME", help="PostgreSQL: read changes from this replication slot, created if missing."),
+    ] = None,
     driver: Annotated[
         str | None, typer.Option(metavar="CLASS", help="The JDBC driver, if not that of PostgreSQL, MySQL or MariaDB.")
     ] = None,
@@ -58,7 +62,7 @@ def replicate(
     from lakelog.sources.jdbc.catalog import list_tables
 
     given = {"user": user, "password": password, "driver": driver, "include": include, "exclude": exclude}
-    section = build_section(url, {**given, "prefix": prefix, "cursor": cursor})
+    section = build_section(url, {**given, "prefix": prefix, "cursor": cursor, "slot": slot})
     name = name or choose_name(section)
     draft = Draft(name, section, root=call.root, config=call.config)
     database = draft.settings.databases[name]

@@ -40,7 +40,9 @@ def _measure_source(topic: Topic, source: Source) -> list[dict[str, Any]]:
         ends = source.fetch_end_offsets() if position else None
         return [] if ends is None else [_build_entry(str(source), "range", kafka_watch.count_unread(position, ends))]
     backlog = source.find_backlog(topic)
-    return [] if backlog is None else [_build_entry(str(source), backlog.report.kind, backlog.items)]
+    if backlog is None:
+        return []
+    return [_build_entry(str(source), backlog.report.kind, backlog.items, backlog.report.retained_bytes)]
 
 
 def find_backlog_after_run(topic: Topic, sources: Sequence[Source], steps: Sequence[Step]) -> list[dict[str, Any]]:
@@ -55,12 +57,14 @@ def find_backlog_after_run(topic: Topic, sources: Sequence[Source], steps: Seque
     for source, report in zip(sources, append.report["sources"], strict=False):
         ends = source.fetch_end_offsets() if isinstance(source, WatchedKafkaSource) and report["files"] else None
         position = {int(index): offset for index, offset in report.get("ends", {}).items()}
-        entries.append(_build_entry(str(source), report["kind"], kafka_watch.count_unread(position, ends or {})))
+        unread = kafka_watch.count_unread(position, ends or {})
+        entries.append(_build_entry(str(source), report["kind"], unread, report.get("retained_bytes")))
     return entries
 
 
-def _build_entry(source: str, kind: str, count: int) -> dict[str, Any]:
-    return {"source": source, "unit": UNITS.get(kind, kind), "count": count}
+def _build_entry(source: str, kind: str, count: int, retained_bytes: int | None = None) -> dict[str, Any]:
+    retained = {} if retained_bytes is None else {"retained_bytes": retained_bytes}
+    return {"source": source, "unit": UNITS.get(kind, kind), "count": count, **retained}
 
 
 def describe_backlog(backlog: Sequence[Mapping[str, Any]]) -> str:

@@ -32,6 +32,7 @@ GAUGES = {
     "lakelog_publish_lag_records": "Records merged but not yet in the published table after the last run.",
     "lakelog_publish_lag_seconds": "Age of the oldest unpublished change after the last run.",
     "lakelog_source_backlog": "Files, messages or table versions that a source had left after the last run.",
+    "lakelog_source_retained_bytes": "Log that a replication slot kept on its server in the last run.",
     MAX_STALENESS: "The topic's max.staleness.ms, a limit for the age of the last successful run.",
 }
 
@@ -106,6 +107,9 @@ def _collect_samples(run: Run, previous: Sequence[Sample]) -> dict[str, list[tup
         "lakelog_publish_lag_seconds": [({}, (lag["unpublished_age_ms"] or 0) / 1000) for lag in lags],
         "lakelog_source_backlog": [
             ({"source": entry["source"], "unit": entry["unit"]}, entry["count"]) for entry in run.backlog
+        ],
+        "lakelog_source_retained_bytes": [
+            ({"source": entry["source"]}, entry["retained_bytes"]) for entry in run.backlog if "retained_bytes" in entry
         ],
         MAX_STALENESS: [({}, seconds) for seconds in limits],
     }

@@ -1287,6 +1287,7 @@ class Taken(Result):
         ends: For a Kafka source, the next offset to load by partition.
         compared: For a JDBC source that compared all rows with the topic, the number of keys that were ``inserted``,
             ``updated`` and ``deleted``. With a cursor, ``missed`` counts those of the first two that it had passed.
+        retained_bytes: For a replication slot, the size of the log that it keeps on the server.
     """
 
     _SHOWN = ("topic", "source", "files", "records")
@@ -1304,6 +1305,7 @@ class Taken(Result):
     kind: str = "file"
     ends: dict[int, int] = field(default_factory=dict)
     compared: dict[str, int] = field(default_factory=dict)
+    retained_bytes: int | None = None
 
     @property
     def warnings(self) -> dict[str, int]:
@@ -1352,7 +1354,7 @@ class Run(Result):
             ``idle_until``, ``maintained_at`` (both in epoch milliseconds) and ``compacted_version``.
         published: The lag of the published table afterwards, with the fields of `PublishedStatus`, if there is one.
         backlog: What each source still had to load afterwards: its ``source``, the ``unit`` and the ``count``. A
-            source that could not be measured is left out.
+            source that could not be measured is left out. A replication slot adds its ``retained_bytes``.
         max_staleness_ms: The topic's ``max.staleness.ms``, or None if it has no limit.
     """
 

@@ -70,20 +70,24 @@ class PostgreSQL(Server):
             "database.user": "cdc",
             "database.dbname": "postgres",
         }
-        options = (
+        self.options = (
             f"-p {self.port} -c listen_addresses=127.0.0.1 -c unix_socket_directories= -c wal_level=logical"
             " -c timezone=UTC -c fsync=off -c deadlock_timeout=20ms"
         )
         self._run("initdb", "-Ucdc", "-Atrust", "-EUTF8", "--no-locale", "--no-sync")
         rules = Path(self.folder, "data", "pg_hba.conf")
         rules.write_text(f"host all {USER} 127.0.0.1/32 scram-sha-256\n{rules.read_text()}")
-        self._run("pg_ctl", "-w", "-l", "server.log", "start", "-o", options)
+        self._run("pg_ctl", "-w", "-l", "server.log", "start", "-o", self.options)
         self.execute(f"CREATE ROLE {USER} LOGIN PASSWORD '{PASSWORD}' IN ROLE pg_read_all_data")
         return self
 
     def __exit__(self, *error):
         self._run("pg_ctl", "-w", "-m", "immediate", "stop")
         shutil.rmtree(self.folder)
+
+    def crash(self):
+        """Stop the server without a checkpoint, and start it again."""
+        self._run("pg_ctl", "-w", "-l", "server.log", "-m", "immediate", "restart", "-o", self.options)
 
     def _run(self, program, *arguments):
         command = [self.programs / program, "-D", "data", *arguments]

@@ -157,6 +157,8 @@ def describe_freshness(topic: str, freshness: Freshness | None) -> list[str]:
     for entry in freshness.backlog:
         if entry["count"]:
             sentences.append(f"the source {entry['source']} has {format_count(entry['count'], entry['unit'])} to load.")
+        if "retained_bytes" in entry:
+            sentences.append(f"its replication slot kept {format_size(entry['retained_bytes'])} of log on the server.")
     return sentences
 
 

@@ -38,7 +38,7 @@ FILE_TYPES = {name: option.setting_type for name, option in FILE_OPTIONS.items()
 STREAM_TYPES: dict[str, SettingType] = {"decode": (str, dict), "skip_unreadable": bool}
 # For each kind of source, the further settings of the database, and those that it shares with its tables.
 KIND_TYPES: Mapping[str, tuple[Mapping[str, SettingType], Mapping[str, SettingType]]] = {
-    "jdbc": ({}, READ_SETTINGS),
+    "jdbc": ({"slot": NonEmpty}, READ_SETTINGS),
     "kafka": (
         {"kafka": NonEmpty, "bootstrap_servers": NonEmpty, "max_offsets": int, "fail_on_data_loss": bool}
         | STREAM_TYPES,
@@ -167,6 +167,13 @@ def parse_database(
         raise InvalidConfig(
             f"{where}.prefix: {section['prefix']!r} cannot start a topic name. Use lower-case letters, digits and _.",
             setting=f"{path}.prefix",
+        )
+    if "slot" in section and not section["jdbc"].startswith("jdbc:postgresql:"):
+        raise InvalidConfig(f"{where}.slot applies only to PostgreSQL. Remove it.", setting=f"{path}.slot")
+    if not re.fullmatch(r"[a-z0-9_]{1,63}", section.get("slot", "slot")):
+        raise InvalidConfig(
+            f"{where}.slot: {section['slot']!r} cannot name a slot. Use up to 63 lower-case letters, digits and _.",
+            setting=f"{path}.slot",
         )
     tables = {}
     for pattern, table in section.get("tables", {}).items():

@@ -159,11 +159,11 @@ class JdbcReader(DatabaseReader):
 
     def require_access(self, table: Table) -> None:
         """Check the user's privileges and row-level security."""
-        access.require_access(self.open_source(table, ""), self._tables[table])
+        access.require_access(self.open_table(table), self._tables[table])
 
     def list_comments(self, table: Table) -> dict[str, str]:
         """Return the comments in the catalog."""
-        columns = JdbcTableReader(self.lakes.start_spark().spark, self.open_source(table, "")).columns
+        columns = JdbcTableReader(self.lakes.start_spark().spark, self.open_table(table)).columns
         return {column.name: column.described.comment for column in columns if column.described.comment}
 
     def explain_absence(self, name: str) -> str | None:
@@ -180,7 +180,7 @@ class JdbcReader(DatabaseReader):
     def describe(self, table: Table) -> DerivedTopic:
         """Derive the topic from the catalog."""
         try:
-            reader = JdbcTableReader(self.lakes.start_spark().spark, self.open_source(table, ""))
+            reader = JdbcTableReader(self.lakes.start_spark().spark, self.open_table(table))
         except InvalidRequest as error:
             raise InvalidRequest(f"{str(error).removesuffix('.')}, under {self.format_section(table)}.") from None
         names = {clean_name(column.source): column.name for column in reader.columns}
@@ -208,7 +208,11 @@ class JdbcReader(DatabaseReader):
         )
         return DerivedTopic(key_ddl, value_ddl, {}, (warning,) if misfits else ())
 
-    def open_source(self, table: Table, topic: str) -> JdbcSource:
+    def open_source(self, table: Table, topic: str) -> Source:
+        """Return the source that queries the table."""
+        return self.open_table(table)
+
+    def open_table(self, table: Table) -> JdbcSource:
         """Return a JDBC source. A table without the database's cursor column is read whole."""
         source, described = self.database.build_jdbc_source(table), self._tables[table]
         is_shared = not any("cursor" in section for section in self.database.find_overrides(table))

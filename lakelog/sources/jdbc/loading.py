@@ -7,7 +7,7 @@ import functools
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from lakelog.api import sync
 from lakelog.api.topic import Topic
@@ -68,8 +68,10 @@ class ReadPlan:
     warnings: Mapping[str, int]
 
 
-def load_table(topic: Topic, source: JdbcSource) -> Taken:
+def load_table(topic: Topic, source: JdbcSource, *, log: Mapping[str, Any] | None = None) -> Taken:
     """Follow the table's columns, read all rows or the cursor's window, and append the differences in one commit.
+
+    ``log`` is the position in a replication slot at which the topic continues afterwards.
 
     Raises:
         Refused: The table has lost too many rows (SYNC_UNCONFIRMED).
@@ -87,7 +89,7 @@ def load_table(topic: Topic, source: JdbcSource) -> Taken:
         with contextlib.suppress(FencedEpoch), source.connection.translate_errors():
             last = read_last_state(topic.log, source.identity)
             notices |= following.follow_columns(topic, reader, last, misfits)
-            plan = plan_read(topic, reader, last)
+            plan = plan_read(topic, reader, last, log)
             if plan is None:
                 return build_result(topic.name, source, [], kind="read")
             if misfits := [column.name for column in plan.extent.misfits]:
@@ -100,7 +102,9 @@ def load_table(topic: Topic, source: JdbcSource) -> Taken:
     raise Conflict(f"{topic.name}: the log was restored during each of {MAX_ATTEMPTS} loads of {source}. Retry later.")
 
 
-def plan_read(topic: Topic, reader: JdbcTableReader, last: ReadState | None) -> ReadPlan | None:
+def plan_read(
+    topic: Topic, reader: JdbcTableReader, last: ReadState | None, log: Mapping[str, Any] | None = None
+) -> ReadPlan | None:
     """Choose between the cursor's window and the whole table, and count those rows. Return None if there is no work."""
     source = reader.source
     now = topic.clock()
@@ -127,7 +131,7 @@ def plan_read(topic: Topic, reader: JdbcTableReader, last: ReadState | None) -> 
         extent = reader.measure(key, None, watched)
 
     is_first = not any(end.ends().values())
-    if known and is_first and not extent.rows:
+    if known and is_first and not extent.rows and log is None:
         return None
     warnings |= {_describe_substitution(reader, column): count for column, count in extent.substituted.items()}
     state = ReadState(
@@ -142,6 +146,7 @@ def plan_read(topic: Topic, reader: JdbcTableReader, last: ReadState | None) -> 
         identity=reader.table.identity,
         storage=reader.table.storage,
         highest_key=None if extent.key_range is None else extent.key_range[1],
+        log=log,
     )
     is_outdated = known is None or known.identity not in (None, state.identity)
     has_moved = source.cursor is not None and (is_due or known is None or state.cursor != known.cursor)
@@ -150,7 +155,7 @@ def plan_read(topic: Topic, reader: JdbcTableReader, last: ReadState | None) -> 
         state,
         epoch=end.epoch,
         is_first=is_first,
-        must_commit=is_outdated or has_moved,
+        must_commit=is_outdated or has_moved or log is not None,
         is_reported=is_due and last is not None,
         cursor_start=start if is_due else None,
         warnings=warnings,
@@ -178,7 +183,8 @@ def apply_read(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
         f" {sync.MAX_DELETE_RATIO} to 1.",
         narrow=None if plan.extent.is_whole else narrow,
         skip_if_equal=not plan.must_commit,
-        describe_risk=_describe_shrinking,
+        # A slot passes on every delete, so a TRUNCATE or a dropped partition needs no confirmation either.
+        describe_risk=_describe_shrinking if plan.state.log is None else lambda log, difference: None,
     )
     if synced is None or difference is None:
         return build_result(topic.name, source, [], kind="read")

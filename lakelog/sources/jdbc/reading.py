@@ -346,16 +346,33 @@ class JdbcTableReader:
 
     def read(self, extent: Extent, targets: Mapping[str, DataType], without: Collection[str] = ()) -> DataFrame:
         """Return the rows, lazily. ``targets`` are the topic's columns, and ``without`` are columns not to read."""
-        wanted = {fold_name(name): data_type for name, data_type in targets.items()}
-        columns = [
-            (column, self._adapt(column.type, wanted.get(fold_name(column.name))), f"c{index}")
-            for index, column in enumerate(self.columns)
-            if column.name not in without
-        ]
+        columns = self._adapt_columns(targets, without)
         quote = self._dialect.quote
         selected = [f"{fill(kind.select, quote(column.source))} AS {quote(alias)}" for column, kind, alias in columns]
         query = f"SELECT {', '.join(selected)}, {extent.split} AS {quote('split')} FROM {self._from}"
         rows = self._query(f"{query} WHERE {extent.condition}", extent.predicates, extent.fetch_rows)
+        return self.convert(rows, targets, without=without)
+
+    def _adapt_columns(
+        self, targets: Mapping[str, DataType], without: Collection[str]
+    ) -> list[tuple[JdbcColumn, ColumnType, str]]:
+        wanted = {fold_name(name): data_type for name, data_type in targets.items()}
+        return [
+            (column, self._adapt(column.type, wanted.get(fold_name(column.name))), f"c{index}")
+            for index, column in enumerate(self.columns)
+            if column.name not in without
+        ]
+
+    def convert(
+        self,
+        rows: DataFrame,
+        targets: Mapping[str, DataType],
+        *,
+        without: Collection[str] = (),
+        keep: Sequence[str] = (),
+    ) -> DataFrame:
+        """Convert the database's values, which are in the columns ``c0``, ``c1`` and so on. ``keep`` passes through."""
+        columns = self._adapt_columns(targets, without)
         aliases = {column.source: alias for column, _, alias in columns}
         key = [f"{quote_literal(name)}, {aliases[name]}" for name in self.table.key if name in aliases]
         place = f"'. Its key is ', to_json(named_struct({', '.join(key)}))" if key else "''"
@@ -369,8 +386,10 @@ class JdbcTableReader:
             "*", *(f"{_build_parse_sql(kind, alias)} AS parsed_{alias}" for _, kind, alias in columns)
         )
         return rows.selectExpr(
-            *(f"parsed_{alias}" for _, _, alias in columns), f"coalesce({', '.join([*problems, 'string(NULL)'])})"
-        ).toDF(*(column.name for column, _, _ in columns), CORRUPT)
+            *(f"parsed_{alias}" for _, _, alias in columns),
+            f"coalesce({', '.join([*problems, 'string(NULL)'])})",
+            *keep,
+        ).toDF(*(column.name for column, _, _ in columns), CORRUPT, *keep)
 
     def _describe_misfit(self, column: JdbcColumn, kind: ColumnType) -> str:
         replica = self.source.replica

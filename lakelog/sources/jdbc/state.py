@@ -37,6 +37,7 @@ class ReadState:
         identity: That of the `SourceTable`.
         storage: That of the `SourceTable`.
         highest_key: The end of the `Extent`'s ``key_range``.
+        log: For a table that is followed through a replication slot, the fields of its `LogPosition`.
     """
 
     number: int
@@ -50,6 +51,7 @@ class ReadState:
     identity: str | None = None
     storage: str | None = None
     highest_key: int | None = None
+    log: Mapping[str, Any] | None = None
 
     def build_token(self, source: str) -> SourceToken:
         """Return the token that stores this entry with an append."""

@@ -1,0 +1,209 @@
+"""Decode the messages of PostgreSQL's ``pgoutput`` plugin, protocol version 1. Runs on executors.
+
+Values stay text, spelled as a query of the table selects them. The JDBC source converts both with the same expressions,
+so a row has the same values whether it came from the table or from the log.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import struct
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+if TYPE_CHECKING:
+    import pyarrow
+
+INSERT, UPDATE, DELETE = "insert", "update", "delete"
+# The log does not say what the table holds now, as after a TRUNCATE, so it has to be read again.
+RELOAD = "reload"
+# The last row, whose ``position`` is the end of the last transaction and whose ``relation`` is the number of messages.
+END = "end"
+COLUMNS = "relation BIGINT, position BIGINT, operation STRING, texts ARRAY<STRING>, unchanged ARRAY<INT>"
+# Stands for a large value that an update did not change. PostgreSQL leaves those out of its log.
+UNCHANGED: Any = object()
+ARRAY_PART = re.compile(r'[{},]|"((?:[^"\\]|\\.)*)"|([^{},"]+)', re.DOTALL)
+INT16, INT32, UINT32, INT64 = (struct.Struct(form).unpack_from for form in (">h", ">i", ">I", ">q"))
+
+# The `COLUMNS` of one change. ``position`` is that of its transaction's commit.
+Change = tuple[int, int, str, "list[str | None] | None", "list[int] | None"]
+
+
+class Layout(NamedTuple):
+    """The columns to decode of one table: their names and declared types, and the indexes of those in the key."""
+
+    names: Sequence[str]
+    declared: Sequence[str]
+    key: Sequence[int]
+
+
+def is_decodable(declared: str) -> bool:
+    """Return whether a type's text in the log determines what a query gives. That of money depends on a locale."""
+    return not (declared.startswith("money") or declared == "box[]" or declared.endswith("[][]"))
+
+
+def convert_array(text: str, convert: Callable[[str], str] | None = None) -> str:
+    """Convert an array literal, such as ``{1,NULL,"a b"}``, to JSON whose elements are strings."""
+    parts = []
+    # The literal starts with its bounds if they are not the usual ones.
+    for part in ARRAY_PART.finditer(text, text.index("{")):
+        if part.lastindex is None:
+            parts.append({"{": "[", "}": "]", ",": ","}[part[0]])
+        elif part[0] == "NULL":
+            parts.append("null")
+        else:
+            element = part[2] or re.sub(r"\\(.)", r"\1", part[1], flags=re.DOTALL)
+            parts.append(json.dumps(convert(element) if convert else element, ensure_ascii=False))
+    return "".join(parts)
+
+
+def _convert_boolean(text: str) -> str:
+    return "true" if text == "t" else "false"
+
+
+def _add_mask(address: str) -> str:
+    return address if "/" in address else f"{address}/{128 if ':' in address else 32}"
+
+
+def _choose_converter(declared: str) -> Callable[[str], str] | None:
+    """Return the function that turns a type's output into its cast to text, if the two differ."""
+    if not declared.endswith("[]"):
+        return _convert_boolean if declared == "boolean" else None
+    converters: dict[str, Callable[[str], str]] = {
+        "boolean": _convert_boolean,
+        **dict.fromkeys(("character", "bpchar"), lambda text: text.rstrip(" ")),
+        "inet": _add_mask,
+    }
+    convert = converters.get(re.sub(r"\(.*\)|\[\]", "", declared))
+    return lambda text: convert_array(text, convert)
+
+
+class _Relation:
+    """Where a table's wanted columns are in its tuples, according to its last Relation message."""
+
+    def __init__(self, layout: Layout, names: Sequence[str]) -> None:
+        self.key = layout.key
+        self.places = [names.index(name) for name in layout.names] if set(names) >= set(layout.names) else None
+        converters = enumerate(map(_choose_converter, layout.declared))
+        self.converters = [(index, convert) for index, convert in converters if convert]
+
+    def read_row(self, message: bytes, offset: int) -> tuple[list[Any], int]:
+        """Read the tuple at an offset. Return the wanted values, and the offset after the tuple."""
+        values: list[Any] = []
+        (count,) = INT16(message, offset)
+        offset += 2
+        for _ in range(count):
+            kind = message[offset : offset + 1]
+            if kind == b"t":
+                start = offset + 5
+                offset = start + INT32(message, offset + 1)[0]
+                values.append(message[start:offset].decode())
+            else:
+                values.append(None if kind == b"n" else UNCHANGED)
+                offset += 1
+        row = [values[place] for place in self.places or ()]
+        for index, convert in self.converters:
+            if type(row[index]) is str:
+                row[index] = convert(row[index])
+        return row, offset
+
+    def keep_key(self, row: Sequence[Any]) -> list[str | None]:
+        """Return a row without its other values."""
+        return [value if index in self.key else None for index, value in enumerate(row)]
+
+
+class Decoder:
+    """Decodes the messages of whole transactions, in the order of their commits.
+
+    Args:
+        layouts: The tables to decode, by their object ids. The changes of other tables are skipped.
+    """
+
+    def __init__(self, layouts: Mapping[int, Layout]) -> None:
+        self._layouts = layouts
+        self._relations: dict[int, _Relation] = {}
+        self._position = 0
+        self._end = 0
+        self._messages = 0
+
+    def decode(self, message: bytes) -> Sequence[Change]:
+        """Return the changes in one message."""
+        self._messages += 1
+        kind = message[:1]
+        if kind in b"IUD":
+            return self._decode_row(kind, message)
+        if kind == b"B":
+            (self._position,) = INT64(message, 1)
+        elif kind == b"C":
+            (self._end,) = INT64(message, 10)
+        elif kind == b"R":
+            self._add_relation(message)
+        elif kind == b"T":
+            truncated = (UINT32(message, offset)[0] for offset in range(6, len(message), 4))
+            return [(oid, self._position, RELOAD, None, None) for oid in truncated if oid in self._layouts]
+        return ()
+
+    def finish(self) -> Change:
+        """Return the `END` row."""
+        return self._messages, self._end, END, None, None
+
+    def _add_relation(self, message: bytes) -> None:
+        (oid,) = UINT32(message, 1)
+        if oid not in self._layouts:
+            return
+        # The names of the schema and the table, the replica identity and the number of columns come first.
+        offset = message.index(0, message.index(0, 5) + 1) + 4
+        names = []
+        while offset < len(message):
+            end = message.index(0, offset + 1)
+            names.append(message[offset + 1 : end].decode())
+            # Each name is preceded by a flag, and followed by its type and the type's modifier.
+            offset = end + 9
+        self._relations[oid] = _Relation(self._layouts[oid], names)
+
+    def _decode_row(self, kind: bytes, message: bytes) -> Sequence[Change]:
+        (oid,) = UINT32(message, 1)
+        relation = self._relations.get(oid)
+        if relation is None:
+            return ()
+        position = self._position
+        if relation.places is None:
+            return [(oid, position, RELOAD, None, None)]
+        row, offset = relation.read_row(message, 6)
+        if kind == b"D":
+            return [(oid, position, DELETE, relation.keep_key(row), None)]
+        changes: list[Change] = []
+        # An update starts with the old row if its key has changed, or if the table logs whole rows.
+        if message[5:6] != b"N":
+            old = row
+            row, _ = relation.read_row(message, offset + 1)
+            row = [before if new is UNCHANGED and before is not None else new for before, new in zip(old, row)]  # noqa: B905
+            if any(old[index] != row[index] for index in relation.key):
+                changes.append((oid, position, DELETE, relation.keep_key(old), None))
+        unchanged = None
+        if UNCHANGED in row:
+            unchanged = [index for index, value in enumerate(row) if value is UNCHANGED]
+            if changes or kind == b"I" or not set(unchanged).isdisjoint(relation.key):
+                return [(oid, position, RELOAD, None, None)]
+            row = [None if value is UNCHANGED else value for value in row]
+        changes.append((oid, position, INSERT if kind == b"I" else UPDATE, row, unchanged))
+        return changes
+
+
+def decode_batches(
+    batches: Iterable[pyarrow.RecordBatch], layouts: Mapping[int, Layout]
+) -> Iterator[pyarrow.RecordBatch]:
+    """Decode batches with one column of messages into `COLUMNS`."""
+    import pyarrow
+
+    texts = pyarrow.list_(pyarrow.string())
+    names = ("relation", "position", "operation", "texts", "unchanged")
+    types = (pyarrow.int64(), pyarrow.int64(), pyarrow.string(), texts, pyarrow.list_(pyarrow.int32()))
+    row_type = pyarrow.struct(list(zip(names, types, strict=True)))
+    decoder = Decoder(layouts)
+    for batch in batches:
+        messages = batch.column(0).to_numpy(zero_copy_only=False)
+        changes = [change for message in messages for change in decoder.decode(message)]
+        yield pyarrow.RecordBatch.from_struct_array(pyarrow.array(changes, row_type))
+    yield pyarrow.RecordBatch.from_struct_array(pyarrow.array([decoder.finish()], row_type))

@@ -1,0 +1,54 @@
+"""Keep the publication of a replication slot in step with the tables that are replicated."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+
+from lakelog.errors import InvalidConfig
+from lakelog.sources.jdbc.slot import LoggedTable, Server, Slot
+
+
+def require_publication(slot: Slot, server: Server, wanted: Sequence[LoggedTable]) -> None:
+    """Raise `InvalidConfig`, with the statement for an administrator, if it is missing and the user cannot add it."""
+    if server.publication is None and not (server.may_create and all(table.is_owned for table in wanted)):
+        raise InvalidConfig(
+            f"The slot {slot.name} needs a publication, and {server.user} may not create it, or does not own all its"
+            f" tables. Nothing was written. Have an administrator run this, and try again:"
+            f" {slot.format_creation(wanted)}",
+            setting="slot",
+        )
+
+
+def plan_statements(
+    slot: Slot,
+    server: Server,
+    wanted: Sequence[LoggedTable],
+    tables: Collection[LoggedTable],
+    warn: Callable[[str], None],
+) -> list[str]:
+    """Return the statements that this user has to run, and warn of those that only an administrator can.
+
+    ``wanted`` are the tables to publish, and ``tables`` are all.
+    """
+    if server.publication is None:
+        return [slot.format_creation([table for table in wanted if table.is_owned])]
+    statements = []
+    missing = [table for table in wanted if table.membership is None]
+    if allowed := [table for table in missing if table.is_owned and server.owns_publication]:
+        statements.append(slot.format_change("ADD", allowed))
+    if others := [table for table in missing if table not in allowed]:
+        warn(
+            "Some tables are not in the publication, so each run queries them. Have an administrator run"
+            f" {slot.format_change('ADD', others)}"
+        )
+    # A migration may have dropped the primary key of a table that is published already.
+    if broken := [table for table in tables if table.membership is not None and not table.is_safe_to_publish]:
+        listed = [table for table in broken if table.is_listed]
+        if server.owns_publication and listed:
+            statements.append(slot.format_change("DROP", listed))
+        if remaining := [table for table in broken if not (server.owns_publication and table.is_listed)]:
+            warn(
+                f"The publication {slot.name} has tables without a replica identity, whose updates and deletes fail:"
+                f" {', '.join(table.name for table in remaining)}. Give them a primary key, or remove them from it."
+            )
+    return statements

@@ -1,0 +1,416 @@
+"""Follow the tables of a PostgreSQL database through one replication slot, which is read once for all of them.
+
+Each topic's ledger has its position in the log. The slot is only advanced, and may move back when the server crashes.
+Before it is advanced, the stream's index records the last change of each table that the slot gives up. A topic whose
+position is not beyond that change, because it was restored or has kept failing, reads its whole table again. So a table
+without changes needs no commit, and no state of the slot can leave a topic wrong.
+
+The changes are appended while the tables are discovered, so that the slot can be advanced at once. A full read needs
+nothing that the slot has, and waits for its topic's run.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import uuid
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from lakelog.errors import Conflict, Invalid, InvalidRecords, LakelogError
+from lakelog.ingest.columns import clean_name, list_names
+from lakelog.ingest.messages import pgoutput
+from lakelog.ingest.messages.events import Table
+from lakelog.ingest.messages.spark_decoder import ship_decoder
+from lakelog.metadata.tail import read_log_end
+from lakelog.model.mapping import RowMapping
+from lakelog.model.results import Taken, TakenBatch
+from lakelog.model.spark_functions import F
+from lakelog.model.text import format_size
+from lakelog.sources.databases import publication
+from lakelog.sources.databases.config import REPLICA_OF, Database
+from lakelog.sources.databases.index import StreamIndex
+from lakelog.sources.databases.readers import DatabaseSource, JdbcReader, Lakes
+from lakelog.sources.jdbc import slot_loading
+from lakelog.sources.jdbc.loading import load_table
+from lakelog.sources.jdbc.reading import JdbcTableReader
+from lakelog.sources.jdbc.slot import Checkpoint, LoggedTable, Server, Slot
+from lakelog.sources.jdbc.slot_loading import LogPosition
+from lakelog.sources.jdbc.state import read_last_state
+from lakelog.sources.protocol import Backlog, ProgressCallback, Source, build_batch, build_result, ignore_progress
+from lakelog.storage import frames
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+    from lakelog.api.topic import Topic
+
+# The slot is read in chunks of whole transactions, each of which ends once it has this many messages.
+CHUNK_MESSAGES = 2_000_000
+# Without changes to its tables, the slot is advanced after this much log, the usual size of one log file.
+IDLE_ADVANCE_BYTES = 16 << 20
+# How long the slot keeps the changes of a topic that does not load them.
+HOLD_MS = 3_600_000
+RETAINED_WARNING_BYTES = 1 << 30
+
+
+class Changed(NamedTuple):
+    """The positions of a table's last change in a chunk, of its last `RELOAD`, and of its last partial update."""
+
+    last: int
+    last_reload: int
+    last_partial: int
+
+
+class Chunk(NamedTuple):
+    """The decoded changes before the position ``end``, and what each table has among them, by its object id."""
+
+    rows: DataFrame
+    end: int
+    changed: Mapping[int, Changed]
+    is_last: bool
+
+
+@dataclass
+class _Load:
+    """One table that is followed through the slot, and what this command has done for its topic.
+
+    Attributes:
+        entry: The table's part of the index. ``generation`` changes when its rows may have changed without the log.
+            ``released`` is the last change that the slot has given up, and ``held_since`` when it began to wait.
+        position: The topic's position, or None if it must read the whole table.
+    """
+
+    topic: str
+    reader: JdbcTableReader
+    logged: LoggedTable
+    layout: pgoutput.Layout
+    entry: dict[str, Any] = field(default_factory=dict)
+    position: int | None = None
+    batches: list[TakenBatch] = field(default_factory=list)
+    error: LakelogError | None = None
+
+    @property
+    def stamp(self) -> str:
+        return slot_loading.build_stamp(self.reader, self.entry["generation"])
+
+
+class SlotReader(JdbcReader):
+    """Finds the tables in the catalog. Those that the log cannot serve are queried, as without a slot."""
+
+    def __init__(self, database: Database, lakes: Lakes) -> None:
+        super().__init__(database, lakes)
+        self._loads: dict[Table, _Load] = {}
+        self._checkpoint: Checkpoint | None = None
+        self._lock = threading.Lock()
+        self._retained_bytes: int | None = None
+
+    @cached_property
+    def _slot(self) -> Slot:
+        assert self.database.connection is not None
+        return Slot(self.lakes.start_spark().spark, self.database.connection, self.database.section["slot"])
+
+    @cached_property
+    def _index(self) -> StreamIndex:
+        return StreamIndex(self.lakes.cheapest, f"slot {self.database.identity}")
+
+    @property
+    def _state(self) -> dict[str, Any]:
+        """The index's only entry: the ``publication``, the position that was ``scanned``, and the ``tables``."""
+        state: dict[str, Any] = self._index["slot"].setdefault("state", {})
+        return state
+
+    def _warn(self, text: str) -> None:
+        self.warnings[text] = None
+
+    def discover(self, topics: Mapping[Table, str], *, writes: bool) -> Iterator[None]:
+        """Check the server, let the topics be created, and then append their changes and advance the slot."""
+        # The end of the log is read before the catalog, so that no change up to it has a newer layout.
+        server = self._slot.read_server()
+        self._slot.require_usable(server)
+        logged = self._slot.read_tables()
+        if server.publication is None or not writes:
+            wanted = [load.logged for load in self._plan_loads(server, logged, None).values()]
+            publication.require_publication(self._slot, server, wanted)
+            if not writes:
+                for statement in publication.plan_statements(self._slot, server, wanted, logged.values(), self._warn):
+                    self._warn(f"The next run executes {statement}")
+        yield
+        if not writes:
+            return
+        loads = self._plan_loads(server, logged, self._list_topics())
+        wanted = [load.logged for load in loads.values()]
+        if statements := publication.plan_statements(self._slot, server, wanted, logged.values(), self._warn):
+            self._slot.execute("\n".join(statements))
+            logged = self._slot.read_tables()
+        server = self._open_slot(server)
+        for table, load in loads.items():
+            load.logged = logged.get(load.logged.oid, load.logged)
+            if load.logged.membership is not None:
+                self._loads[table] = load
+        self._update_entries()
+        self._follow(server, set(topics.values()))
+
+    def _list_topics(self) -> dict[tuple[str, str], Topic]:
+        """Return all topics by their ``replica.of`` and their name, including those that this command leaves out."""
+        lake, topics = self.lakes.cheapest, {}
+        for name in lake.topics() if lake.is_lake() else ():
+            with contextlib.suppress(LakelogError):
+                topic = lake.topic(name)
+                topics[topic.config.text(REPLICA_OF), name] = topic
+        return topics
+
+    def _plan_loads(
+        self, server: Server, logged: Mapping[int, LoggedTable], topics: Mapping[tuple[str, str], Topic] | None
+    ) -> dict[Table, _Load]:
+        """Choose the tables that the log can serve: those that have one of the topics, or else those that would."""
+        loads = {}
+        for table in filter(self.database.includes, self.list_tables()):
+            name = self.database.name_topic(table, is_default=self.is_default(table))
+            topic = None if topics is None else topics.get((self.database.label(table), name))
+            oid = int(self._tables[table].identity or 0)
+            if oid not in logged or (topics is not None and topic is None):
+                continue
+            try:
+                source = replace(self.open_table(table), cursor=None)
+                reader = JdbcTableReader(self.lakes.start_spark().spark, source)
+            except Invalid:
+                # The plan or the topic's run reports it.
+                continue
+            chosen = [*map(clean_name, self.database.resolve(table).get("key_columns", ()))]
+            key = list_names("key", topic.types.key) if topic else chosen or next(iter(reader.keys), [])
+            if not key:
+                continue
+            if reason := slot_loading.explain_unfollowed(reader, key, logged[oid], server):
+                self._warn(f"{table} is queried in each run, and not read from the slot. {reason}")
+            else:
+                loads[table] = _Load(name, reader, logged[oid], slot_loading.build_layout(reader, key))
+        return loads
+
+    def _open_slot(self, server: Server) -> Server:
+        """Create the slot if necessary. Start over if it is not where the index expects it, or was not there before."""
+        state, name = self._state, self._slot.name
+        is_missing = not server.has_slot or server.is_lost
+        is_known = (state.get("name"), state.get("publication")) == (name, server.publication)
+        if not is_missing and is_known and server.confirmed <= state["scanned"] <= server.end:
+            return server
+        if not is_missing and is_known and self._slot.read_server().end >= state["scanned"] > server.end:
+            raise self._build_conflict()
+        if state.get("name") == name:
+            cause = "was lost or dropped" if is_missing else "or its publication was changed by something else"
+            self._warn(f"The slot {name} {cause}, so each of its tables is compared in full once.")
+        if is_missing:
+            self._slot.create(replacing=server.has_slot)
+        else:
+            # Decoding fails for changes from before the publication existed.
+            self._slot.advance(self._slot.read_server().end)
+        server = self._slot.read_server()
+        state.clear()
+        state.update(name=name, publication=server.publication, scanned=server.confirmed, tables={})
+        return server
+
+    def _build_conflict(self) -> Conflict:
+        return Conflict(f"{self.database.name}: another process is reading the slot {self._slot.name}. Retry later.")
+
+    def _update_entries(self) -> None:
+        """Give a table a new generation if it was published again, truncated or rewritten, or its partitions were."""
+        entries = {}
+        for load in self._loads.values():
+            table = load.logged
+            entry = self._state["tables"].get(str(table.oid), {})
+            files = entry.get("files", {})
+            # A new partition that is still empty changes no row.
+            current = {oid: file for oid, file in table.files.items() if oid in files or oid not in table.empty}
+            if (entry.get("membership"), files) != (table.membership, current):
+                entry = {"generation": uuid.uuid4().hex, "membership": table.membership, "released": 0}
+            load.entry = entries[str(table.oid)] = {**entry, "files": table.files}
+        self._state["tables"] = entries
+
+    def _follow(self, server: Server, topics: set[str]) -> None:
+        """Append the changes up to the end of the log to the given topics, and advance the slot."""
+        confirmed = server.confirmed
+        while True:
+            chunk = self._read_chunk(server.end, confirmed)
+            for load in self._loads.values():
+                if load.error is None:
+                    try:
+                        self._load_changes(load, chunk, server, writes=load.topic in topics)
+                    except LakelogError as error:
+                        load.error = error
+            position = self._release(chunk, confirmed)
+            self._index.save(self.lakes.start_spark())
+            if position > confirmed:
+                self._slot.advance(position)
+                confirmed = position
+            if chunk.is_last:
+                break
+        self._report_retained(server if confirmed == server.confirmed else self._slot.read_server())
+
+    def _read_chunk(self, end: int, confirmed: int) -> Chunk:
+        """Read and decode the next messages in one Spark job, into memory or onto local disk."""
+        assert self.database.connection is not None
+        layouts = {load.logged.oid: load.layout for load in self._loads.values()}
+        ship_decoder()
+        with self.database.connection.translate_errors():
+            messages = self._slot.peek(max(end, confirmed), CHUNK_MESSAGES)
+            rows = messages.mapInArrow(lambda batches: pgoutput.decode_batches(batches, layouts), pgoutput.COLUMNS)
+            rows = frames.checkpoint_lazily(rows)
+            groups = (
+                rows.groupBy(F.expr(f"operation = '{pgoutput.END}' AS is_end"), "relation")
+                .agg(
+                    F.expr("max(position) AS last"),
+                    F.expr(f"max(if(operation = '{pgoutput.RELOAD}', position, -1)) AS last_reload"),
+                    F.expr("max(if(unchanged IS NULL, -1, position)) AS last_partial"),
+                )
+                .collect()
+            )
+        if self._slot.read_server().confirmed > confirmed:
+            raise self._build_conflict()
+        (summary,) = (group for group in groups if group["is_end"])
+        changed = {group["relation"]: Changed(*group[2:]) for group in groups if not group["is_end"]}
+        is_last = summary["relation"] < CHUNK_MESSAGES
+        return Chunk(rows, max(end, summary["last"]) if is_last else summary["last"], changed, is_last)
+
+    def _load_changes(self, load: _Load, chunk: Chunk, server: Server, *, writes: bool) -> None:
+        """Find a topic's position, and append its part of a chunk unless the table has to be read in full."""
+        topic = self.lakes.cheapest.topic(load.topic)
+        epoch = read_log_end(topic.log).epoch
+        last = read_last_state(topic.log, load.reader.source.identity)
+        load.position = None
+        if last is None or last.log is None or last.topic != topic.uuid:
+            return
+        stamp, position, open_transaction = LogPosition(**last.log)
+        changed = chunk.changed.get(load.logged.oid, Changed(-1, -1, -1))
+        is_partial = changed.last_partial >= position
+        if (
+            stamp != load.stamp
+            or max(load.entry["released"], changed.last_reload) >= position
+            or (open_transaction is not None and open_transaction < server.oldest_transaction)
+            # The topic may lack the row that a partial update makes match.
+            or (is_partial and load.reader.source.mapping.where)
+        ):
+            return
+        load.position = position
+        if changed.last < position or not writes:
+            return
+        is_own = f"relation = {load.logged.oid} AND operation != '{pgoutput.END}' AND position >= {position}"
+        try:
+            result, label = slot_loading.append_changes(
+                self.lakes.start_spark().topic(load.topic),
+                load.reader,
+                chunk.rows.filter(is_own),
+                last,
+                end=chunk.end,
+                epoch=epoch,
+                partial=is_partial,
+            )
+        except InvalidRecords:
+            # A full read changes the column's type, or names the row, or finds that it has been corrected since.
+            load.position = None
+            return
+        if result is None:
+            raise Conflict(f"{load.topic}: another process loaded or restored the topic meanwhile. Retry later.")
+        load.batches.append(build_batch([label], result))
+        load.position = chunk.end
+
+    def _release(self, chunk: Chunk, confirmed: int) -> int:
+        """Record in the index what the slot is about to give up, and return the position to advance it to."""
+        now, target = self.lakes.cheapest.clock(), chunk.end
+        for load in self._loads.values():
+            entry, changed = load.entry, chunk.changed.get(load.logged.oid)
+            if changed is None or load.position is None or load.position > changed.last:
+                entry.pop("held_since", None)
+            elif chunk.is_last and now - entry.setdefault("held_since", now) < HOLD_MS:
+                entry["released"] = load.position - 1
+                target = min(target, load.position)
+                continue
+            else:
+                self._warn(f"{load.topic} is too far behind for the slot to wait. It will compare its whole table.")
+                entry.pop("held_since", None)
+                load.position = None
+            if changed is not None:
+                entry["released"] = max(entry["released"], changed.last)
+        is_worthwhile = chunk.changed or not chunk.is_last or target - self._state["scanned"] >= IDLE_ADVANCE_BYTES
+        if is_worthwhile:
+            self._state["scanned"] = max(self._state["scanned"], target)
+        return max(confirmed, min(target, self._state["scanned"]))
+
+    def _report_retained(self, server: Server) -> None:
+        self._retained_bytes = max(0, server.end - (server.retained_from or server.end))
+        if self._retained_bytes > RETAINED_WARNING_BYTES:
+            self._warn(
+                f"The slot {self._slot.name} keeps {format_size(self._retained_bytes)} of log on the server. Look for a"
+                " long transaction or a failing topic, and limit it with max_slot_wal_keep_size. To stop replicating,"
+                f" run {self._slot.format_removal()}"
+            )
+
+    def open_source(self, table: Table, topic: str) -> Source:
+        """Return the source that reports a table's changes or reads it in full, or else an ordinary JDBC source."""
+        load = self._loads.get(table)
+        if load is None:
+            return self.open_table(table)
+        return TableOfSlot(self, load, load.reader.source.name, load.reader.source.mapping)
+
+    def report(self, load: _Load) -> Taken:
+        """Report the changes that were appended to a topic."""
+        return build_result(
+            load.topic, load.reader.source, load.batches, kind="read", retained_bytes=self._retained_bytes
+        )
+
+    def take(self, load: _Load, topic: Topic) -> Taken:
+        """Report a topic's appends, after reading its whole table if that is necessary."""
+        taken = self.report(load)
+        load.batches = []
+        if load.error is not None:
+            load.error.details = {**load.error.details, "taken": taken.to_dict()}
+            raise load.error
+        if load.position is not None:
+            return taken
+        with self._lock:
+            self._checkpoint = checkpoint = self._checkpoint or self._slot.take_checkpoint()
+        source = load.reader.source
+        last = read_last_state(topic.log, source.identity)
+        is_new = last is None or last.log is None or last.log["stamp"] != load.stamp
+        position = LogPosition(load.stamp, checkpoint.position, checkpoint.open_transaction if is_new else None)
+        whole = load_table(topic, source, log=position._asdict())
+        load.position = checkpoint.position
+        load.batches = [*taken.batches, *whole.batches]
+        taken, load.batches = replace(self.report(load), compared=whole.compared), []
+        return taken
+
+
+@dataclass(frozen=True)
+class TableOfSlot(DatabaseSource):
+    """One table of a database's slot, for the length of one command."""
+
+    reader: SlotReader
+    load: _Load
+    name: str | None
+    mapping: RowMapping
+
+    @property
+    def identity(self) -> str:
+        """The key in the ledger, which is that of the table without a slot."""
+        return self.load.reader.source.identity
+
+    def __str__(self) -> str:
+        return str(self.load.reader.source)
+
+    def describe_settings(self) -> dict[str, Any]:
+        """Return the table's settings and the slot's name."""
+        return {**self.load.reader.source.describe_settings(), "slot": self.reader.database.section["slot"]}
+
+    def check(self, topic: Topic) -> None:
+        """Do nothing, because the slot has already been read."""
+
+    def find_backlog(self, topic: Topic) -> Backlog | None:
+        """Return an empty backlog if the slot had nothing for this table."""
+        load = self.load
+        is_idle = load.position is not None and load.error is None and not load.batches
+        return Backlog(0, 0, self.reader.report(load)) if is_idle else None
+
+    def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
+        """Report the table's changes, or read it in full."""
+        return self.reader.take(self.load, topic)
