@@ -20,7 +20,8 @@ from lakelog.ingest.request import RecordSource, Request
 from lakelog.latest import adopted_keys, redelivery
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.latest.key_updates import flag_unknown_keys
-from lakelog.latest.partial import complete_records
+from lakelog.latest.partial import NO_RULES, complete_records
+from lakelog.latest.skipped_rows import flag_skipped_rows
 from lakelog.log import append
 from lakelog.log.append import AppendOptions, CapturedEnd, Gate
 from lakelog.log.append_conditions import LOG_MOVED, AppendConditions, require_same_settings
@@ -97,7 +98,7 @@ def append_prepared(
         captured = append.capture_end(context.log, options, context.cached_end)
         opened = open_source(context, source, files, mapping)
         is_plain = rewrite is None
-        rewrite = rewrite or functools.partial(_complete_partial_records, context, mapping)
+        rewrite = rewrite or functools.partial(_complete_partial_records, context, mapping, options.gate)
         rewrite = _keep_later_loads(context, list_paths(source), options, rewrite)
         # Repeats only for records that were derived from the topic's rows, if another writer has changed those.
         for attempt in attempts(context.name):
@@ -112,7 +113,8 @@ def append_prepared(
                     if is_plain:
                         parsed = flag_redeliveries(context, parsed, captured.end)
                         parsed = flag_late_keys(context, parsed, captured.end)
-                        parsed = flag_unknown_keys(context.log, parsed, captured.end)
+                        parsed = flag_unknown_keys(context.log, parsed, captured.end, mapping)
+                        parsed = flag_skipped_rows(context.log, opened, mapping, parsed, captured.end, now)
                     request = rewrite(context.log, parsed, captured.end, now)
                     conditions = options if request is parsed else replace(options, as_of=captured.end)
                     result = _stage_and_commit(context, request, conditions, captured, now)
@@ -200,13 +202,20 @@ def _stage_and_commit(
 
 
 def _complete_partial_records(
-    context: TopicContext, mapping: RowMapping, log: TopicLog, request: Request, end: LogEnd, now: int
+    context: TopicContext,
+    mapping: RowMapping,
+    gate: Gate | None,
+    log: TopicLog,
+    request: Request,
+    end: LogEnd,
+    now: int,
 ) -> Request:
     if not mapping.partial and UNAVAILABLE not in request.events:
         return request
     with tables.translate_errors(log.name), tables.translate_input_errors():
         current = read_current_rows(context, log, end)
-        return complete_records(log, request, current, now, ignore_nulls=mapping.ignore_nulls)
+        rules = NO_RULES if gate is None else gate.rules
+        return complete_records(log, request, current, now, ignore_nulls=mapping.ignore_nulls, rules=rules)
 
 
 def read_current_rows(context: TopicContext, wider: TopicLog, end: LogEnd) -> DataFrame:
@@ -218,8 +227,8 @@ def read_current_rows(context: TopicContext, wider: TopicLog, end: LogEnd) -> Da
 
 
 def create_append_gate(context: TopicContext, *, whole: bool, now: int, named: bool = False) -> AppendGate | None:
-    """Create the append gate, or return None if the topic has no append suite."""
-    suite = suite_loader.load_gate_suite(context.log, "append")
+    """Create the append gate, or return None if the topic has no append suite and quarantines nothing."""
+    suite = suite_loader.load_append_suite(context.log)
     return None if suite is None else AppendGate(context.log, suite, now, whole=whole, named=named)
 
 

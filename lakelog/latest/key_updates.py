@@ -11,6 +11,7 @@ from lakelog.ingest.staging import hazards
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.latest.redelivery import UNREADABLE
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.mapping import RowMapping
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, tables
 
@@ -18,9 +19,10 @@ UNKNOWN_KEYS = (
     "The input updates keys that the topic does not have. DMS sends a changed primary key as an update with only the"
     " new key, so the old row stays. If the table's keys can change, sync a new full load to delete the old rows."
 )
+UNDER_WHERE = " A row that has only now begun to match where looks the same, and is harmless."
 
 
-def flag_unknown_keys(log: TopicLog, request: Request, end: LogEnd) -> Request:
+def flag_unknown_keys(log: TopicLog, request: Request, end: LogEnd, mapping: RowMapping) -> Request:
     """Add a warning if the request updates keys that are neither live nor inserted by it.
 
     Only a request with the column `IS_UPDATE` is checked, with one scan of the keys of the latest table.
@@ -28,11 +30,14 @@ def flag_unknown_keys(log: TopicLog, request: Request, end: LogEnd) -> Request:
     if IS_UPDATE not in request.rows.columns or log.config.text(hazards.SETTING) == "ignore":
         return request
     request = replace(request, rows=frames.checkpoint_lazily(request.rows))
-    records = request.rows.filter("problem IS NULL AND NOT tombstone")
+    records = request.rows.filter("problem IS NULL")
     with contextlib.suppress(*UNREADABLE), tables.translate_errors(log.name), tables.translate_input_errors():
-        live = read_fresh_rows(log, read_topic_state(log, known=end)).filter("NOT tombstone").select("key")
+        rows = read_fresh_rows(log, read_topic_state(log, known=end))
+        # A row that delete_when has deleted still exists in the source, and can be updated.
+        live = (rows if mapping.delete_when else rows.filter("NOT tombstone")).select("key")
         updated = records.groupBy("key").agg({IS_UPDATE: "min"}).toDF("key", IS_UPDATE).filter(IS_UPDATE).select("key")
         # In this order the small side of both joins can be broadcast.
         if count := updated.join(live.join(updated, "key", "left_semi"), "key", "left_anti").count():
-            return replace(request, warnings={**request.warnings, UNKNOWN_KEYS: count})
+            warning = UNKNOWN_KEYS + (UNDER_WHERE if mapping.where else "")
+            return replace(request, warnings={**request.warnings, warning: count})
     return request

@@ -1,7 +1,8 @@
 """Partial updates: fill in the value fields that a record lacks, so that the log holds only complete rows.
 
 A field comes from the record that is its key's latest at that point of the batch: an earlier record of the batch, or
-the key's current row. A late record is completed in the same way, loses as a whole, and passes nothing on.
+the key's current row. A late record is completed in the same way, loses as a whole, and passes nothing on. Nor
+does a record that is quarantined.
 
 The log records what was filled in (see `model.derived`), so that a requeue can fill it in again.
 """
@@ -14,12 +15,14 @@ from typing import TYPE_CHECKING
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.inputs.opening import ORDER
 from lakelog.ingest.inputs.tabular import get_column
+from lakelog.ingest.staging.screening import is_accepted
 from lakelog.ingest.staging.spark import validate_records
 from lakelog.latest.fold import add_ranks
 from lakelog.latest.sync import encode_version
 from lakelog.model import derived
 from lakelog.model.changes import ABSENT_REMEDY, UNAVAILABLE, UNAVAILABLE_REMEDY
 from lakelog.model.names import quote_identifier
+from lakelog.model.row_rules import RowRules, evaluate_rules
 from lakelog.model.spark_functions import F
 from lakelog.storage import frames
 
@@ -31,9 +34,14 @@ if TYPE_CHECKING:
 
 # The keys of a batch of up to this many bytes are broadcast, so that the current rows need no shuffle.
 BROADCAST_MAX_BYTES = 64 << 20
+# How often a batch is completed to find the records that are quarantined. Two rounds are usual.
+MAX_ROUNDS = 8
+NO_RULES = RowRules()
 
 
-def complete_records(log: TopicLog, request: Request, current: DataFrame, now: int, *, ignore_nulls: bool) -> Request:
+def complete_records(
+    log: TopicLog, request: Request, current: DataFrame, now: int, *, ignore_nulls: bool, rules: RowRules = NO_RULES
+) -> Request:
     """Fill in the fields listed in each record's ``absent`` column, and with ``ignore_nulls`` its NULL fields.
 
     Args:
@@ -42,6 +50,7 @@ def complete_records(log: TopicLog, request: Request, current: DataFrame, now: i
         current: Each key's latest record, from `fresh.read_fresh_rows`.
         now: The time of the append.
         ignore_nulls: Treat NULL fields as absent.
+        rules: The row rules that the completed records have to pass.
 
     Raises:
         InvalidRequest: The topic's value has no fields.
@@ -63,7 +72,7 @@ def complete_records(log: TopicLog, request: Request, current: DataFrame, now: i
             routed=F.col("partition").isNull() & F.lit(log.partitions > 1),
         )
         rows = rows.withColumn("headers", headers)
-    return _complete(log, replace(request, rows=rows), current, now)
+    return _complete(log, replace(request, rows=rows), current, now, rules)
 
 
 def complete_again(log: TopicLog, request: Request, current: DataFrame, now: int) -> Request:
@@ -100,12 +109,61 @@ def _list_fields(log: TopicLog) -> list[str]:
     return log.types.value.names
 
 
-def _complete(log: TopicLog, request: Request, current: DataFrame, now: int) -> Request:
+def _complete(log: TopicLog, request: Request, current: DataFrame, now: int, rules: RowRules = NO_RULES) -> Request:
     """Fill in the ``absent`` fields. A record with ``is_partial`` also gets the version and partition that it lacks."""
     rows = request.rows
     rows = frames.checkpoint_lazily(rows.withColumn("unavailable", get_column(rows, "unavailable", "string")))
-    records = _inherit_versions(log, _join_current_rows(log, replace(request, rows=rows), current, now))
-    completed = _fill_fields(log, records, _list_fields(log), _explain_missing_row(request))
+    request = replace(request, rows=rows)
+    records = _join_current_rows(log, request, current, now)
+    if not (rules.quarantine and rules.exclusion_mask):
+        return _fill_request(log, request, records)
+    return _fill_around_rejected(log, request, frames.checkpoint_lazily(records), now, rules)
+
+
+def _fill_around_rejected(log: TopicLog, request: Request, records: DataFrame, now: int, rules: RowRules) -> Request:
+    """Complete the records so that those that fail a rule pass nothing on.
+
+    A record may fail only because of what it inherited, so this repeats until the same records fail twice in a row.
+    Each round settles at least one more record of each key.
+    """
+    from pyspark.errors import PySparkException
+
+    completed, hidden = _fill_request(log, request, records), records.select("row_order").limit(0)
+    for _ in range(MAX_ROUNDS):
+        completed = replace(completed, rows=frames.checkpoint_lazily(completed.rows))
+        try:
+            checked = evaluate_rules(
+                validate_records(log, completed.rows, now), log.types, rules, now, unless="problem"
+            )
+            rejected = frames.checkpoint_lazily(checked.filter(~is_accepted(rules)).select("row_order"))
+            if not rejected.unionAll(hidden).groupBy("row_order").count().filter("count = 1").count():
+                return completed
+        except PySparkException:
+            # The gate evaluates the rules too, and reports which of them is broken.
+            return completed
+        hidden = rejected
+        completed = _fill_request(log, request, _hide_records(records, hidden))
+    hazard = (
+        f"More than {MAX_ROUNDS} partial updates of one key fail a rule depending on each other, so some may have"
+        " inherited the values of a quarantined one. Append them in smaller batches."
+    )
+    return replace(completed, hazards=(*completed.hazards, hazard))
+
+
+def _hide_records(records: DataFrame, hidden: DataFrame) -> DataFrame:
+    """Treat some records like invalid ones, which are completed but pass nothing on."""
+    marked = records.join(hidden.withColumn("is_hidden", F.lit(True)), "row_order", "left")
+    is_kept = F.col("is_hidden").isNull()
+    columns = {
+        "problem": F.coalesce("problem", F.when(~is_kept, "rejected")),
+        "version": F.when(is_kept, F.col("version")),
+    }
+    return marked.filter(is_kept | ~F.col("tombstone")).withColumns(columns).select(*records.columns)
+
+
+def _fill_request(log: TopicLog, request: Request, records: DataFrame) -> Request:
+    """Complete a request from ``records``, the result of `_join_current_rows`."""
+    completed = _fill_fields(log, _inherit_versions(log, records), _list_fields(log), _explain_missing_row(request))
     problem, inherited, headers = F.coalesce("problem", "incomplete"), F.col("inherited"), F.col("headers")
     if log.rule.strategy == "header":
         headers = derived.add_header(
@@ -120,7 +178,7 @@ def _complete(log: TopicLog, request: Request, current: DataFrame, now: int) -> 
     }
     if log.rule.strategy == "timestamp":
         columns["timestamp"] = F.coalesce(inherited, "timestamp")
-    rows = rows.join(completed, "row_order", "left").withColumns(columns)
+    rows = request.rows.join(completed, "row_order", "left").withColumns(columns)
     rows = rows.drop("absent", "unavailable", "is_partial", "completed", "incomplete", "inherited", "home")
     return replace(request, rows=rows.sortWithinPartitions("row_order"), repeatable=False)
 

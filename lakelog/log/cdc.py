@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidConfig
 from lakelog.ingest.request import Request
+from lakelog.ingest.staging import hazards as hazard_policy
 from lakelog.ingest.staging.spark import assign_partition
 from lakelog.log import bronze
 from lakelog.log.origins import (
@@ -24,6 +25,7 @@ from lakelog.model.changes import (
     CHANGE,
     CONNECTOR_TIME,
     DELETE,
+    INSERTED,
     LOGGED_HEADER,
     ORIGIN_HEADER,
     POSITION_HEADER,
@@ -58,6 +60,10 @@ if TYPE_CHECKING:
 # An origin without its server.
 TABLE_SQL = "to_json(slice(from_json(origin, 'ARRAY<STRING>'), 1, 3))"
 RESTARTS_SQL = f"string(try_element_at(filter(headers, header -> header.key = '{RESTARTS_HEADER}'), -1).value)"
+REPEATED_INSERTS = (
+    "The messages insert keys that the topic already has. The table was probably truncated or recreated, which Maxwell"
+    " does not report, so its other old rows are still live. Sync a full dump of the table to delete them."
+)
 
 
 def resolve_changes(log: TopicLog, request: Request) -> Request:
@@ -71,8 +77,8 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
         InvalidRequest: See `follow_origins`.
 
     Cost: That of `follow_origins` for ordinary changes. The keys and headers of the log and the latest table are
-    scanned for a batch with snapshot rows, unpaired tombstones or `REKEYED` changes, and for a TRUNCATE or a change
-    that precedes one.
+    scanned for a batch with snapshot rows, unpaired tombstones, `REKEYED` or `INSERTED` changes, and for a TRUNCATE or
+    a change that precedes one.
     """
     rule, events, summary = log.rule, request.events, request.changes
     if summary is None:
@@ -85,7 +91,7 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
             setting="compaction.header.encoding",
         )
     with tables.translate_errors(log.name):
-        request = follow_origins(log, request, summary)
+        request = follow_origins(log, request, summary, _find_lost_change)
         rows, hazards = request.rows, request.hazards
         # Among combined tables, a TRUNCATE or a snapshot concerns only the keys that were last changed in its table.
         scope = TABLE_SQL if combines_tables(summary) else "''"
@@ -98,7 +104,9 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
         if rule.strategy == "column" and rule.barriers and DELETE in events:
             rows = _clear_delete_versions(log, rows)
         if by_position and REKEYED in events:
-            rows = _break_ties(log, frames.checkpoint_lazily(rows))
+            rows = frames.checkpoint_lazily(rows)
+            hazards += _describe_unordered_changes(rows)
+            rows = _break_ties(log, rows)
         by_timestamp = rule.strategy == "timestamp" and request.mirrored is None
         if (by_position and events & {SNAPSHOT, TOMBSTONE, UNPOSITIONED}) or (by_timestamp and TOMBSTONE in events):
             rows = _inherit_versions(log, frames.checkpoint_lazily(rows))
@@ -106,7 +114,10 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
             rows = _truncate_by_arrival(log, frames.checkpoint_lazily(rows), scope)
         if TRUNCATING in events:
             rows = _apply_truncates(log, frames.checkpoint_lazily(rows), scope, has_truncate=TRUNCATE in events)
-    warnings = {**request.warnings, **dict.fromkeys(list_ordering_warnings(rule, events), 0)}
+        warnings = {**request.warnings, **dict.fromkeys(list_ordering_warnings(rule, events), 0)}
+        if INSERTED in events and log.config.text(hazard_policy.SETTING) != "ignore":
+            rows = frames.checkpoint_lazily(rows)
+            warnings |= _find_repeated_inserts(log, rows)
     repeatable = request.repeatable and rows is request.rows
     return replace(request, rows=rows, warnings=warnings, hazards=hazards, repeatable=repeatable)
 
@@ -229,6 +240,58 @@ def _break_ties(log: TopicLog, rows: DataFrame) -> DataFrame:
     )
     joined = rows.join(F.broadcast(overtaken), "row_order", "left")
     return _set_positions(joined, "lowered IS NOT NULL", "lowered").drop("lowered")
+
+
+def _describe_unordered_changes(rows: DataFrame) -> tuple[str, ...]:
+    """Return a hazard if two Kafka partitions change one key at the same place in the log, as Oracle's SCNs allow."""
+    places = [F.expr(read_header_sql(name)) for name in (POSITION_HEADER, LOGGED_HEADER)]
+    groups = rows.filter("problem IS NULL AND NOT unranked AND key IS NOT NULL").groupBy("key", *places)
+    is_unordered = "min(src) != max(src) AND bool_or(tombstone) AND NOT bool_and(tombstone) AS is_unordered"
+    count = groups.agg(F.expr(is_unordered)).filter("is_unordered").count()
+    if not count:
+        return ()
+    return (
+        f"A transaction moved {format_count(count, 'key')} between rows in different Kafka partitions, and the messages"
+        " do not say in which order. Snapshot those rows again. To avoid this, key the topic by the table's primary"
+        " key, or use one Kafka partition.",
+    )
+
+
+def _read_key_histories(log: TopicLog, rows: DataFrame, keys: DataFrame) -> DataFrame:
+    """Return the history of some keys. ``top`` is the record that ranked highest before each one, by position."""
+    record = "struct(coalesce(position, 0L) AS position, arrival, seen_at, tombstone)"
+    earlier = "PARTITION BY partition, key ORDER BY arrival ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING"
+    history = _read_history(log, rows).join(keys.select("key"), "key", "left_semi")
+    return history.withColumn("top", F.expr(f"max({record}) OVER ({earlier})"))
+
+
+def _find_lost_change(log: TopicLog, rows: DataFrame) -> int | None:
+    """Return the ``committed_at`` of the first new change that has a lower position than an older one of its key.
+
+    The changes of a key arrive in order, and a redelivered one repeats a position, so this proves a restart.
+    """
+    is_first = "row_number() OVER (PARTITION BY partition, key, position ORDER BY arrival) = 1"
+    lost = (
+        _read_key_histories(log, rows, rows)
+        .withColumn("is_first", F.expr(is_first))
+        .filter("NOT unranked AND is_first AND position < top.position AND seen_at > top.seen_at")
+    )
+    first: int | None = rows.join(lost, "row_order", "left_semi").selectExpr("min(committed_at)").collect()[0][0]
+    return first
+
+
+def _find_repeated_inserts(log: TopicLog, rows: DataFrame) -> dict[str, int]:
+    """Warn of new inserts of live keys, which are the only trace of a TRUNCATE that the tool did not send."""
+    inserts = rows.filter("is_insert AND problem IS NULL AND NOT tombstone")
+    # A redelivered insert is not later. One that a bootstrap has already read is not later in time.
+    is_later = "if(top.position > 0 AND position IS NOT NULL, position > top.position, seen_at > top.seen_at)"
+    repeated = (
+        _read_key_histories(log, rows, inserts)
+        .withColumn("follows_delete", F.expr("lag(tombstone) OVER (PARTITION BY partition, key ORDER BY arrival)"))
+        .filter(f"NOT top.tombstone AND NOT follows_delete AND {is_later}")
+    )
+    count = repeated.join(inserts, "row_order", "left_semi").count()
+    return {REPEATED_INSERTS: count} if count else {}
 
 
 def _set_positions(rows: DataFrame, condition: str, position: str) -> DataFrame:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import functools
 import operator
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
@@ -41,6 +41,7 @@ from lakelog.model.origins import (
     Restart,
     find_overtaken,
     format_restarts,
+    may_have_restarted,
     parse_restarts,
 )
 from lakelog.model.spark_functions import F
@@ -54,6 +55,9 @@ if TYPE_CHECKING:
 RECENT_RECORDS, MAX_PARTITIONS_PER_QUERY = 1000, 64
 POSITION_HEADERS = (POSITION_HEADER, SNAPSHOT_HEADER, TRUNCATE_HEADER, LOGGED_HEADER)
 ORIGIN_SQL = f"string(try_element_at(filter(headers, header -> header.key = '{ORIGIN_HEADER}'), -1).value)"
+
+# Given a batch's rows, returns the ``committed_at`` of the first change that would wrongly lose to an older one.
+FindLostChange = Callable[[TopicLog, "DataFrame"], int | None]
 
 
 @dataclass(frozen=True)
@@ -82,7 +86,7 @@ def combines_tables(summary: ChangeSummary) -> bool:
     return summary.keeps_origins or TableChoice(summary.settings.get("table", "")).allows_several
 
 
-def follow_origins(log: TopicLog, request: Request, summary: ChangeSummary) -> Request:
+def follow_origins(log: TopicLog, request: Request, summary: ChangeSummary, find_lost: FindLostChange) -> Request:
     """Reject a second table, and rank the changes after a restart of the positions above those before it.
 
     Raises:
@@ -108,7 +112,7 @@ def follow_origins(log: TopicLog, request: Request, summary: ChangeSummary) -> R
     for stream in streams:
         batch = {origin: progress for origin, progress in origins.items() if find_stream(origin) == stream}
         earlier = [change for change in stored if find_stream(change.origin or "") == stream]
-        request = _follow_restarts(log, request, batch, earlier, takes_all=stream is None)
+        request = _follow_restarts(log, request, batch, earlier, find_lost, takes_all=stream is None)
     return replace(request, rows=_add_seen_header(log, request.rows))
 
 
@@ -159,6 +163,7 @@ def _follow_restarts(
     request: Request,
     origins: Mapping[str, Sequence[Progress]],
     stored: Sequence[StoredChange],
+    find_lost: FindLostChange,
     *,
     takes_all: bool,
 ) -> Request:
@@ -177,12 +182,19 @@ def _follow_restarts(
                 )
             rows = _shift_positions(request.rows, restarts, origins, takes_all=takes_all)
             batch = [part for origin, parts in _summarize_batch(rows).items() if origin in origins for part in parts]
-        if (overtaken := find_overtaken(earlier, batch)) is None:
+        since, server, moved = None, None, ""
+        if overtaken := find_overtaken(earlier, batch):
+            old, new = overtaken
+            since = old.seen_at
+            if old.server != new.server:
+                server, moved = old.server, f" from server {old.server} to {new.server}"
+        is_suspected = server is None and may_have_restarted(earlier, batch)
+        if is_suspected and (lost_at := find_lost(log, rows.filter(F.col("origin").isin(list(origins))))):
+            since = lost_at - 1
+        elif overtaken is None:
             break
-        old, new = overtaken
-        highest = max(old.position, *(change.progress.position for change in _read_highest_changes(log)), 0)
-        restarts = [*restarts, Restart(old.seen_at, old.server if old.server != new.server else None, highest + 1)]
-        moved = f" from server {old.server} to {new.server}" if old.server != new.server else ""
+        reached = [*earlier, *batch, *(change.progress for change in _read_highest_changes(log))]
+        restarts = [*restarts, Restart(since, server, max(0, *(progress.position for progress in reached)) + 1)]
         hazards.append(
             f"The source's log positions went back while changes continued{moved}, as after a failover or a restore."
             " The new changes are ranked above the old ones. Changes may have been lost in between: take a new snapshot"

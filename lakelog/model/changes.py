@@ -12,19 +12,24 @@ POSITIONED, UNPOSITIONED, TRUNCATING, CONNECTOR_TIME = "positioned", "unposition
 # The topic's key is not the message key, and some changes share their position with the rest of their transaction. The
 # decoder reports this among the warnings of those records.
 REKEYED = "rekeyed"
+# Some changes are inserts from a tool that sends no TRUNCATE. The decoder reports this like `REKEYED`.
+INSERTED = "inserted"
 # A TRUNCATE has no position, and deletes the rows that arrived before it.
 UNPOSITIONED_TRUNCATE = "unpositioned truncate"
 # Some changes have a placeholder instead of an unchanged large (TOAST) value, and are completed like partial updates.
 UNAVAILABLE = "unavailable"
 UNAVAILABLE_REMEDY = (
     "run ALTER TABLE ... REPLICA IDENTITY FULL in the source database, quarantine the messages already sent"
-    " (quality.on.failure=quarantine and an append suite; see docs/guides/cdc.md), and snapshot their rows again"
+    " (quality.on.failure=quarantine; see docs/guides/cdc.md), and snapshot their rows again"
 )
 # The remedy for an update that has only the changed columns, and no earlier row to take the others from.
 ABSENT_REMEDY = (
     "have the source log all columns, or set the decode option absent.columns to null if such columns are NULL or no"
     " longer exist"
 )
+# Subtracted from a time that is only near the commit, so that a restart of the positions is never inferred from that
+# time alone wrongly. It covers a long statement, and a local clock at the end of daylight saving time.
+COMMIT_MARGIN_MS = 3_600_000
 
 # The record's rank in the database log.
 POSITION_HEADER = "source.position"

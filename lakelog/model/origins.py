@@ -10,6 +10,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from lakelog.model.changes import COMMIT_MARGIN_MS
+
 # Allows for clocks that are adjusted, and for databases that give times in whole seconds.
 CLOCK_TOLERANCE_MS = 2000
 # A change from before an older restart is given its own position, which loses to every change since.
@@ -26,6 +28,7 @@ class Progress:
         seen_at: When the change at that position was read. No change at a lower position was committed after that.
         committed_at: The time of the latest commit, if positions are in commit order.
         committed_position: The position of that commit.
+        has_margin: ``committed_at`` is a time near the commit, less `COMMIT_MARGIN_MS`.
     """
 
     server: str | None
@@ -33,6 +36,7 @@ class Progress:
     seen_at: int | None
     committed_at: int | None = None
     committed_position: int | None = None
+    has_margin: bool | None = False
 
 
 @dataclass(frozen=True)
@@ -74,15 +78,29 @@ def find_overtaken(stored: Sequence[Progress], batch: Sequence[Progress]) -> tup
     highest = max((*stored, *batch), key=lambda progress: (progress.position, progress.seen_at or 0), default=None)
     for progress in batch:
         assert highest is not None
-        if progress.committed_at is None or progress.committed_position is None:
-            # Without times, only the arrival of another server's lower positions shows it.
+        if progress.committed_at is None or progress.committed_position is None or progress.has_margin:
+            # Without exact times, only the arrival of another server's lower positions shows it.
             has_ids = "/" in (progress.server or "") and "/" in (highest.server or "")
             if has_ids and progress.server != highest.server and highest in stored:
                 return (highest, progress) if progress.position < highest.position else None
-        elif highest.seen_at is not None and progress.committed_position < highest.position:
-            if progress.committed_at > highest.seen_at + CLOCK_TOLERANCE_MS:
-                return highest, progress
+        if _is_newer_and_lower(progress, highest, margin_ms=0):
+            return highest, progress
     return None
+
+
+def may_have_restarted(stored: Sequence[Progress], batch: Sequence[Progress]) -> bool:
+    """Return whether inexact times suggest a restart. A long statement or a local clock can have the same effect."""
+    highest = max((*stored, *batch), key=lambda progress: (progress.position, progress.seen_at or 0), default=None)
+    return highest is not None and any(
+        progress.has_margin and _is_newer_and_lower(progress, highest, margin_ms=COMMIT_MARGIN_MS) for progress in batch
+    )
+
+
+def _is_newer_and_lower(progress: Progress, highest: Progress, *, margin_ms: int) -> bool:
+    if progress.committed_at is None or progress.committed_position is None or highest.seen_at is None:
+        return False
+    is_newer = progress.committed_at + margin_ms > highest.seen_at + CLOCK_TOLERANCE_MS
+    return is_newer and progress.committed_position < highest.position
 
 
 def format_restarts(restarts: Sequence[Restart]) -> str:

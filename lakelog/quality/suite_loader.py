@@ -40,6 +40,13 @@ def load_gate_suite(log: TopicLog, stage: str) -> Suite | None:
     return _load_suite(log, stage, always=stage == "append" and log.config.text("adopt.late.keys") == "reject")
 
 
+def load_append_suite(log: TopicLog) -> Suite | None:
+    """Load the append suite. A topic that quarantines invalid records gets the default suite if it has none."""
+    if log.config.text("quality.on.failure") == "quarantine":
+        return _load_suite(log, "append", always=True)
+    return load_gate_suite(log, "append")
+
+
 def load_audit_suite(log: TopicLog) -> Suite:
     """Load the table suite: the default (or built-in) suite, plus the topic's own if it has one."""
     loaded = _load_suite(log, "table", always=True)

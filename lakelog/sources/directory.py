@@ -360,8 +360,7 @@ def _group_files(
     topic: Topic, source: DirectorySource, files: list[File], corrected: Collection[str] = ()
 ) -> Iterator[dict[str, tuple[File, Fingerprint]]]:
     """Group consecutive files into batches, fingerprinting each file as its batch is built."""
-    has_gate = bool(topic.config.text("quality.suites").strip()) or topic.config.text("adopt.late.keys") == "reject"
-    alone = source.sync or (has_gate and topic.config.text("quality.on.failure") == "quarantine")
+    alone = source.sync or topic.config.text("quality.on.failure") == "quarantine"
     batch: dict[str, tuple[File, Fingerprint]] = {}
     batch_key: object = None
     for file in files:

@@ -65,3 +65,12 @@ def test_ordering_columns_are_given_together(lake):
     with pytest.raises(InvalidRecords, match="record 1: has only some of the ordering columns a, b") as error:
         topic.append([{"id": 1}, {"id": 2, "a": 2}, {"id": 3, "a": 2, "b": 0}], partial=True)
     assert error.value.count == 1
+
+
+@pytest.mark.long
+def test_quarantined_update_passes_nothing_on(lake, tmp_path):
+    suites = write(tmp_path, "t", append=[row_rule("small", "a < 10 AND b < 10")])
+    topic = create_topic(lake, **{"quality.suites": suites, "quality.on.failure": "quarantine"})
+    records = [{"id": 1, "a": 50, "b": 5}, {"id": 1, "a": 2}, {"id": 2, "a": 50}, {"id": 2, "b": 3}, {"id": 2, "a": 4}]
+    assert topic.append(records, partial=True).quarantined == 2
+    assert read_rows(topic) == [(1, 2, 1), (2, 4, 3), (3, 1, 1)]

@@ -30,7 +30,8 @@ def parse_rows(spark):
     def parse(source, key, value, *, policy="fail", mapping=None, partial=False, **options):
         types = Types(frames.parse_type(spark, key, what="key"), frames.parse_type(spark, value, what="value"))
         opened = open_input(spark, source, FileOptions.of(**options), types)
-        opened = replace(opened, origin=replace(opened.origin, partial=partial))
+        if partial:
+            opened = replace(opened, origin=replace(opened.origin, partial=True))
         if mapping:
             opened = apply_mapping(opened, RowMapping.of(**mapping), types, raw=False, ignore_unknown=False)
         return parse_with_drift(opened, types, policy, raw=False)[0].rows

@@ -40,6 +40,8 @@ def infer_input(source: RecordSource, mapping: RowMapping, types: Types) -> Type
 
 
 def _mark_mapped(source: RecordSource, mapping: RowMapping) -> RecordSource:
+    if isinstance(source, KafkaRecords):
+        return replace(source, mapped=True)
     if not isinstance(source, JsonLines):
         return source
     # The fields of ``data.*`` that the topic does not have yet need types that later batches fit too.

@@ -34,6 +34,8 @@ from lakelog.ingest.inputs.tabular import (
     flatten_types,
     get_column,
 )
+from lakelog.ingest.messages.kafka import KafkaRecords
+from lakelog.ingest.messages.text_keys import decode_text_key
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.request import RecordSource
 from lakelog.ingest.values.conversion import convert_column
@@ -55,7 +57,7 @@ from lakelog.storage.errors import summarize_error
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
-    from pyspark.sql.types import DataType, StructType
+    from pyspark.sql.types import DataType, StructField, StructType
 
 
 def apply_mapping(
@@ -136,6 +138,8 @@ def _apply_conditions(
         assert seen is not None
         records = decode_records(source, mapping, types, seen, raw=raw, ignore_unknown=ignore_unknown)
         table, auxiliary = flatten_records(records, mapping, types)
+        if isinstance(source, KafkaRecords) and (text_key := source.decoding.find_text_key(types.key)):
+            table = _fill_from_text_key(table, mapping, text_key, targets)
         mapping = replace(mapping, select=()) if probing else mapping
         table, origins = add_origin_columns(table, mapping, targets)
         table, absent = _add_absent_fields(table, mapping, declared, targets)
@@ -168,6 +172,22 @@ def _apply_conditions(
     if mapping.where and not is_filtered:
         table = _filter_rows(table, mapping.where, placeholders, origins)
     return table, auxiliary - {*targets, *kept, *FLAT_FIELDS}
+
+
+def _fill_from_text_key(
+    table: TabularInput, mapping: RowMapping, field: StructField, targets: Collection[str]
+) -> TabularInput:
+    """Use a plain text key for the key's only field where the value lacks it, unless the mapping reads ``key``."""
+    from pyspark.sql.types import StringType
+
+    sources = list(mapping.trace_columns({field.name: field}))
+    is_unused = "key" not in targets and not _find_columns(table, *mapping.expressions) & {"key"}
+    if table.columns.get("key") != StringType() or not sources or not is_unused:
+        return table
+    name = next((name for name in table.columns if fold_name(name) == fold_name(sources[-1])), sources[-1])
+    values = [F.col(quote_identifier(name))] if name in table.columns else []
+    values.append(decode_text_key(field)[0][field.name])
+    return table.with_rows(table.rows.withColumn(name, F.coalesce(*values)).drop("key"))
 
 
 @contextlib.contextmanager
@@ -323,9 +343,8 @@ def _apply_dms(table: TabularInput, mapping: RowMapping) -> TabularInput:
     problem = F.when(operation.isNull(), "has no Op, which every file not named LOAD* needs under the dms preset")
     problem = problem.when(~operation.isin("I", "U", "D"), F.concat(F.lit("Op should be I, U or D but is "), operation))
     rows = table.rows.withColumns({CORRUPT: F.coalesce(CORRUPT, problem), name: operation})
-    # Under a filter, an update of an unknown key may just be a row that has begun to match.
-    if name in table.columns and not mapping.where and not mapping.delete_when:
-        rows = rows.withColumn(EXTRA + IS_UPDATE, F.col(name) == "U")
+    if name in table.columns:
+        rows = rows.withColumn(EXTRA + IS_UPDATE, F.when(F.col(name) != "D", F.col(name) == "U"))
     return _mark_deletes(table.with_rows(rows), F.col(name) == "D")
 
 

@@ -1,4 +1,4 @@
-"""The ``decode`` setting, and the decoding of raw, JSON and Avro messages in Spark expressions.
+"""The ``decode`` setting, and the decoding of raw, JSON, Avro and Protobuf messages in Spark expressions.
 
 JSON is as strict as NDJSON: nothing is rounded, truncated or guessed. A message that cannot be decoded is an invalid
 record, which fails the batch or is quarantined. Change events are decoded by
@@ -16,10 +16,11 @@ from lakelog.errors import InvalidConfig, InvalidRequest
 from lakelog.ingest.columns import build_match_sql, is_struct, list_names
 from lakelog.ingest.files.ndjson import END_MARKER, has_lone_surrogate, is_single_value
 from lakelog.ingest.limits import TOO_DEEP, drop_if_too_deep, is_too_deep
-from lakelog.ingest.messages import wire
+from lakelog.ingest.messages import text_keys, wire
 from lakelog.ingest.messages.format import MessageFormat
 from lakelog.ingest.messages.formats import FORMATS
 from lakelog.ingest.messages.options import CHANGE_OPTIONS, Choices, find_choices, validate_option
+from lakelog.ingest.messages.parsing import describe_not_json
 from lakelog.ingest.values.conversion import convert_column
 from lakelog.ingest.values.variant import OBJECT, convert_variant
 from lakelog.model.config import did_you_mean
@@ -27,11 +28,11 @@ from lakelog.model.text import choose_hint
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
-    from pyspark.sql.types import DataType
+    from pyspark.sql.types import DataType, StructField
 
 SIDES = ("key", "value")
-# The formats whose messages can be Avro, with schemas from files.
-AVRO_FORMATS = ("avro", "debezium")
+# The formats that take schemas from files.
+SCHEMA_FORMATS = ("avro", "debezium", "protobuf")
 
 
 @dataclass(frozen=True)
@@ -48,7 +49,7 @@ class Decoding:
 
     Attributes:
         settings: The result of `normalize_decode`.
-        readers: For each side that is Avro or framed by a Schema Registry, the reader that converts it to JSON.
+        readers: For each side that is binary or framed by a Schema Registry, the reader that converts it to JSON.
     """
 
     settings: Mapping[str, str] = field(default_factory=dict)
@@ -76,6 +77,10 @@ class Decoding:
         """The format of the values, for the Python decoder."""
         return FORMATS[self.forms.get("value", "json")]
 
+    def find_text_key(self, key_type: DataType) -> StructField | None:
+        """Return the field that a plain text key fills: the only one of a key that has no format."""
+        return None if "key" in self.forms else text_keys.find_only_field(key_type)
+
     def read_text(self, rows: DataFrame, side: str) -> DataFrame:
         """Add a side's JSON as the column ``SIDE_text``, and any error in its wire format as ``SIDE_problem``."""
         from pyspark.sql import functions as F
@@ -87,15 +92,25 @@ class Decoding:
         return rows.withColumns({f"{side}_text": text, f"{side}_problem": problem})
 
     def decode_side(
-        self, rows: DataFrame, side: str, data_type: DataType, *, ignore_unknown: bool = False
+        self,
+        rows: DataFrame,
+        side: str,
+        data_type: DataType,
+        *,
+        ignore_unknown: bool = False,
+        repeated: str | None = None,
     ) -> tuple[DataFrame, Decoded]:
         """Decode the keys or the values. Returns the rows with intermediate columns, and the result over those.
 
+        ``repeated`` names a field of the key that a value may have too. It moves to the column ``value_repeated``.
+
         Raises:
-            InvalidRequest: The side has no format, and its type is neither STRING nor BINARY.
+            InvalidRequest: The side has no format, and its type needs one.
         """
         from pyspark.sql import functions as F
 
+        if side == "key" and (key_field := self.find_text_key(data_type)):
+            return rows, Decoded(*text_keys.decode_text_key(key_field))
         if side not in self.forms:
             return rows, _keep_raw(side, data_type)
         rows = self.read_text(rows, side)
@@ -110,8 +125,12 @@ class Decoding:
         fields = None
         if is_struct(data_type):
             rows = rows.withColumn(f"{side}_object", F.try_variant_get(f"{side}_json", "$", OBJECT))
-            matched = F.expr(build_match_sql(f"{side}_object", list_names(side, data_type)))
+            names = [*list_names(side, data_type), *([repeated] if repeated else [])]
+            matched = F.expr(build_match_sql(f"{side}_object", names))
             rows, fields = rows.withColumn(f"{side}_fields", matched), F.col(f"{side}_fields")
+            if repeated:
+                rows = rows.withColumn("value_repeated", F.try_element_at(fields, F.lit(repeated)))
+                rows = rows.withColumn(f"{side}_fields", F.map_filter(fields, lambda name, _: name != repeated))
         value, mismatch = convert_variant(
             F.col(f"{side}_json"),
             data_type,
@@ -188,11 +207,11 @@ def _flatten(table: object, where: str) -> dict[str, str]:
 
 def _validate_format(side: str, text: str, where: str) -> None:
     name, _, files = text.partition(":")
-    if name not in FORMATS or (files and name not in AVRO_FORMATS):
+    if name not in FORMATS or (files and name not in SCHEMA_FORMATS):
         hint = did_you_mean(name, FORMATS) if name not in FORMATS else ""
         raise InvalidConfig(
             f"{where}.{side}: unknown format {text}.{hint} Formats: {', '.join(FORMATS)}, avro:FILE,"
-            " avro:ID=FILE;ID=FILE.",
+            " avro:ID=FILE;ID=FILE, protobuf:FILE.",
             setting=where,
         )
 
@@ -205,7 +224,8 @@ def _keep_raw(side: str, data_type: DataType) -> Decoded:
         example = choose_hint(f"decode={{'{side}': 'json'}}", f"--decode {side}=json")
         raise InvalidRequest(
             f"The topic's {side} is {data_type.simpleString()}, but messages contain bytes. Specify their format, for"
-            f' example {example} (lakelog.toml: decode = {{{side} = "json"}}). Formats: json, debezium, avro:FILE.'
+            f' example {example} (lakelog.toml: decode = {{{side} = "json"}}). Formats: json, debezium, avro:FILE,'
+            " protobuf:FILE."
         )
     value, problem = convert_column(F.col(side), BinaryType(), data_type, side, text=False)
     return Decoded(value, F.lit(None).cast("string") if problem is None else problem)
@@ -221,7 +241,7 @@ def _find_syntax_problem(side: str) -> Column:
     )
     problem = F.when(text.startswith("\0") & (F.octet_length(text) > 5), framed)
     problem = problem.when(~F.is_valid_utf8(text), f"{side} is not UTF-8 text")
-    problem = problem.when(text.isNotNull() & F.col(f"{side}_halves").isNull(), f"{side} is not JSON")
+    problem = problem.when(text.isNotNull() & F.col(f"{side}_halves").isNull(), describe_not_json(side))
     problem = problem.when(
         text.isNotNull() & ~is_single_value(F.col(f"{side}_halves")), f"{side} is not one JSON value"
     )

@@ -41,6 +41,7 @@ class ChangeEvent:
         key_schema: The Connect schema of ``key``.
         document: The message, in which the options ``position.field`` and ``timestamp.field`` name a field.
         partial: The columns that ``row`` lacks are unchanged, and keep their current values.
+        is_insert: The key had no row. Set it only if the tool sends no TRUNCATE and may omit columns of an insert.
         subject: For a message that is skipped, what such messages are, in the plural: ``heartbeats``.
     """
 
@@ -59,3 +60,4 @@ class ChangeEvent:
     document: Any = None
     partial: bool = False
     subject: str | None = None
+    is_insert: bool = False

@@ -9,7 +9,8 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidRequest
-from lakelog.ingest.columns import fold_name
+from lakelog.ingest.columns import fold_name, is_struct
+from lakelog.ingest.messages import text_keys, wire
 from lakelog.ingest.messages.decoding import SIDES, Decoding
 from lakelog.ingest.messages.events import Table
 from lakelog.ingest.messages.options import DecodeOptions
@@ -52,6 +53,7 @@ class KafkaRecords(RecordSource):
         mirrored: Set if messages keep their partition, offset and timestamp.
         files: The file input whose lines are the values of ``frame``. Set by `from_lines`.
         partial: The messages are partial updates, so the fields that each one lacks have to be listed.
+        mapped: A mapping reads the fields, so a key without a format is the column ``key``.
         choose_tables: Given the tables of the messages and all their columns, returns those that decide the types.
     """
 
@@ -61,6 +63,7 @@ class KafkaRecords(RecordSource):
     mirrored: MirroredRanges | None = None
     files: Request | None = None
     partial: bool = False
+    mapped: bool = False
     choose_tables: Callable[[Collection[Table], Collection[str]], Collection[Table]] | None = None
 
     @classmethod
@@ -68,7 +71,7 @@ class KafkaRecords(RecordSource):
         """Read files whose lines are ``{"key": …, "value": …, "timestamp": …}``, or values without a key.
 
         Raises:
-            InvalidRequest: The messages are Avro, which has no line format.
+            InvalidRequest: The messages are binary, and so have no line format.
         """
         _require_json(decoding)
         lines = files.rows.selectExpr(
@@ -125,6 +128,8 @@ class KafkaRecords(RecordSource):
         shapes: dict[str, Shape] = functools.reduce(merge_shapes, tables.values(), dict.fromkeys(SIDES, VOID))
         key, value = ({**shapes, **raw_shapes}[side] for side in SIDES)
         repeats_key = form.has_changes or bool(self.files) or "key" not in self._list_columns()
+        if declared and not self.mapped and self.decoding.find_text_key(declared.key) and key == "string":
+            key, repeats_key = topic["key"], True
         if repeats_key and type(value) is dict:
             wanted = set(map(fold_name, key_names))
             in_row = {name: shape for name, shape in value.items() if fold_name(name) in wanted}
@@ -151,7 +156,7 @@ class KafkaRecords(RecordSource):
         return self.frame.selectExpr("*", *missing) if missing else self.frame
 
     def read_json(self, *keep: str) -> DataFrame:
-        """Return the Python decoder's input and the ``keep`` columns, with Avro and framed messages as JSON."""
+        """Return the Python decoder's input and the ``keep`` columns, with binary and framed messages as JSON."""
         rows, readers = self._complete_frame(), self.decoding.readers
         for side in readers:
             rows = self.decoding.read_text(rows, side)
@@ -173,9 +178,16 @@ class KafkaRecords(RecordSource):
 
         rows = self._complete_frame().withColumn("row_order", F.monotonically_increasing_id())
         rows, key = self.decoding.decode_side(rows, "key", types.key)
-        rows, value = self.decoding.decode_side(rows, "value", types.value, ignore_unknown=ignore_unknown)
+        has_fields = is_struct(types.value) and "value" in self.decoding.forms
+        repeated = self.decoding.find_text_key(types.key) if has_fields else None
+        rows, value = self.decoding.decode_side(
+            rows, "value", types.value, ignore_unknown=ignore_unknown, repeated=repeated.name if repeated else None
+        )
+        problems = [key.problem, value.problem]
+        if repeated:
+            problems.append(text_keys.compare_repeated_key(key.value, repeated, F.col("value_repeated")))
         problem = F.coalesce(
-            F.concat(F.lit("INVALID_RECORD\t"), coalesce_problems([key.problem, value.problem])),
+            F.concat(F.lit("INVALID_RECORD\t"), coalesce_problems(problems)),
             find_timestamp_problem(F.lit(None).cast("string"), F.unix_millis("timestamp")),
         )
         partition = F.col("partition") if self.partitioned or self.mirrored is not None else F.lit(None).cast("int")
@@ -305,7 +317,7 @@ def _list_fields(shape: Shape) -> dict[str, Shape]:
 
 def _require_json(decoding: Decoding) -> None:
     for side, name in decoding.forms.items():
-        if name == "avro" or decoding.settings[side] != name:
+        if name in wire.BINARY_FORMATS or decoding.settings[side] != name:
             raise InvalidRequest(
                 f"Message files hold one JSON message per line, so they cannot be read as {decoding.settings[side]}."
                 " Nothing was written. Use a JSON format such as json or debezium, or read the messages from Kafka."

@@ -61,7 +61,7 @@ class JsonParser:
         except UnicodeDecodeError:
             raise InvalidMessage(f"{self._side} is not UTF-8 text{_advise_registry(data)}") from None
         except (ValueError, ArithmeticError, RecursionError):
-            raise InvalidMessage(f"{self._side} is not JSON{_advise_registry(data)}") from None
+            raise InvalidMessage(describe_not_json(self._side, data)) from None
         if end != len(text):
             raise self._explain_rest(text, document, end)
         return document
@@ -95,20 +95,26 @@ class JsonParser:
 class MessageParser:
     """Parses Kafka messages and file lines.
 
-    With ``raw_keys`` all keys stay bytes, and with ``mixed_keys`` those that are not a JSON object.
+    With ``raw_keys`` all keys stay bytes, and with ``mixed_keys`` those that are not a JSON object. With
+    ``text_keys`` the latter are text.
     """
 
-    def __init__(self, *, raw_keys: bool = False, mixed_keys: bool = False) -> None:
-        self._raw_keys, self._mixed_keys = raw_keys, mixed_keys
+    def __init__(self, *, raw_keys: bool = False, mixed_keys: bool = False, text_keys: bool = False) -> None:
+        self._raw_keys, self._mixed_keys, self._text_keys = raw_keys, mixed_keys, text_keys
         self._keys, self._values = JsonParser("key"), JsonParser("value")
 
     def parse_message(self, key: bytes | None, value: bytes | None) -> tuple[Any, Any, int | None]:
         """Return the parsed key and value, and no timestamp."""
-        return (
-            key if key is None or self._raw_keys or (self._mixed_keys and key[:1] != b"{") else self._keys.parse(key),
-            None if value is None else self._values.parse(value),
-            None,
-        )
+        parsed_key = key if key is None or self._raw_keys else self._parse_key(key)
+        return parsed_key, None if value is None else self._values.parse(value), None
+
+    def _parse_key(self, key: bytes) -> Any:
+        if self._mixed_keys and key[:1] != b"{":
+            return key
+        if self._text_keys and key != b"null" and key.lstrip()[:1] not in (b"{", b"\0", b"\1"):
+            with contextlib.suppress(UnicodeDecodeError):
+                return key.decode()
+        return self._keys.parse(key)
 
     def parse_line(self, line: bytes) -> tuple[Any, Any, int | None]:
         """Return the key, value and timestamp of a line, which holds a complete message or only its value."""
@@ -164,6 +170,12 @@ def _load_fast_parser() -> Callable[[bytes], Any] | None:
     except (ImportError, TypeError):  # Old versions have no float_hook.
         return None
     return parse
+
+
+def describe_not_json(side: str, data: bytes = b"") -> str:
+    """Describe the problem of a key or a value that is not JSON."""
+    advice = "; for plain text keys, set a format only for the value" if side == "key" else ""
+    return f"{side} is not JSON{_advise_registry(data) or advice}"
 
 
 def _advise_registry(data: bytes) -> str:

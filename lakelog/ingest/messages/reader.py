@@ -43,7 +43,11 @@ class EventReader:
     ) -> None:
         settings = options.settings
         self.format = form(options, key_columns, columns, warn)
-        self._parser = MessageParser(raw_keys=raw_keys or not form.reads_keys, mixed_keys=form.has_mixed_keys)
+        self._parser = MessageParser(
+            raw_keys=raw_keys or not form.reads_keys,
+            mixed_keys=form.has_mixed_keys,
+            text_keys="key" not in settings and len(key_columns) == 1,
+        )
         self._lines = lines
         self._choice, self._chosen = TableChoice(settings.get("table", "")), dict[Table, bool]()
         self._position_field, self._timestamp_field = settings.get("position.field"), settings.get("timestamp.field")

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.messages.events import NO_SCHEMA, ChangeEvent, Schema, Table
 from lakelog.ingest.messages.format import MessageFormat
-from lakelog.ingest.messages.values import InvalidMessage, UnavailableValue
+from lakelog.ingest.messages.values import KEY_DIFFERS, InvalidMessage, UnavailableValue
 from lakelog.ingest.values.converter import Converter, index_fields
-from lakelog.model.changes import ABSENT_REMEDY, REKEYED
+from lakelog.model.changes import ABSENT_REMEDY, INSERTED, REKEYED
+from lakelog.model.records import UNUSED_FIELD
 
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
@@ -61,6 +62,8 @@ class RowConverter:
         key = self._convert_key(event, event.key, row)
         if row is None:
             return key, None, None, None, None
+        if event.is_insert:
+            self._check_insert(absent or ())
         previous_key = None if event.previous is None else self._convert_previous_key(event, row, key)
         cached = self._converters.get("value")
         convert = cached[1] if cached and cached[0] is event.schema else self._find_converter("value", event)
@@ -77,6 +80,16 @@ class RowConverter:
                 f" previous key; {ABSENT_REMEDY}"
             )
         return key, previous_key, value, absent, absent[0] if event.partial else None
+
+    def _check_insert(self, absent: Collection[str]) -> None:
+        self._format.warn(INSERTED)
+        names = [name for name in absent if name != UNUSED_FIELD]
+        if names and self._format.options.settings.get("absent.columns") != "null":
+            self._format.warn(
+                f"An insert lacks the column {names[0]}, which became NULL. Under binlog_row_image=MINIMAL, MySQL"
+                " omits columns that took their default: set it to FULL and bootstrap the table again. If such columns"
+                " are NULL, set the decode option absent.columns to null."
+            )
 
     def convert_delete(self, event: ChangeEvent) -> tuple[Any, Any]:
         """Return the key of a delete or a tombstone, and the row that it carries."""
@@ -125,6 +138,8 @@ class RowConverter:
                     self._uses_row_key = True
                     if event.logged_at is not None:
                         self._format.warn(REKEYED)
+        elif type(key) is str and len(self._key_names) == 1:
+            return self._convert_text_key(event, key, row)
         elif type(key) is bytes:
             try:
                 return key.decode() if self._types["key"].typeName() == "string" else key
@@ -148,6 +163,15 @@ class RowConverter:
         if cached and cached[0] is (event.key_schema if side == "key" else event.schema):
             return cached[1](key)
         return self._find_converter(side, event)(key)
+
+    def _convert_text_key(self, event: ChangeEvent, text: str, row: Any) -> Any:
+        """Convert a plain text key to the only field of the topic's key, which the row may repeat."""
+        (name,) = self._key_names
+        key = self._find_converter("key", event)({name: text})
+        is_repeated = type(row) is dict and row.get(name) is not None
+        if is_repeated and self._find_converter("row key", event)({name: row[name]}) != key:
+            raise InvalidMessage(KEY_DIFFERS.format(name))
+        return key
 
     def _convert_previous_key(self, event: ChangeEvent, row: Any, key: Any) -> Any:
         """Return the key before an update, or None if it is unchanged or unknown."""

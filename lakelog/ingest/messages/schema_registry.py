@@ -45,16 +45,17 @@ CONTEXT = re.compile(r":\.[^:]*:")
 
 @dataclass(frozen=True)
 class RegisteredSchema:
-    """A schema's type (AVRO, JSON or PROTOBUF) and its text, preceded by the texts of the Avro schemas it refers to.
+    """A schema's type (AVRO, JSON or PROTOBUF) and its text, preceded by the texts of the schemas it refers to.
 
     ``problem`` says why no message can be read with it. ``rules`` names the rules by which a reader has to transform
-    its messages, such as field encryption.
+    its messages, such as field encryption. ``imports`` are the names under which it refers to the other schemas.
     """
 
     schema_type: str
     texts: tuple[str, ...]
     problem: str | None = None
     rules: tuple[str, ...] = ()
+    imports: tuple[str, ...] = ()
 
 
 def validate_options(options: Mapping[str, str], where: str) -> None:
@@ -110,11 +111,11 @@ class SchemaRegistry:
         self._ignores_rules = self._config.pop("rules", "fail") == "ignore"
         self._schemas: dict[tuple[str, str | None], RegisteredSchema] = {}
 
-    def fetch(self, uses: Iterable[tuple[str, str | None]]) -> dict[str, RegisteredSchema]:
+    def fetch(self, uses: Iterable[tuple[str, str | None]], *, serialized: bool = False) -> dict[str, RegisteredSchema]:
         """Return schemas by decimal id or GUID. Ids that the registry does not know are left out.
 
         ``uses`` pairs each id with the subject of its messages, if that is known. Ids repeat across the contexts of a
-        registry, and the subject selects the context.
+        registry, and the subject selects the context. ``serialized`` asks for Protobuf schemas as descriptors.
 
         Raises:
             Conflict: The registry is unavailable (NETWORK_EXCEPTION).
@@ -126,7 +127,7 @@ class SchemaRegistry:
         if missing := [use for use in wanted if use not in self._schemas]:
             with self._connect() as client:
                 for use in missing:
-                    if schema := _fetch_schema(client, *use):
+                    if schema := _fetch_schema(client, *use, "serialized" if serialized else None):
                         self._schemas[use] = schema
         found = {use: self._schemas[use] for use in wanted if use in self._schemas}
         schemas: dict[str, RegisteredSchema] = {}
@@ -215,44 +216,52 @@ def _is_transient(error: BaseException) -> bool:
     return is_network or getattr(error, "error", None) in TRANSIENT_OAUTH_ERRORS
 
 
-def _fetch_schema(client: Any, schema_id: str, subject: str | None) -> RegisteredSchema | None:
+def _fetch_schema(client: Any, schema_id: str, subject: str | None, form: str | None) -> RegisteredSchema | None:
     """Fetch a schema with its references, or return None if the registry has no such id."""
-    schema = _find_by_id(client, int(schema_id), subject) if schema_id.isdecimal() else _find_by_guid(client, schema_id)
+    if schema_id.isdecimal():
+        schema = _find_by_id(client, int(schema_id), subject, form)
+    else:
+        schema = _find_by_guid(client, schema_id, form)
     if schema is None:
         return None
     if not schema.schema_str:
         raise ValueError("the response has no schema field")
     schema_type = schema.schema_type or "AVRO"
-    references: list[str] = []
-    if schema_type == "AVRO" and schema.references:
+    references: list[tuple[str, str]] = []
+    if schema_type != "JSON" and schema.references:
         context = _find_context(client, int(schema_id), subject) if subject and schema_id.isdecimal() else ""
         try:
-            references = list(_fetch_references(client, schema, context, set()))
+            references = list(_fetch_references(client, schema, context, set(), form))
         except MissingReference as error:
             return RegisteredSchema(schema_type, (), problem=str(error))
-    return RegisteredSchema(schema_type, (*references, schema.schema_str), rules=_list_read_rules(schema.rule_set))
+    return RegisteredSchema(
+        schema_type,
+        texts=(*(text for _, text in references), schema.schema_str),
+        rules=_list_read_rules(schema.rule_set),
+        imports=tuple(name for name, _ in references),
+    )
 
 
-def _find_by_id(client: Any, schema_id: int, subject: str | None) -> Any:
+def _find_by_id(client: Any, schema_id: int, subject: str | None, form: str | None = None) -> Any:
     from confluent_kafka.schema_registry.error import SchemaRegistryError
 
     try:
-        return client.get_schema(schema_id, subject)
+        return client.get_schema(schema_id, subject, fmt=form)
     except SchemaRegistryError as error:
         # The subject is a guess: a producer can name its subjects after its records.
         if subject is not None and error.http_status_code in (403, 404):
-            return _find_by_id(client, schema_id, None)
+            return _find_by_id(client, schema_id, None, form)
         # Any other 404 suggests a wrong URL, which must not turn every message into an invalid record.
         if error.error_code == SCHEMA_NOT_FOUND:
             return None
         raise
 
 
-def _find_by_guid(client: Any, guid: str) -> Any:
+def _find_by_guid(client: Any, guid: str, form: str | None) -> Any:
     from confluent_kafka.schema_registry.error import SchemaRegistryError
 
     try:
-        return client.get_schema_by_guid(guid)
+        return client.get_schema_by_guid(guid, fmt=form)
     except SchemaRegistryError as error:
         if error.http_status_code != 404:
             raise
@@ -279,8 +288,10 @@ class MissingReference(Exception):
     """A schema refers to one that the registry does not have."""
 
 
-def _fetch_references(client: Any, schema: Any, context: str, seen: set[tuple[str, int]]) -> Iterator[str]:
-    """Yield the schemas that a schema refers to, each once and after its own references."""
+def _fetch_references(
+    client: Any, schema: Any, context: str, seen: set[tuple[str, int]], form: str | None
+) -> Iterator[tuple[str, str]]:
+    """Yield the name and text of the schemas that a schema refers to, each once and after its own references."""
     from confluent_kafka.schema_registry.error import SchemaRegistryError
 
     for reference in schema.references or ():
@@ -290,15 +301,15 @@ def _fetch_references(client: Any, schema: Any, context: str, seen: set[tuple[st
             continue
         seen.add((subject, reference.version))
         try:
-            referenced = client.get_version(subject, reference.version, deleted=True).schema
+            referenced = client.get_version(subject, reference.version, deleted=True, fmt=form).schema
         except SchemaRegistryError as error:
             if error.error_code not in (SUBJECT_NOT_FOUND, VERSION_NOT_FOUND, SCHEMA_NOT_FOUND):
                 raise
             raise MissingReference(
                 f"it refers to version {reference.version} of the subject {subject}, which the registry does not have"
             ) from None
-        yield from _fetch_references(client, referenced, qualified[0] if qualified else context, seen)
-        yield referenced.schema_str
+        yield from _fetch_references(client, referenced, qualified[0] if qualified else context, seen, form)
+        yield reference.name, referenced.schema_str
 
 
 def _list_read_rules(rule_set: Any) -> tuple[str, ...]:

@@ -45,6 +45,7 @@ PROGRESS_SQL = (
     "max_by(seen_at, position) AS seen_at",
     "max(committed_at) AS committed_at",
     "max_by(position, committed_at) AS committed_position",
+    f"max_by(seen_at - committed_at = {changes.COMMIT_MARGIN_MS}, committed_at) AS has_margin",
 )
 
 
@@ -119,6 +120,9 @@ def decode_messages(
     events, warnings = _list_events(groups), _count_warnings(groups, TableChoice(settings.get("table", "")))
     if warnings.pop(changes.REKEYED, 0):
         events.add(changes.REKEYED)
+    if warnings.pop(changes.INSERTED, 0):
+        events.add(changes.INSERTED)
+        rows = rows.withColumn("is_insert", F.array_contains(F.split("notices", "\n"), changes.INSERTED))
     if settings.get("truncate.handling.mode") == "delete":
         events.add(changes.TRUNCATING)
     if not is_mirror and "timestamp.field" not in settings:
@@ -157,7 +161,7 @@ def _summarize(rows: DataFrame) -> list[Row]:
 
 def list_progress(group: Row) -> list[Progress]:
     """Return the progress in a row with ``origin`` and the columns of `PROGRESS_SQL`, if it has a position."""
-    numbers = [group[name] for name in ("position", "seen_at", "committed_at", "committed_position")]
+    numbers = [group[name] for name in ("position", "seen_at", "committed_at", "committed_position", "has_margin")]
     return [] if numbers[0] is None else [Progress(parse_origin(group["origin"])[1], *numbers)]
 
 

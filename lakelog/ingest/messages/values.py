@@ -18,6 +18,7 @@ TOO_PRECISE = (
     f"it is more precise than a microsecond; set the decode option {NANOSECOND_OPTION} to truncate to drop the extra"
     " digits, or declare the column as STRING to keep them"
 )
+KEY_DIFFERS = "key differs from the value's {0}; to key the topic by the latter, select the value's columns by name"
 # The digits of a second that follow the sixth, if any of them is not zero.
 NANOSECONDS = re.compile(r"(?<=:\d\d\.\d{6})0*[1-9]\d*")
 ZONE_NAME = re.compile(r".*:[\d.]+ ?[A-Za-z][\w/]+\s*")

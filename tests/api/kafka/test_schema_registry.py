@@ -3,17 +3,13 @@
 The registry is a local HTTP server. test_replication.py runs against a real one.
 """
 
-import base64
 import gzip
 import json
 import socket
 import subprocess
 import sys
-import threading
-import urllib.parse
 import uuid
 from decimal import Decimal
-from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient, header_schema_id_serializer
@@ -27,59 +23,11 @@ from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.messages.schema_registry import URL, SchemaRegistry
 from tests.api.kafka.capture_avro import CAPTURE
-
-USER_INFO = "schema.registry.basic.auth.user.info"
-CREDENTIALS = "shop:opensesame"
+from tests.api.kafka.conftest import CREDENTIALS, USER_INFO
 
 
 def record(name, /, **fields):
     return json.dumps({"type": "record", "name": name, "fields": [{"name": k, "type": v} for k, v in fields.items()]})
-
-
-class RegistryHandler(BaseHTTPRequestHandler):
-    def do_GET(self):
-        url = urllib.parse.urlsplit(self.path)
-        path, (subject,) = urllib.parse.unquote(url.path), urllib.parse.parse_qs(url.query).get("subject", [None])
-        if self.headers["Authorization"] not in (
-            f"Basic {base64.b64encode(CREDENTIALS.encode()).decode()}",
-            "Bearer t",
-        ):
-            self.reply(401, {"error_code": 401, "message": "Unauthorized"})
-        elif response := self.server.responses.get((path, subject)) or self.server.responses.get(path):
-            self.reply(*response if type(response) is tuple else (200, response))
-        else:
-            self.reply(404, {"error_code": 40403 if path.startswith("/schemas/") else 404, "message": "Not found"})
-
-    def do_POST(self):
-        if self.path == "/token":
-            self.rfile.read(int(self.headers["Content-Length"]))
-            self.reply(*self.server.responses["/token"])
-            return
-        number, subject = 300 + len(self.server.responses), self.path.split("/")[2]
-        schema = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        schema |= {"id": number, "guid": str(uuid.UUID(int=number)), "subject": subject, "version": 1}
-        for path in (f"/schemas/ids/{number}", f"/schemas/guids/{schema['guid']}", f"/subjects/{subject}/versions/1"):
-            self.server.responses[path] = schema
-        self.reply(200, schema)
-
-    def reply(self, status, body):
-        self.send_response(status)
-        self.end_headers()
-        self.wfile.write(json.dumps(body).encode())
-
-    def log_message(self, *arguments):
-        pass
-
-
-@pytest.fixture
-def registry(monkeypatch):
-    monkeypatch.setenv("REGISTRY_LOGIN", CREDENTIALS)
-    with HTTPServer(("127.0.0.1", 0), RegistryHandler) as server:
-        server.responses = {}
-        server.options = {URL: f"http://127.0.0.1:{server.server_port}", USER_INFO: "env:REGISTRY_LOGIN"}
-        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
-        yield server
-        server.shutdown()
 
 
 @pytest.fixture

@@ -22,7 +22,8 @@ def read_position(source: dict[str, Any]) -> tuple[int | None, int | None, bool]
     """
     lsn = source.get("lsn")
     if (type(lsn) is not int or lsn >> 63) and (lsn := parse_position(lsn)) is None:
-        return _read_other_position(source), None, True
+        position = _read_other_position(source)
+        return position, _read_change_position(source, position), True
     try:
         previous_commit = int(source["sequence"].split(",")[0][2:-1])
     except (KeyError, AttributeError, ValueError):
@@ -41,6 +42,15 @@ def _read_other_position(source: dict[str, Any]) -> int | None:
         return max(map(int, re.findall(r"\d{1,18}", sequence)), default=None)
     positions = (parse_position(source.get(name)) for name in POSITION_FIELDS)
     return next((position for position in positions if position is not None), None)
+
+
+def _read_change_position(source: dict[str, Any], commit: int | None) -> int | None:
+    """Return where SQL Server or Oracle logged a change. All changes of a transaction share its ``commit``."""
+    is_committed = source.get("commit_lsn") or source.get("commit_scn")
+    if commit is None or not is_committed:
+        return None
+    change = parse_position(source.get("change_lsn") or source.get("scn"))
+    return change if change is not None and change <= commit else None
 
 
 def pack_binlog_position(file_number: int, offset: int) -> int:

@@ -15,6 +15,7 @@ from lakelog.ingest.messages.formats.plain import PlainFormat
 FORMATS: dict[str, type[MessageFormat]] = {
     "json": PlainFormat,
     "avro": PlainFormat,
+    "protobuf": PlainFormat,
     "debezium": DebeziumFormat,
     "mongodb": MongoDbFormat,
     "maxwell": MaxwellFormat,

@@ -8,9 +8,9 @@ from typing import Any
 
 from lakelog.ingest.messages.debezium.positions import pack_binlog_position
 from lakelog.ingest.messages.events import ChangeEvent
-from lakelog.ingest.messages.formats.tool_format import ABSENT_COLUMNS, COMMIT_MARGIN_MS, ToolFormat, select_key
+from lakelog.ingest.messages.formats.tool_format import ABSENT_COLUMNS, ToolFormat, select_key
 from lakelog.ingest.messages.values import Base64Converters, InvalidMessage
-from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT
+from lakelog.model.changes import CHANGE, COMMIT_MARGIN_MS, DELETE, SKIPPED, SNAPSHOT
 
 OPERATIONS = {"insert": CHANGE, "update": CHANGE, "delete": DELETE, "bootstrap-insert": SNAPSHOT}
 MARKERS = {
@@ -47,6 +47,7 @@ class MaxwellFormat(ToolFormat):
         event.timestamp = seconds * 1000 if type(seconds) is int else None
         if operation is not SNAPSHOT:
             self._locate(event, message)
+        event.is_insert = message["type"] == "insert"
         if message["type"] == "update":
             event.partial = self.keeps_absent()
             if type(old) is dict:
@@ -68,7 +69,7 @@ class MaxwellFormat(ToolFormat):
         pushed = message.get("push_ts")
         if isinstance(pushed, (int, Decimal)) and 0 < pushed < 10**11:
             event.committed_at, event.timestamp = event.timestamp, int(pushed * 1000)
-        elif event.timestamp and not server_id:
+        elif event.timestamp:
             event.committed_at = event.timestamp - COMMIT_MARGIN_MS
 
 

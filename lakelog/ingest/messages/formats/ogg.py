@@ -8,7 +8,6 @@ from typing import Any
 from lakelog.ingest.messages.events import ChangeEvent
 from lakelog.ingest.messages.formats.tool_format import (
     ABSENT_COLUMNS,
-    COMMIT_MARGIN_MS,
     ToolFormat,
     parse_millis,
     select_key,
@@ -16,7 +15,7 @@ from lakelog.ingest.messages.formats.tool_format import (
 from lakelog.ingest.messages.parsing import split_schema
 from lakelog.ingest.messages.values import Base64Converters
 from lakelog.ingest.values.converter import Converter, Field
-from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, TRUNCATE
+from lakelog.model.changes import CHANGE, COMMIT_MARGIN_MS, DELETE, SKIPPED, SNAPSHOT, TRUNCATE
 
 OPERATIONS = {"I": CHANGE, "U": CHANGE, "D": DELETE, "T": TRUNCATE}
 HEARTBEAT_TABLES = ("GG_HEARTBEAT", "GG_HEARTBEAT_SEED", "GG_HEARTBEAT_HISTORY")

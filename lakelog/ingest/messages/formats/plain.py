@@ -1,4 +1,4 @@
-"""Messages whose value is the row itself: JSON, and Avro once it has been converted to JSON. Runs on executors."""
+"""Messages whose value is the row itself: JSON, and Avro or Protobuf once converted to JSON. Runs on executors."""
 
 from __future__ import annotations
 

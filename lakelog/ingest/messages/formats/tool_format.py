@@ -20,9 +20,6 @@ from lakelog.model.changes import SKIPPED
 
 # Whether a column that an update lacks is unchanged or NULL.
 ABSENT_COLUMNS: Choices = {"absent.columns": ("keep", "null")}
-# Subtracted from a time that is only near the commit, so that a restart of the positions is never inferred from it
-# wrongly. It covers a long statement, and a local clock at the end of daylight saving time.
-COMMIT_MARGIN_MS = 3_600_000
 # A date, and optionally a time and a zone. GoldenGate puts a colon before the time.
 TIME_TEXT = re.compile(r"\d{4}-\d\d-\d\d([ T:]\d\d:\d\d:\d\d(?:\.\d+)?( ?(?:Z|[+-]\d\d:?\d\d))?)?", re.ASCII)
 

@@ -1,0 +1,85 @@
+"""Detect rows that stop matching an append's ``where``, which skips them and so leaves their earlier versions live."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from lakelog.errors import LakelogError
+from lakelog.ingest.inputs.mapping import apply_mapping
+from lakelog.ingest.inputs.opening import ORDER
+from lakelog.ingest.inputs.origin_columns import ORIGIN_COLUMNS
+from lakelog.ingest.inputs.tabular import EXTRA, TabularInput
+from lakelog.ingest.request import RecordSource, Request
+from lakelog.ingest.staging import hazards
+from lakelog.ingest.staging.spark import validate_records
+from lakelog.latest.fresh import read_fresh_rows, read_topic_state
+from lakelog.metadata.tail import LogEnd
+from lakelog.model.mapping import RowMapping, find_references, parse_lift, split_conjuncts
+from lakelog.model.spark_functions import F
+from lakelog.model.topic_log import TopicLog
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+STALE_ROWS = (
+    "where skipped newer rows of keys that the topic has, so their old rows stay. To delete a row when it stops"
+    " matching, use delete_when with the opposite condition instead."
+)
+
+
+def flag_skipped_rows(
+    log: TopicLog, source: TabularInput | RecordSource, mapping: RowMapping, request: Request, end: LogEnd, now: int
+) -> Request:
+    """Add a warning to the request of a source if ``where`` skips the newest row of a live key.
+
+    Cost: With ``where``, the input is parsed once more, and the keys of the latest table are scanned.
+    """
+    from pyspark.errors import PySparkException
+
+    marking = _mark_instead_of_skipping(mapping)
+    if marking is None or log.config.text(hazards.SETTING) == "ignore":
+        return request
+    try:
+        mapped = apply_mapping(source, marking, log.types, raw=False, ignore_unknown=True)
+        current = read_fresh_rows(log, read_topic_state(log, known=end))
+        count = _count_stale_keys(log, mapped.request(log.types, ignore_unknown=True).rows, current, now)
+    except (LakelogError, PySparkException) as error:
+        # The skipped rows need not fit the mapping or the topic.
+        logging.getLogger("lakelog").debug("%s: cannot check the rows that where skips: %s", log.name, error)
+        return request
+    return replace(request, warnings={**request.warnings, STALE_ROWS: count}) if count else request
+
+
+def _mark_instead_of_skipping(mapping: RowMapping) -> RowMapping | None:
+    """Return a mapping that keeps the skipped rows with the flag ``skipped``, or None if ``where`` only picks a table.
+
+    A term picks a table if it reads the origin of a change event, or only fields beside a row that is nested.
+    """
+    nested = {lift[0][0].lower() for item in mapping.select if (lift := parse_lift(item))}
+    choices: list[str] = []
+    conditions: list[str] = []
+    for term in split_conjuncts(mapping.where) if mapping.where else ():
+        names = {path[0].lower() for path in find_references(term)}
+        is_choice = bool(names & ORIGIN_COLUMNS.keys()) or (bool(nested) and nested.isdisjoint(names))
+        # A term may end in a comment.
+        (choices if is_choice else conditions).append(f"({term}\n)")
+    if not conditions:
+        return None
+    matches = " AND ".join(f"try_cast({term} AS BOOLEAN)" for term in conditions)
+    select = (*(mapping.select or ("*",)), f"NOT coalesce({matches}, false) AS {EXTRA}skipped")
+    return replace(mapping, select=select, where=" AND ".join(choices) or None)
+
+
+def _count_stale_keys(log: TopicLog, rows: DataFrame, current: DataFrame, now: int) -> int:
+    """Count the keys whose newest row is skipped, and that are live without it."""
+    records = validate_records(log, rows, now, keep=("skipped",)).filter("problem IS NULL")
+    # A delete is not skipped for the columns that it lacks.
+    skipped = F.col("skipped") & ~F.col("tombstone")
+    batch = records.select("key", "tombstone", skipped.alias("skipped"), log.rule.version().alias("version"), *ORDER)
+    stored = current.select("key", "tombstone", F.lit(False).alias("skipped"), "version")
+    rank = "struct(version, src, block, row_order)" if log.rule.versioned else "struct(src, block, row_order)"
+    is_stale = f"max_by(skipped, {rank}) AND NOT max_by(tombstone, if(skipped, NULL, {rank})) AS is_stale"
+    keys = batch.unionByName(stored, allowMissingColumns=True).groupBy("key").agg(F.expr(is_stale))
+    return keys.filter("is_stale").count()
