@@ -16,7 +16,7 @@ from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, InputOptions, Inputs, TopicArgument, register_command
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.errors import InvalidRequest
-from lakelog.ingest.options import FILE_OPTIONS, INPUT_OPTIONS
+from lakelog.ingest.options import FILE_OPTIONS, INPUT_OPTIONS, KAFKA_OPTIONS
 from lakelog.model.names import TOPIC_NAME
 from lakelog.model.text import format_count
 
@@ -66,11 +66,11 @@ def append(
             f"{topic} is a file, not a topic. Nothing was written. Put the topic name before the files."
         )
     expected = _parse_offsets(expected_offset or [])
-    if source or not files or "mirror" in inputs:
+    if source or not files or inputs.keys() & KAFKA_OPTIONS:
         if files or bulk or expected or token or epoch is not None or problems:
             raise InvalidRequest(
-                "An append from sources (--from, --mirror or lakelog.toml) cannot be combined with FILE, --bulk,"
-                " --token, --expected-offset, --epoch or --problems."
+                "An append from sources (--from, --mirror, --resync or lakelog.toml) cannot be combined with FILE,"
+                " --bulk, --token, --expected-offset, --epoch or --problems."
             )
         return running.append_from(call, topic, source or [], inputs)
     if bulk and (

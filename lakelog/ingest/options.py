@@ -66,12 +66,13 @@ FILE_OPTIONS = _by_name(
 # All options of an append, in the order of the help.
 INPUT_OPTIONS = _by_name(
     InputOption("mirror", bool, None, "Keep Kafka's partitions, offsets and timestamps."),
+    InputOption("resync", bool, None, "Delete the keys that the Kafka topic no longer has."),
     InputOption(
         "decode",
         str,
         "FORMAT",
-        "Decode messages as json, avro, debezium, mongodb, maxwell, canal, ogg, dms or dynamodb, or per side:"
-        " key=json,value=avro:FILE. Add decoder options as ,NAME=VALUE.",
+        "Decode messages as json, avro, protobuf, debezium, mongodb, maxwell, canal, ogg, dms or dynamodb, or per"
+        " side: key=json,value=avro:FILE. Add decoder options as ,NAME=VALUE.",
     ),
     InputOption("select", list, "SQL", "Columns to keep, rename or cast: 'order_id AS id, item'. Repeatable."),
     InputOption("where", str, "SQL", "Read only the rows that match."),
@@ -84,6 +85,8 @@ INPUT_OPTIONS = _by_name(
         "file_order", str, "path|given", "Load the files sorted by path (default), or as given.", ("path", "given")
     ),
 )
+# The options that only a Kafka source has.
+KAFKA_OPTIONS = ("mirror", "resync")
 THOUSANDS_SEPARATORS = (",", ".", " ", "'", "_", "\u00a0", "\u202f", "\u2019")
 # Text that every usable encoding can round-trip.
 SAMPLE = 'key,"value"\n'

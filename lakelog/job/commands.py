@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest, LakelogError, NotReady
+from lakelog.ingest.options import KAFKA_OPTIONS
 from lakelog.job.each_topic import TopicOutcomes, apply_to_topics, find_failure, list_topics
 from lakelog.job.interrupt import Signals
 from lakelog.job.placeholders import fill_topic_in_error
@@ -128,8 +129,8 @@ def _resolve_sources(args: Namespace, settings: Settings) -> list[Source]:
     if args.files and args.sources:
         raise InvalidRequest("--from cannot be combined with FILE. Give one or the other.")
     inputs = parse_inputs(vars(args))
-    if args.files and args.mirror:
-        raise InvalidRequest("--mirror requires a Kafka source and cannot be combined with FILE.")
+    if args.files and (flags := inputs.keys() & KAFKA_OPTIONS):
+        raise InvalidRequest(f"--{min(flags)} requires a Kafka source and cannot be combined with FILE.")
     if args.files:
         return []
     if args.token is not None:

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest
-from lakelog.ingest.options import INPUT_OPTIONS
+from lakelog.ingest.options import INPUT_OPTIONS, KAFKA_OPTIONS
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping
 
 if TYPE_CHECKING:
@@ -74,9 +74,9 @@ def select_sources(
     configured = settings.sources.get(topic, ())
     named = [source for text in locations for source in resolve_sources(text, configured, Path.cwd())] or configured
     has_broker = any("mirror" in source.SETTINGS for source in named)
-    if "mirror" in inputs and not has_broker:
+    if not has_broker and (flags := inputs.keys() & KAFKA_OPTIONS):
         raise InvalidRequest(
-            "--mirror requires a Kafka source: --from kafka://HOST:PORT/TOPIC, or one in lakelog.toml."
+            f"--{min(flags)} requires a Kafka source: --from kafka://HOST:PORT/TOPIC, or one in lakelog.toml."
         )
     if needed and not named:
         raise InvalidRequest(

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from lakelog.api.append import append_prepared
 from lakelog.api.topic import Topic
@@ -30,9 +30,10 @@ from lakelog.model.records import build_lookup, build_schema
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.retry import MAX_ATTEMPTS, attempts
 from lakelog.model.spark_functions import F
+from lakelog.sources import kafka_compaction, offsets, secrets
 from lakelog.sources import kafka_reader as kafka
-from lakelog.sources import offsets, secrets
 from lakelog.sources.kafka_reader import Connection
+from lakelog.sources.kafka_resync import Resynced, resync
 from lakelog.sources.kafka_source import KafkaSource
 from lakelog.sources.offsets import OffsetBatch
 from lakelog.sources.protocol import ProgressCallback, build_batch, build_result, ignore_progress, try_append
@@ -54,6 +55,8 @@ class KafkaPosition:
         known: ``at`` without the partitions that the log has no record of yet.
         epoch: The log epoch in which the position is valid. A restore rewinds it.
         last: Offset and timestamp of the last consumed message by partition, from the ledger. Empty for a mirror.
+        fetched_ms: When ``ends`` were fetched.
+        caught_up_ms: The last time at which no message was unread, if the ledger records one.
     """
 
     connection: Connection
@@ -63,6 +66,8 @@ class KafkaPosition:
     known: Mapping[int, int]
     epoch: int
     last: offsets.LastMessages
+    fetched_ms: int
+    caught_up_ms: int | None
 
 
 def find_position(topic: Topic, source: KafkaSource) -> KafkaPosition:
@@ -83,6 +88,7 @@ def find_position(topic: Topic, source: KafkaSource) -> KafkaPosition:
     resolved = secrets.resolve_options(source.options, where)
     connection = Connection(source.bootstrap_servers, source.topic, resolved.options, resolved.secrets)
     decoding = Decoding.of(source.decode, f"{where}: decode")
+    fetched_ms = kafka_compaction.read_clock()
     ends = kafka.fetch_end_offsets(topic.spark, connection)
     epoch = read_log_end(topic.log).epoch
     entries = {} if source.mirror else ledger.read_entries(topic.log, source.identity)
@@ -103,7 +109,17 @@ def find_position(topic: Topic, source: KafkaSource) -> KafkaPosition:
         at = kafka.fetch_first_offsets(topic.spark, connection, unknown, ends)
         if not _record_start_offsets(topic, source, at, epoch):
             return find_position(topic, source)
-    return KafkaPosition(connection, decoding, {**at, **starts}, ends, at, epoch, offsets.find_last_messages(entries))
+    return KafkaPosition(
+        connection,
+        decoding,
+        at={**at, **starts},
+        ends=ends,
+        known=at,
+        epoch=epoch,
+        last=offsets.find_last_messages(entries),
+        fetched_ms=fetched_ms,
+        caught_up_ms=offsets.find_catch_up_time(entries),
+    )
 
 
 def _record_start_offsets(topic: Topic, source: KafkaSource, firsts: Mapping[int, int], epoch: int) -> bool:
@@ -168,12 +184,13 @@ def ingest(topic: Topic, source: KafkaSource, *, on_progress: ProgressCallback =
         on_progress: Called with (offsets done, total offsets) after each append.
 
     Raises:
-        Refused: Kafka deleted unread messages (SOURCE_TRUNCATED), or the topic was recreated (SOURCE_REPLACED).
+        Refused: Kafka deleted unread messages or tombstones (SOURCE_TRUNCATED), or the topic was recreated
+            (SOURCE_REPLACED).
         LakelogError: See `find_position` and `Topic.append`. Earlier appends stay in the log and are listed under
             ``taken`` in the error's details.
 
     Cost: `find_position`, plus one append per ``max_offsets``, staged in memory or on local disk. Detecting a recreated
-    topic takes one small Spark job per call and one per append.
+    topic takes one small Spark job per call and one per append. See also `find_risky_topics` and `resync`.
     """
     done: list[TakenBatch] = []
     conflicts = 0
@@ -181,8 +198,12 @@ def ingest(topic: Topic, source: KafkaSource, *, on_progress: ProgressCallback =
     at, known = position.at, position.known
     total, count = sum(position.ends[index] - offset for index, offset in at.items()), 0
     try:
-        if total:
-            _require_same_topic(topic, source, position)
+        last = _require_same_topic(topic, source, position) if total else {}
+        resynced = _check_tombstones(topic, source, position, last)
+        warnings = resynced.warnings
+        if resynced.deletes is not None:
+            notice = {f"Deleted the keys that {source} no longer has.": resynced.deletes.records}
+            done.append(replace(build_batch(["missing keys"], resynced.deletes), warnings=notice))
         while (step := offsets.plan_next_step(source, at, position.ends)) is not None:
             result = _append_step(topic, source, position, known, step)
             if result is None:
@@ -196,7 +217,8 @@ def ingest(topic: Topic, source: KafkaSource, *, on_progress: ProgressCallback =
                 position = find_position(topic, source)
                 at, known = position.at, position.known
                 continue
-            done.append(build_batch(step.names(source.topic), result))
+            done.append(build_batch(step.names(source.topic), replace(result, warnings=warnings | result.warnings)))
+            warnings = {}
             at = known = step.ends
             count += sum(end - first for first, end in step.spans.values())
             on_progress(min(count, total), total)
@@ -206,10 +228,11 @@ def ingest(topic: Topic, source: KafkaSource, *, on_progress: ProgressCallback =
         raise
 
 
-def _require_same_topic(topic: Topic, source: KafkaSource, position: KafkaPosition) -> None:
+def _require_same_topic(topic: Topic, source: KafkaSource, position: KafkaPosition) -> offsets.LastMessages:
     """Detect a recreated topic that has outgrown the read position, by reading the last consumed messages again.
 
     Spark does not expose Kafka's topic id. Messages that retention or compaction has removed cannot be compared.
+    Return the last consumed messages.
     """
     expected = position.last
     # A select may have replaced Kafka's timestamps.
@@ -222,6 +245,25 @@ def _require_same_topic(topic: Topic, source: KafkaSource, position: KafkaPositi
     spans = {index: (offset, offset + 1) for index, (offset, _) in expected.items()}
     actual = kafka.fetch_last_messages(topic.spark, position.connection, spans)
     offsets.require_same_messages(topic.name, source, expected, actual)
+    return expected
+
+
+def _check_tombstones(
+    topic: Topic, source: KafkaSource, position: KafkaPosition, last: offsets.LastMessages
+) -> Resynced:
+    """Compare the topic's keys with Kafka's on request, or if Kafka may have removed unread tombstones."""
+    connection, cleanup = position.connection, None
+    if not source.resync:
+        has_read = bool(last or position.caught_up_ms or (source.mirror and source.mapping.select))
+        if not has_read or source.missing_keys == "keep":
+            return Resynced()
+        ends = position.ends
+        unread = {(source.topic, index): (at, ends[index]) for index, at in position.at.items() if at < ends[index]}
+        since = {(source.topic, index): position.caught_up_ms or last.get(index, (0, 0))[1] for index in ends}
+        cleanup = kafka_compaction.find_risky_topics(topic.spark, connection, unread, since).get(source.topic)
+        if cleanup is None:
+            return Resynced()
+    return resync(topic, source, connection, position.decoding, cleanup)
 
 
 def _append_step(
@@ -234,7 +276,8 @@ def _append_step(
     else:
         tails = {index: (max(first, end - LAST_MESSAGE_WINDOW), end) for index, (first, end) in step.read.items()}
         last = kafka.fetch_last_messages(topic.spark, position.connection, tails)
-        token = SourceToken.of(source.identity, [offsets.build_ledger_entry(known, step, last)])
+        caught_up_ms = position.fetched_ms if step.ends == position.ends else None
+        token = SourceToken.of(source.identity, [offsets.build_ledger_entry(known, step, last, caught_up_ms)])
     span = step.read or {index: (end, end) for index, (_, end) in step.spans.items()}
     try:
         with kafka.translate_errors(position.connection):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import json
 import re
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import reduce
@@ -152,6 +153,21 @@ def read_topics(spark: SparkSession, connection: Connection, spans: TopicSpans) 
         return _build_reader(spark, connection, spans).load()
 
 
+def read_remaining(spark: SparkSession, connection: Connection, spans: TopicSpans) -> DataFrame:
+    """Do what `read_topics` does, but leave out the messages that the broker has deleted."""
+    with translate_errors(connection):
+        return _build_reader(spark, connection, spans).option("failOnDataLoss", "false").load()
+
+
+def count_messages(spark: SparkSession, connection: Connection, spans: TopicSpans) -> Counter[tuple[str, int]]:
+    """Count the messages that each range still has. Runs one Spark job."""
+    if not spans:
+        return Counter()
+    with translate_errors(connection):
+        groups = read_remaining(spark, connection, spans).groupBy("topic", "partition").count().collect()
+    return Counter({(topic, index): count for topic, index, count in groups})
+
+
 def _build_reader(spark: SparkSession, connection: Connection, spans: TopicSpans) -> DataFrameReader:
     by_topic: dict[str, dict[int, tuple[int, int]]] = {}
     for (topic, index), span in sorted(spans.items()):
@@ -181,7 +197,7 @@ def fetch_last_of_topics(
     if not spans:
         return {}
     with translate_errors(connection):
-        messages = _build_reader(spark, connection, spans).option("failOnDataLoss", "false").load()
+        messages = read_remaining(spark, connection, spans)
         return {(topic, index): (offset, ms) for topic, index, offset, ms in _collect_last(messages, "topic")}
 
 
@@ -259,7 +275,7 @@ def translate_message(text: str, connection: Connection) -> LakelogError | None:
         return NotReady(
             f"{connection}: Spark has no Kafka source. Nothing was written. Add"
             " org.apache.spark:spark-sql-kafka-0-10_2.13 for your Spark version to spark.jars.packages, or use"
-            " local_session(kafka=True)."
+            " local_session(kafka=True). In `lakelog shell`, list the source in lakelog.toml and start the shell again."
         )
     if UNKNOWN_TOPIC.search(text):
         return NotFound(

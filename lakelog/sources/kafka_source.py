@@ -32,11 +32,14 @@ class KafkaSource(Source):
         bootstrap_servers: Comma-separated ``HOST:PORT`` pairs.
         name: The source's name in the ledger. Defaults to ``topic``.
         mirror: Keep each message's partition, offset and timestamp.
-        decode: The formats of ``key`` and ``value`` (json, avro, debezium), and decoder options.
+        decode: The formats of ``key`` and ``value`` (json, avro, protobuf, debezium), and decoder options.
         options: Kafka client options, such as ``kafka.security.protocol``. Secrets are given by reference.
         starting_offsets: The lowest offset to read, by partition.
         max_offsets: The maximum number of offsets in one append.
         mapping: The ``select``, ``where`` and ``delete_when`` expressions to apply after decoding.
+        missing_keys: Whether to ``report``, ``delete`` or ``keep`` the keys that Kafka no longer has, if it may have
+            removed their tombstones before they were read.
+        resync: Look for such keys in any case, and delete them.
     """
 
     KIND: ClassVar[str] = "kafka"
@@ -47,6 +50,8 @@ class KafkaSource(Source):
         "options": dict,
         "starting_offsets": dict,
         "max_offsets": int,
+        "missing_keys": NonEmpty,
+        "resync": bool,
     }
     CONNECTORS: ClassVar[tuple[str, ...]] = ("kafka",)
 
@@ -59,6 +64,8 @@ class KafkaSource(Source):
     starting_offsets: Mapping[int, int] = field(default_factory=dict)
     max_offsets: int = 1_000_000
     mapping: RowMapping = RowMapping()
+    missing_keys: str = "report"
+    resync: bool = False
 
     @classmethod
     def parse(cls, settings: Mapping[str, Any], where: str, folder: Any) -> KafkaSource:
@@ -119,6 +126,11 @@ def _parse_settings(settings: Mapping[str, Any], where: str, folder: Any) -> Kaf
     if settings.get("max_offsets", 1) < 1:
         raise InvalidConfig(
             f"{where}.max_offsets must be at least 1, got {settings['max_offsets']}.", setting=f"{where}.max_offsets"
+        )
+    if settings.get("missing_keys", "report") not in ("report", "delete", "keep"):
+        raise InvalidConfig(
+            f"{where}.missing_keys must be report, delete or keep, got {settings['missing_keys']!r}.",
+            setting=f"{where}.missing_keys",
         )
     options = dict(flatten_table(settings.get("options", {})))
     for name, value in options.items():

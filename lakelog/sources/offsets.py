@@ -96,7 +96,9 @@ def require_same_messages(topic: str, source: KafkaSource, expected: LastMessage
 def _advise_reload(source: KafkaSource) -> str:
     if source.mirror:
         return "Mirror it into a new topic."
-    return "Give the source another name to read it from the beginning. Keys that it no longer contains stay live."
+    return (
+        "Give the source another name to read it from the beginning. --resync deletes the keys that it no longer has."
+    )
 
 
 def validate_start_offsets(topic: str, source: KafkaSource, starts: Offsets, ends: Offsets) -> None:
@@ -157,11 +159,13 @@ def build_start_step(firsts: Offsets) -> OffsetBatch:
     return OffsetBatch({index: (first, first) for index, first in firsts.items()}, {}, firsts)
 
 
-def build_ledger_entry(known: Offsets, step: OffsetBatch, last: LastMessages | None = None) -> LedgerEntry:
+def build_ledger_entry(
+    known: Offsets, step: OffsetBatch, last: LastMessages | None = None, caught_up_ms: int | None = None
+) -> LedgerEntry:
     """Build the ledger entry of a step. It is named after the previous position, so only one step can follow that.
 
     The entry stores the new position (``to``), the start offsets of new partitions (``from``), and the last message
-    read from each partition (``last``).
+    read from each partition (``last``). If the step reaches the end offsets, it stores when those were fetched.
     """
     name = ",".join(f"{index}:{offset}" for index, offset in sorted(known.items())) or "start"
     details: dict[str, Any] = {
@@ -170,6 +174,8 @@ def build_ledger_entry(known: Offsets, step: OffsetBatch, last: LastMessages | N
     }
     if last:
         details["last"] = {str(index): list(message) for index, message in sorted(last.items())}
+    if caught_up_ms is not None:
+        details["caught_up_ms"] = caught_up_ms
     return LedgerEntry(name, 0, "", more=details)
 
 
@@ -177,6 +183,12 @@ def find_last_messages(entries: Mapping[str, LedgerEntry]) -> LastMessages:
     """Return the last consumed message of each partition for which the ledger records one."""
     messages = [item for stored in entries.values() for item in (stored.more or {}).get("last", {}).items()]
     return {int(index): (offset, timestamp) for index, (offset, timestamp) in sorted(messages)}
+
+
+def find_catch_up_time(entries: Mapping[str, LedgerEntry]) -> int | None:
+    """Return the last time at which no message was unread, if the ledger records one."""
+    times = [(stored.more or {}).get("caught_up_ms") for stored in entries.values()]
+    return max(filter(None, times), default=None)
 
 
 def find_original_starts(withdrawn: Iterable[Mapping[str, Any]]) -> dict[int, int]:

@@ -11,16 +11,16 @@ import pytest
 
 from lakelog import Lake
 from lakelog.cli import shell as shell_module
+from lakelog.cli.console.context import CommandContext
 from lakelog.cli.main import main
 from lakelog.cli.shell import Shell
 from lakelog.cli.statements import split_first_statement, split_statements
+from lakelog.job.interrupt import Signals
 from tests.cli.processes import empty
 from tests.conftest import NOON, CliResult
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
-
-    from lakelog.job.interrupt import Signals
 
 VERBS = {"append": [], "sql": [], "erase": [], "explain": [], "status": [], "latest": [], "topic": ["list", "describe"]}
 
@@ -381,3 +381,10 @@ def test_row_limit_advice_works(cli: Callable[..., CliResult], tmp_path: Path) -
     assert truncated.err == 'Showing the first 100 rows. For more, use: sql "QUERY" --limit N.\n'
     complete = cli(f"--root {tmp_path}/lake shell", stdin='sql "FROM range(500)" --limit 150\n')
     assert (complete.out.split()[-1], complete.err) == ("149", "")
+
+
+def test_session_can_read_the_configured_kafka_sources(tmp_path: Path) -> None:
+    config = tmp_path / "lakelog.toml"
+    config.write_text('[[topics.orders.sources]]\nkafka = "orders"\nbootstrap_servers = "127.0.0.1:9092"\n')
+    assert CommandContext(config=str(config), signals=Signals(ends_session=False)).settings().kafka
+    assert not CommandContext(config=str(config)).settings().kafka

@@ -36,6 +36,7 @@ CLASSIC = {
     ("storage.stopping", "sparkContext"),
     ("storage.stopping", "_jvm"),
     ("storage.session", "_jvm"),
+    ("sources.kafka_compaction", "_jvm"),
     ("storage.class_path", "_jvm"),
     ("storage.session", "_jsparkSession"),
     ("storage.object_store", "sparkContext"),

@@ -98,7 +98,9 @@ class CommandContext:
         """Load the settings. The command line overrides the environment, which overrides lakelog.toml."""
         from lakelog.job.settings import load
 
-        return load(root=self.root, config=self.config)
+        settings = load(root=self.root, config=self.config)
+        # The shell's first command starts the session in which all later ones read their sources.
+        return settings if self.signals.ends_session else settings.with_sources(settings.list_all_sources())
 
     def lake(
         self,

@@ -23,7 +23,7 @@ from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.hints import compare_hint
 from lakelog.model.spark_functions import F
-from lakelog.sources import kafka_reader, secrets
+from lakelog.sources import kafka_compaction, kafka_reader, secrets
 from lakelog.sources.databases.chunks import Chunk
 from lakelog.sources.databases.feed import Feed, Share
 from lakelog.sources.databases.file_feed import NAMELESS_TOMBSTONES
@@ -78,6 +78,7 @@ class KafkaFeed(Feed[KafkaDemand]):
         self._ends = {(topic, index): end for topic, offsets in ends.items() for index, end in offsets.items()}
         self._add_partitions(ends)
         self._require_same_topics()
+        self._warn_of_lost_tombstones()
         # The ranges of the current chunk, and the log start of the partitions that have lost wanted messages.
         self._spans: Spans = {}
         self._floors: dict[Partition, int] = {}
@@ -114,6 +115,18 @@ class KafkaFeed(Feed[KafkaDemand]):
                     f" another cluster. Nothing was written. {RELOAD_ADVICE}",
                     name="SOURCE_REPLACED",
                 )
+
+    def _warn_of_lost_tombstones(self) -> None:
+        """Warn if compaction may have removed deletes that were not scanned. Only the database can tell which."""
+        scanned = {partition: state for partition in self._ends if (state := self._get(partition))["last"]}
+        spans = {partition: (state["end"], self._ends[partition]) for partition, state in scanned.items()}
+        unread = {partition: (first, end) for partition, (first, end) in spans.items() if first < end}
+        since = {partition: state["last"][1] for partition, state in scanned.items()}
+        if risky := kafka_compaction.find_risky_topics(self._spark, self._connection, unread, since):
+            self._warn(
+                f"{self._source}: Kafka may have removed deletes from {', '.join(risky)} before they were loaded"
+                f" (delete.retention.ms). Delete such rows with {compare_hint(None, 'repair')}, and run more often."
+            )
 
     @property
     def has_unscanned(self) -> bool:

@@ -72,5 +72,5 @@ def test_job_and_toml_take_the_options_of_the_cli() -> None:
 
 
 def test_every_input_option_is_a_keyword_of_append() -> None:
-    assert set(INPUT_OPTIONS) - set(inspect.signature(Topic.append).parameters) == {"mirror"}
+    assert set(INPUT_OPTIONS) - set(inspect.signature(Topic.append).parameters) == {"mirror", "resync"}
     assert set(FILE_OPTIONS) <= set(inspect.signature(Topic.load).parameters)

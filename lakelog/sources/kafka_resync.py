@@ -1,0 +1,121 @@
+"""Find the live keys of a topic that its Kafka source no longer has, and report or delete them.
+
+This happens before the new messages are appended. If the run fails, the next one therefore checks again.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from lakelog.api.sync import sync_rows
+from lakelog.errors import InvalidRequest, Refused
+from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_errors
+from lakelog.ingest.inputs.tabular import TabularInput
+from lakelog.ingest.messages.kafka import KafkaRecords
+from lakelog.ingest.request import Request
+from lakelog.ingest.staging import hazards
+from lakelog.latest.fresh import read_fresh_rows, read_topic_state
+from lakelog.log import ledger
+from lakelog.model.mapping import RowMapping
+from lakelog.model.records import build_schema
+from lakelog.model.results import Appended
+from lakelog.model.text import format_count
+from lakelog.sources import kafka_reader
+from lakelog.sources.kafka_compaction import Cleanup
+from lakelog.storage import frames, tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+    from lakelog.api.topic import Topic
+    from lakelog.ingest.messages.decoding import Decoding
+    from lakelog.sources.kafka_reader import Connection
+    from lakelog.sources.kafka_source import KafkaSource
+
+
+@dataclass(frozen=True)
+class Resynced:
+    """The append that deleted the missing keys, or the warnings about those that stay."""
+
+    deletes: Appended | None = None
+    warnings: dict[str, int] = field(default_factory=dict)
+
+
+def resync(
+    topic: Topic, source: KafkaSource, connection: Connection, decoding: Decoding, cleanup: Cleanup | None
+) -> Resynced:
+    """Compare the topic's live keys with Kafka's, and delete or report the missing ones as the source's settings say.
+
+    ``cleanup`` has the Kafka topic's settings if it may have lost tombstones.
+
+    Raises:
+        Refused: Keys are missing, and lost tombstones are the likely cause (SOURCE_TRUNCATED).
+        InvalidRequest: Keys are missing and the topic rejects hazards, or a mirror is to delete them.
+
+    Cost: The whole Kafka topic is read and decoded, and joined with the keys of the latest table.
+    """
+    deletes = source.resync or source.missing_keys == "delete"
+    if deletes and source.mirror:
+        raise InvalidRequest(
+            f"{topic.name}: a mirror has only the offsets of {source}, so it cannot delete missing keys. Nothing was"
+            " written. Mirror the source into a new topic."
+        )
+    missing = _find_missing_rows(topic, source, connection, decoding)
+    with kafka_reader.translate_errors(connection), translate_mapping_errors(source.mapping):
+        count = missing.count()
+    if not count:
+        return Resynced()
+    if deletes:
+        return Resynced(deletes=_delete_rows(topic, missing))
+    problem = (
+        f"{source} no longer has {format_count(count, 'key')} that the topic has. Kafka may have removed their"
+        " tombstones before they were read (delete.retention.ms)."
+    )
+    remedy = f'Delete these keys with `lakelog append {topic.name} --resync`, or set missing_keys = "delete" or "keep"'
+    if source.mirror:
+        remedy = 'Mirror the source into a new topic, or set missing_keys = "keep"'
+    remedy += " on the source."
+    # Keys also go missing through retention, and another source may have written them.
+    is_only_compacted = cleanup is not None and cleanup.policy == "compact"
+    if is_only_compacted and ledger.list_sources(topic.log) == [source.identity]:
+        raise Refused(
+            f"{topic.name}: {problem} Nothing was written. {remedy}",
+            name="SOURCE_TRUNCATED",
+            source=str(source),
+            count=count,
+        )
+    warning = f"{problem} Retention or another writer can be the cause too. {remedy}"
+    return Resynced(warnings=hazards.apply_policy(topic.config, {warning: 0}))
+
+
+def _find_missing_rows(topic: Topic, source: KafkaSource, connection: Connection, decoding: Decoding) -> DataFrame:
+    """Return the ``partition`` and ``offset`` of each live row whose key is in no message, not even a tombstone."""
+    # The rows are pinned first, so that Kafka is read at least as far as any of them came from.
+    rows = read_fresh_rows(topic.log, read_topic_state(topic.log)).filter("NOT tombstone AND key IS NOT NULL")
+    ends = kafka_reader.fetch_end_offsets(topic.spark, connection)
+    spans = {(connection.topic, index): (kafka_reader.EARLIEST, end) for index, end in ends.items() if end}
+    if spans:
+        with kafka_reader.translate_errors(connection), translate_mapping_errors(source.mapping):
+            messages = kafka_reader.read_remaining(topic.spark, connection, spans)
+            keys = _decode(topic, KafkaRecords(messages, decoding, partial=source.mapping.partial), source.mapping)
+        rows = rows.join(keys.rows.select("key"), "key", "left_anti")
+    return frames.checkpoint_lazily(rows.select("partition", "offset"))
+
+
+def _decode(topic: Topic, messages: KafkaRecords, mapping: RowMapping) -> Request:
+    with tables.translate_errors(topic.name), tables.translate_input_errors():
+        mapped: KafkaRecords | TabularInput = messages
+        if mapping.transforms:
+            mapped = apply_mapping(messages, mapping, topic.types, raw=False, ignore_unknown=True)
+        return mapped.request(topic.types, ignore_unknown=True)
+
+
+def _delete_rows(topic: Topic, missing: DataFrame) -> Appended | None:
+    """Sync the missing rows with an empty dump. A key that has changed since has another offset, and stays."""
+    empty = topic.spark.createDataFrame([], build_schema(key=topic.types.key, value=topic.types.value))
+
+    def narrow(dump: Request, current: DataFrame) -> tuple[Request, DataFrame]:
+        return dump, current.join(missing, ["partition", "offset"], "left_semi")
+
+    return sync_rows(topic._context, empty, RowMapping(), narrow=narrow, skip_if_equal=True)[0]
