@@ -2,7 +2,7 @@
 
 The first load compares ``lakelog replicate`` with Spark's JDBC read and a Delta write. Each is a new process with a
 2 GB driver, and the server's CPU time is left out of both. The second part loads the same change events from one
-directory and from a directory per table, in one session.
+directory and from a directory per table, in one session. The third follows a small and a large table through a slot.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from tests.databases.servers import PostgreSQL
 from tests.ingest.debezium.streams import postgresql
 
 TABLES, EVENTS_PER_TABLE = 20, 5_000
+DELETION_VECTORS = "delta.enableDeletionVectors = true"
 ORDERS = """
 CREATE TABLE orders (
     id bigint PRIMARY KEY, customer text, status text, qty int, amount numeric(12, 2), ordered_on date,
@@ -113,10 +114,49 @@ def measure_streams(work: Path, repeats: int) -> None:
     show(f"{TABLES * EVENTS_PER_TABLE:,} change events", lines)
 
 
+def time_run(lake: Lake, toml: Path, changes: int) -> tuple[float, float]:
+    """Return the CPU and wall seconds of a run that must load, merge and publish this many changes."""
+    metrics = {}
+    with measure_block(toml.parent / "unmeasured", metrics):
+        (run,) = lake.run(toml)
+    if run.counts["appended"] != changes or run.counts["published"] != changes:
+        raise SystemExit(f"Expected {changes} changes, but the run reported {run.counts}.")
+    return metrics["cpu_s"], metrics["wall_s"]
+
+
+def measure_slot(work: Path, rows: int, repeats: int) -> None:
+    """Update the 1,000 newest rows of a table, or 1,000 scattered ones, and then all rows in one transaction."""
+    spark, lines, bases = local_session(), [], {}
+    for size in (100_000, rows):
+        with PostgreSQL() as server:
+            server.execute(ORDERS.format(rows=size))
+            toml, lake = work / f"slot{len(lines)}.toml", Lake(spark, work / f"slot{len(lines)}")
+            toml.write_text(f'[databases.shop]\njdbc = "{server.url}"\nuser = "cdc"\nslot = "lakelog"\n')
+            lake.run(toml)
+            spark.sql(f"ALTER TABLE delta.`{lake.root}/orders/published` SET TBLPROPERTIES ({DELETION_VECTORS})")
+            for name, chosen in {"newest": f"id > {size - 1000}", "scattered": f"id % {size // 1000} = 0"}.items():
+                samples = []
+                for _ in range(repeats + 1):
+                    server.execute(f"UPDATE orders SET qty = qty + 1 WHERE {chosen}")
+                    samples.append(time_run(lake, toml, 1000))
+                lines.append(summarize(f"1,000 {name} rows of {size:,}", samples[1:], bases.get(name)))
+                bases.setdefault(name, lines[-1])
+            if size == rows:
+                count = min(size, 1_000_000)
+                server.execute(f"UPDATE orders SET qty = qty + 1 WHERE id <= {count}")
+                cpu, wall = time_run(lake, toml, count)
+                lines.append(
+                    Line(f"One transaction of {count:,} rows", cpu, wall, more=f"{count / wall:,.0f} a second")
+                )
+    show("A warm run through a slot", lines)
+
+
 def main(rows: int, repeats: int, cases: list[str]) -> None:
-    """Measure the cases ``first`` and ``streams``."""
+    """Measure the cases ``first``, ``streams`` and ``slot``."""
     with tempfile.TemporaryDirectory(prefix="lakelog-bench-") as temporary:
         if "first" in cases:
             measure_first_load(Path(temporary), rows, repeats)
         if "streams" in cases:
             measure_streams(Path(temporary), repeats)
+        if "slot" in cases:
+            measure_slot(Path(temporary), rows, repeats)

@@ -38,11 +38,30 @@ default below. Unknown names are rejected. The lake's location, Spark and source
 [`lakelog.toml`](lakelog-toml.md) instead.
 
 ```sh
-lakelog topic configure orders --config segment.ms=86400000
+lakelog topic configure orders segment.ms=86400000
 lakelog topic configure orders --unset segment.ms
-lakelog lake configure --config log.roll.ms=86400000   # the default for all topics
-lakelog topic describe orders                          # each value and its origin
+lakelog lake configure log.roll.ms=86400000   # the default for all topics
+lakelog topic describe orders                 # each value and its origin
 ```"""
+# The sections of the settings reference, each with the beginnings of its settings' names. The first match applies.
+SETTING_GROUPS = {
+    "Common settings": ("publish.table", "unknown.columns", "deletion.vectors", "history.keep", "max.staleness.ms"),
+    "Ordering and deletes": ("compaction.", "tombstone."),
+    "Loading": ("input.", "sync.", "adopt.", "check.", "producer.", "max.message.", "message.", "replica."),
+    "Data quality": ("quality.",),
+    "Runs and publishing": ("merge.", "maintenance.", "run.", "publish."),
+    "Snapshots": ("snapshot.", "max.snapshot.", "max.record."),
+    "Compaction and retention": (
+        "segment.",
+        "cleanup.",
+        "delete.",
+        "min.",
+        "max.compaction.",
+        "retention.",
+        "offsets.",
+    ),
+    "Storage": ("",),
+}
 
 
 def format_text(text: str) -> str:
@@ -123,16 +142,18 @@ def render_jobs() -> Iterator[str]:
 
 def render_settings() -> Iterator[str]:
     """Yield the paragraphs of the topic settings reference."""
-    rows = []
+    rows: dict[str, list[Sequence[str]]] = {title: [] for title in SETTING_GROUPS}
     for setting in SETTINGS.values():
         default = str(setting.default).lower() if isinstance(setting.default, bool) else str(setting.default)
         renamed = setting.broker and setting.broker != setting.name
         lake_name = "None; fixed at creation" if setting.fixed else f"`{setting.broker}`" if renamed else "Same"
-        rows.append(
+        title = next(title for title, starts in SETTING_GROUPS.items() if setting.name.startswith(starts))
+        rows[title].append(
             (f"`{setting.name}`", f"`{default}`" if default else "Unset", format_text(setting.description), lake_name)
         )
     yield from ("# Topic settings", NOTICE, SETTINGS_INTRO)
-    yield format_table(("Setting", "Default", "Description", "Lake-wide name"), rows)
+    for title, members in rows.items():
+        yield from (f"## {title}", format_table(("Setting", "Default", "Description", "Lake-wide name"), members))
 
 
 def format_code(code: str) -> str:

@@ -136,9 +136,6 @@ def build_section(
         types, warnings = _derive_types(spark, sample, keys, order, source)
         if "kafka" in source:
             source |= _describe_messages(sample, keys, source)
-    if order and "kafka" in source:
-        # A Kafka tombstone has no value, and so no version. It would lose to every other record.
-        settings["tombstone.unversioned"] = "win_by_offset"
     content = {**types, "order_by": order[0] if len(order) == 1 else order, "settings": settings, "sources": [source]}
     return Section({name: value for name, value in content.items() if value}, warnings)
 
