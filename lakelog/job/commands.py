@@ -99,7 +99,9 @@ def _run(args: Namespace, signals: Signals) -> Outcome:
         def watch(self, engines: Engines, topic: str) -> Watcher:
             @contextlib.contextmanager
             def during(step: str) -> Iterator[ProgressCallback]:
-                with print_activity(f"{topic}: {step}: running", lambda: engines.started and engines.started.spark):
+                with print_activity(
+                    f"{topic}: {step}: running", lambda: None if engines.started is None else engines.started.spark
+                ):
                     yield lambda done, total: None
 
             return replace(QUIET, during=during)

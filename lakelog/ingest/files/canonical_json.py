@@ -162,7 +162,7 @@ def build_arrow_type(shape: Shape, *, times_as_text: bool = False) -> pyarrow.Da
     if isinstance(shape, list):
         return pyarrow.list_(build_arrow_type(shape[0], times_as_text=times_as_text))
     is_text = times_as_text and shape in TIME_TYPES
-    return canonical.to_arrow_type("string" if is_text else NARROWED_TYPES.get(shape, shape))
+    return canonical.to_arrow_type("string" if is_text else NARROWED_TYPES.get(shape) or shape)
 
 
 def convert_batches(

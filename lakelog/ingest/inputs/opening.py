@@ -349,11 +349,11 @@ def _open_csv(
     frame, layout, uris = csv_files.read_csv(
         spark, paths, settings, {source: types[targets[source]] for source in targets}
     )
-    names = layout.names
+    names, columns = layout.names, set(frame.columns)
     parsed = {
         PARSED + targets[fold_name(name)]: F.expr(f"named_struct('text', c{index}, 'value', v{index})")
         for index, name in enumerate(names)
-        if f"v{index}" in frame.columns
+        if f"v{index}" in columns
     }
     rows = frame.select(
         F.col("src").alias(SRC),
