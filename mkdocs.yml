@@ -56,6 +56,7 @@ nav:
   - Deploy:
       - guides/platforms.md
       - guides/scheduling.md
+      - guides/recipes.md
       - guides/sizing.md
       - guides/clusters.md
       - guides/databricks.md
