@@ -27,10 +27,9 @@ from lakelog.job.engines import Engines
 from lakelog.job.interrupt import Interrupted, Signals
 from lakelog.job.lease import LEASE_MS, Lease
 from lakelog.job.provenance import get_versions, has_versions, hash_configuration, read_topic_state
-from lakelog.job.steps import MAX_IDLE_MS, NO_LOOKUP, STEPS, RunContext, StepResult
+from lakelog.job.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext, StepResult
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, Result, Run, Step
-from lakelog.model.text import choose_hint
 from lakelog.publishing import state as publishing
 from lakelog.sources.configured import Lookup
 from lakelog.sources.protocol import ProgressCallback, Source
@@ -63,11 +62,19 @@ QUIET = Watcher(_ignore_progress, lambda step: None)
 
 @dataclass(frozen=True)
 class RunRequest:
-    """One topic's run. See `run` for the other fields.
+    """One topic's run.
 
     Attributes:
-        run: Its id.
-        lease: A lease that it already holds.
+        name: The topic's name.
+        sources: The sources to append from.
+        lookup: Where ``sources`` were looked up. The run fails if the topic is not configured there but has been
+            loaded from sources before.
+        watcher: Progress callbacks.
+        as_error: Converts whatever ended the run to a `LakelogError`.
+        wait_ms: How long to wait for another run of the topic before failing with RUN_IN_PROGRESS.
+        lease_ms: How long this run blocks others if it disappears without releasing its lease.
+        run: The run's id.
+        lease: A lease that the run already holds.
         audited: A version of the latest table that has passed its audit, and needs no other.
     """
 
@@ -98,51 +105,6 @@ class _RunState:
     lease: Lease | None = None
 
 
-def run(
-    lake: Lake,
-    name: str,
-    sources: Sequence[Source] = (),
-    *,
-    watcher: Watcher = QUIET,
-    signals: Signals | None = None,
-    as_error: Callable[[BaseException], LakelogError] | None = None,
-    report: str | PathLike[str] | None = None,
-    metrics: str | PathLike[str] | None = None,
-    wait_ms: int = 0,
-    lease_ms: int = LEASE_MS,
-    lookup: Lookup = NO_LOOKUP,
-) -> Run:
-    """Run the steps that are due for a topic.
-
-    Args:
-        lake: The lake.
-        name: The topic name.
-        sources: The sources to append from.
-        watcher: Progress callbacks.
-        signals: The signal state of the process. A signal after the last step does not change the outcome.
-        as_error: Converts whatever ended the run to a `LakelogError`. Defaults to `Signals.as_error`.
-        report: A file for the JSON report.
-        metrics: A file for Prometheus metrics.
-        wait_ms: How long to wait for another run of the topic before failing with RUN_IN_PROGRESS.
-        lease_ms: How long this run blocks others if it disappears without releasing its lease.
-        lookup: Where ``sources`` were looked up. The run fails if the topic is not configured there but has been
-            loaded from sources before.
-
-    Returns:
-        The report, even if the run failed or was interrupted. See its ``outcome``, ``exit_code`` and ``error``.
-
-    Raises:
-        InvalidRequest: An output file is not writable. No step was run.
-    """
-    report_files.require_writable(choose_hint("The report file", "--report"), report)
-    report_files.require_writable(choose_hint("The metrics file", "--metrics-file"), metrics)
-    engines, signals = Engines.of(lake), signals or Signals()
-    request = RunRequest(name, sources, lookup, watcher, as_error or signals.as_error, wait_ms, lease_ms)
-    (result,) = record(engines, [execute(engines, request, signals)], signals)
-    write_files(result, [result], report, metrics)
-    return result
-
-
 def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: bool = True) -> Run:
     """Run a topic's steps and return the report, which is not recorded yet.
 
@@ -162,7 +124,7 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
         error = request.as_error(caught)
     work, after, published = state.work, {}, None
     if work is not None and not signals.session_ended():
-        after = state.before if work.is_unchanged and error is None else _read_state(work)
+        after = state.before if work.is_idle and error is None else _read_state(work)
         published = _read_published(work)
     outcome = DONE if error is None else INTERRUPTED if error.name == "INTERRUPTED" else FAILED
     result = Run(
@@ -212,33 +174,6 @@ def record(engines: Engines, results: Sequence[Run], signals: Signals) -> list[R
     return [replace(result, recorded=recorded) for result in results]
 
 
-def report_failed_start(
-    root: str,
-    name: str,
-    error: LakelogError,
-    *,
-    clock: Callable[[], int],
-    report: str | PathLike[str] | None = None,
-    metrics: str | PathLike[str] | None = None,
-) -> Run:
-    """Report a run that could not start because of an unreadable lake, invalid settings or an early signal.
-
-    The run is also added to the runs table if delta-rs can write to it.
-
-    Args:
-        root: The lake root, or an empty string if it is unknown.
-        name: The topic name.
-        error: Why the run could not start.
-        clock: Returns the time in epoch milliseconds.
-        report: A file for the JSON report.
-        metrics: A file for Prometheus metrics.
-    """
-    result = build_unstarted(root, name, error, clock())
-    result = replace(result, recorded=runs.record(result.root, [result], None))
-    write_files(result, [result], report, metrics)
-    return result
-
-
 def build_unstarted(root: str, name: str, error: LakelogError, now: int, run_id: str | None = None) -> Run:
     """Build the report of a run that ended before its first step."""
     return Run(
@@ -274,12 +209,15 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     state.work = work
     work.audited = request.audited
     state.configuration = work.inspect(lambda topic: hash_configuration(topic, request.sources))
-    _take_over(work, state.lease, state.configuration)
-    state.before = work.previous["after"] if work.is_unchanged else _read_state(work)
-    for step, run_step in STEPS.items():
+    _load_previous_schedule(work, state.lease)
+    work.is_idle = _is_still_idle(work, state.configuration)
+    state.before = work.previous["after"] if work.is_idle else _read_state(work)
+    for step in STEPS:
         if signals.received is not None:
             raise Interrupted(signals.received)
-        state.step, start_time = step, time.monotonic()
+        state.step = step
+        run_step = IDLE_STEPS.get(step, STEPS[step]) if work.is_idle else STEPS[step]
+        start_time = time.monotonic()
         result: StepResult | None = StepResult(FAILED)
         try:
             state.lease = lease.renew_if_due(lake, state.lease, lease_ms=lease_ms)
@@ -292,7 +230,7 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
         finally:
             if result is not None:
                 # An audit only reads the topic's tables.
-                work.is_unchanged &= result.outcome in (NOTHING, SKIPPED) or step == "check"
+                work.is_idle &= result.outcome in (NOTHING, SKIPPED) or step == "check"
                 state.counts.update({kind: number for kind, number in result.counts.items() if number})
                 state.octets.update(result.octets)
                 seconds = round(time.monotonic() - start_time, 3)
@@ -318,12 +256,12 @@ def _open_topic(engines: Engines, request: RunRequest) -> RunContext:
 def _read_state(work: RunContext) -> dict[str, Any]:
     """Return the topic's table versions and offsets, or an empty dict. This never starts Spark."""
     state = read_topic_state(work.reader)
-    return state or (read_topic_state(work.topic) if "topic" in vars(work) else {})
+    return state or ({} if work.started is None else read_topic_state(work.started))
 
 
 def _read_published(work: RunContext) -> dict[str, Any] | None:
     """Return the published table's lag, which matters most after a failed audit. This never starts Spark."""
-    topic = work.topic if "topic" in vars(work) else work.reader
+    topic = work.started or work.reader
     try:
         status = publishing.read_status(topic.log, now=topic.clock())
     except Exception as error:
@@ -332,15 +270,21 @@ def _read_published(work: RunContext) -> dict[str, Any] | None:
     return None if status is None else status.to_dict()
 
 
-def _take_over(work: RunContext, held: Lease, configuration: str) -> None:
-    """Take over what the previous run passed on, and decide whether its findings still hold."""
-    work.previous, now = held.report, work.reader.clock()
+def _load_previous_schedule(work: RunContext, held: Lease) -> None:
+    """Load the previous run's report, and from it when the topic was last maintained."""
+    work.previous = held.report
     earlier = work.previous.get("schedule") or {}
     # A new topic needs no maintenance yet. After a run that left no record of it, maintenance is due.
-    work.schedule = {"maintained_at": now if held.number == 1 else 0}
+    work.schedule = {"maintained_at": work.reader.clock() if held.number == 1 else 0}
     work.schedule |= {name: earlier[name] for name in ("maintained_at", "compacted_version") if name in earlier}
-    work.is_unchanged = (
-        now < earlier.get("idle_until", 0) <= now + MAX_IDLE_MS
+
+
+def _is_still_idle(work: RunContext, configuration: str) -> bool:
+    """Return whether the previous run left nothing to do, and neither the tables nor the settings have changed."""
+    now = work.reader.clock()
+    idle_until = (work.previous.get("schedule") or {}).get("idle_until", 0)
+    return (
+        now < idle_until <= now + MAX_IDLE_MS
         and work.previous["configuration"] == configuration
         and has_versions(work.reader, work.previous["after"])
     )

@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api.lake import Lake
 from lakelog.errors import UNSUPPORTED_FEATURE, ExpectedOffsetMismatch, LakelogError, NotFound
 from lakelog.job.interrupt import Interrupted
-from lakelog.job.run import run
+from lakelog.job.settings import Settings
+from lakelog.job.start import RunOptions, list_runs, start_run
 from lakelog.maintenance.erasure.receipt import RESTRICTED_REMEDY
 from lakelog.model.checks import Check
 from lakelog.model.config import SETTINGS
@@ -234,7 +235,7 @@ class SelfTest:
 
     def run_job(self) -> str:
         """Merge the changes in a scheduled run."""
-        report = run(self.lake, self.name)
+        (report,) = list_runs(start_run(Settings, RunOptions(self.name), lake=self.lake))
         if report.error and report.error["error"] == Interrupted.name:
             raise KeyboardInterrupt
         if report.error:

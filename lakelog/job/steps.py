@@ -1,7 +1,7 @@
 """The steps of a run. Each one decides whether it has work to do, and is safe to repeat.
 
-A step starts Spark when it first uses `RunContext.topic`. Before that, it can rule out work in two ways: from the
-previous run's report if the topic `is_unchanged`, or with a check that it passes to `RunContext.inspect`.
+A step calls `RunContext.start_spark` once it has work. Before that, it can rule out work with a check that it passes to
+`RunContext.inspect`. While the topic is idle, `IDLE_STEPS` answer from the previous run's report instead.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from functools import cached_property
 from typing import Any, TypeVar
 
 from lakelog.api import cleaning, publishing, snapshots
@@ -53,6 +52,10 @@ class StepResult:
     octets: Mapping[str, int] = field(default_factory=dict)
 
 
+NO_AUTOMATIC_SNAPSHOTS = StepResult(SKIPPED, why="automatic snapshots are off (max.snapshot.interval.ms)")
+NO_SNAPSHOT_MISSED = StepResult(NOTHING, why="nothing was merged, and none was due")
+
+
 @dataclass
 class RunContext:
     """The inputs of a run, and the state that its steps share.
@@ -61,10 +64,12 @@ class RunContext:
         reader: The topic, without a Spark session if the lake allows it.
         open_with_spark: Starts Spark and opens the topic on it. None if ``reader`` has a session.
         previous: The report of the topic's previous run, or an empty dict.
-        is_unchanged: Whether that run left nothing to do, and neither the tables nor the settings have changed since.
+        is_idle: Whether that run left nothing to do, and neither the tables nor the settings have changed since. It is
+            decided before the first step, and ends with the first step that does any work.
         schedule: What this run passes on to the next; see `Run.schedule`.
         checked: The versions of bronze and silver at which nothing was left to merge or clean.
         audited: The version of the latest table that this run audited, or the previous cycle of a continuous run.
+        started: The topic on Spark, or None if no step has needed it yet.
     """
 
     reader: Topic
@@ -72,16 +77,18 @@ class RunContext:
     lookup: Lookup = NO_LOOKUP
     open_with_spark: Callable[[], Topic] | None = None
     previous: Mapping[str, Any] = field(default_factory=dict)
-    is_unchanged: bool = False
+    is_idle: bool = False
     schedule: dict[str, Any] = field(default_factory=dict)
     checked: tuple[int, int | None] | None = None
     audited: int | None = None
     merged: Merged | None = None
+    started: Topic | None = None
 
-    @cached_property
-    def topic(self) -> Topic:
-        """The topic on Spark, which this starts if necessary."""
-        return self.reader if self.open_with_spark is None else self.open_with_spark()
+    def start_spark(self) -> Topic:
+        """Return the topic on Spark, and start Spark if this is the first call."""
+        if self.started is None:
+            self.started = self.reader if self.open_with_spark is None else self.open_with_spark()
+        return self.started
 
     def inspect(self, check: Callable[[Topic], T]) -> T:
         """Call a function that only reads metadata, on Spark only if delta-rs cannot read the tables."""
@@ -96,7 +103,7 @@ class RunContext:
             if self.open_with_spark is None or not is_unreadable:
                 raise
             logging.getLogger("lakelog").debug("%s: reading through Spark: %s", self.reader.name, error)
-        return check(self.topic)
+        return check(self.start_spark())
 
     def recall(self, step: str) -> Mapping[str, Any]:
         """Return a step of the previous run, or an empty dict."""
@@ -110,13 +117,14 @@ def append(work: RunContext, on_progress: ProgressCallback) -> StepResult:
         return StepResult(SKIPPED, why="the topic has no sources")
     # Take the digest first, so that it cannot cover anything that arrives too late for this run.
     work.schedule["sources"] = digest = _digest_sources(work)
-    if work.is_unchanged and digest is not None and digest == work.previous["schedule"].get("sources"):
+    if work.is_idle and digest is not None and digest == work.previous["schedule"].get("sources"):
         return _build_append_result([_clear(source) for source in work.recall("append")["report"]["sources"]], None)
     if work.open_with_spark is not None and (idle := _report_if_idle(work)) is not None:
         return _build_append_result(idle, None)
     error: LakelogError | None = None
     try:
-        reports = [source.to_dict() for source in append_from(work.topic, work.sources, on_progress=on_progress)]
+        taken = append_from(work.start_spark(), work.sources, on_progress=on_progress)
+        reports = [source.to_dict() for source in taken]
     except LakelogError as caught:
         # Batches appended before the error stay in the log, so report them.
         error, last = caught, caught.details.get("taken")
@@ -172,13 +180,10 @@ def _build_append_result(reports: Sequence[Mapping[str, Any]], error: LakelogErr
 
 def merge(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     """Merge all unmerged records, including those that others appended."""
-    if work.is_unchanged:
-        ends = {int(index): end for index, end in work.previous["after"]["ends"].items()}
-        merged = Merged(work.reader.name, None, ends, ends)
-    elif work.open_with_spark is None:
-        merged = work.topic.merge()
+    if work.open_with_spark is None:
+        merged = work.start_spark().merge()
     else:
-        merged = work.inspect(lambda topic: confirm_merged(topic.log)) or work.topic.merge()
+        merged = work.inspect(lambda topic: confirm_merged(topic.log)) or work.start_spark().merge()
     work.merged = merged
     if merged.version is None:
         return StepResult(NOTHING, merged.to_dict(), "nothing to merge")
@@ -191,19 +196,25 @@ def merge(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     )
 
 
+def recall_merge(work: RunContext, on_progress: ProgressCallback) -> StepResult:
+    """Report that an idle topic has nothing to merge."""
+    ends = {int(index): end for index, end in work.previous["after"]["ends"].items()}
+    return StepResult(NOTHING, Merged(work.reader.name, None, ends, ends).to_dict(), "nothing to merge")
+
+
 def snapshot(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     """Report the automatic snapshot that the merge took, and fail the run if taking it failed.
 
     If there was nothing to merge, take any snapshot that an earlier run missed.
     """
     if not take.has_automatic_snapshots(work.reader.log):
-        return StepResult(SKIPPED, why="automatic snapshots are off (max.snapshot.interval.ms)")
+        return NO_AUTOMATIC_SNAPSHOTS
     merged = work.merged
     if merged is None or merged.version is None:
-        is_missed = not work.is_unchanged and work.inspect(lambda topic: take.is_snapshot_missed(topic.log))
-        taken = take.take_missed_snapshot(work.topic.log, now=work.topic.clock()) if is_missed else None
+        is_missed = work.inspect(lambda topic: take.is_snapshot_missed(topic.log))
+        taken = take.take_missed_snapshot(work.start_spark().log, now=work.reader.clock()) if is_missed else None
         if taken is None:
-            return StepResult(NOTHING, why="nothing was merged, and none was due")
+            return NO_SNAPSHOT_MISSED
         return StepResult(DONE, {"id": taken.id}, counts={"snapshots": int(taken.created)})
     if merged.snapshot_error is not None:
         failure = merged.snapshot_error
@@ -217,27 +228,38 @@ def snapshot(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     return StepResult(DONE, {"id": merged.snapshot}, counts={"snapshots": 1})
 
 
+def recall_snapshot(work: RunContext, on_progress: ProgressCallback) -> StepResult:
+    """Report that an idle topic needs no snapshot."""
+    if not take.has_automatic_snapshots(work.reader.log):
+        return NO_AUTOMATIC_SNAPSHOTS
+    return NO_SNAPSHOT_MISSED
+
+
 def clean(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     """Clean the log if the cleaning plan has work to do."""
-    if work.is_unchanged:
-        earlier, after = work.recall("clean"), work.previous["after"]
-        work.schedule["idle_until"] = work.previous["schedule"]["idle_until"]
-        work.checked = after["bronze"], after["silver"]
-        report = earlier["report"]
-        return StepResult(NOTHING, _age_plan(report, work), earlier["why"], octets={"log": report["octets_before"]})
     idle = work.inspect(lambda topic: cleaning.confirm_clean(topic._context, horizon_ms=MAX_IDLE_MS))
     if idle is not None:
         work.schedule["idle_until"], work.checked = idle.until, idle.versions
-    plan = work.topic.plan_cleaning(roll_idle=True) if idle is None else idle.plan
+    plan = work.start_spark().plan_cleaning(roll_idle=True) if idle is None else idle.plan
     if not is_due(plan):
         reasons = ", ".join(f"{partition.partition}: {partition.reason}" for partition in plan.partitions)
         return StepResult(
             NOTHING, plan.to_dict(), f"nothing is due (partition {reasons})", octets={"log": plan.octets_before}
         )
-    result = work.topic.clean(roll_idle=True)
+    result = work.start_spark().clean(roll_idle=True)
     counts = {"removed": result.records, "expired": result.expired, "forgotten": result.forgotten}
     sizes = {"log_before": result.octets_before, "log": result.octets_after}
     return StepResult(DONE if result.failure is None else FAILED, result.to_dict(), None, result.failure, counts, sizes)
+
+
+def recall_clean(work: RunContext, on_progress: ProgressCallback) -> StepResult:
+    """Repeat the empty cleaning plan of an idle topic, and pass on until when it holds."""
+    earlier = work.recall("clean")
+    after = work.previous["after"]
+    work.schedule["idle_until"] = work.previous["schedule"]["idle_until"]
+    work.checked = after["bronze"], after["silver"]
+    plan = earlier["report"]
+    return StepResult(NOTHING, _age_plan(plan, work), earlier["why"], octets={"log": plan["octets_before"]})
 
 
 def _age_plan(plan: Mapping[str, Any], work: RunContext) -> dict[str, Any]:
@@ -261,7 +283,7 @@ def check(work: RunContext, on_progress: ProgressCallback) -> StepResult:
         return StepResult(SKIPPED, why="the topic has no table suite (quality.suites)")
     if work.audited is not None and work.audited == work.inspect(lambda topic: read_progress(topic.log).version):
         return StepResult(NOTHING, why="this version has passed its audit")
-    verdict = work.topic.check()
+    verdict = work.start_spark().check()
     work.audited = verdict.version
     error = findings.build_audit_error(verdict)
     return StepResult(DONE if error is None else FAILED, verdict.to_dict(), error=error)
@@ -275,7 +297,7 @@ def publish(work: RunContext, on_progress: ProgressCallback) -> StepResult | Non
     if not work.inspect(lambda topic: is_publish_due(topic.log)):
         return StepResult(NOTHING, why="nothing to publish")
     with translate_crashes():
-        result = publishing.publish_topic(work.topic._context, version=work.audited)
+        result = publishing.publish_topic(work.start_spark()._context, version=work.audited)
     if result.version is None:
         return StepResult(NOTHING, result.to_dict(), "nothing to publish")
     return StepResult(DONE, result.to_dict(), counts={"published": result.inserted + result.updated + result.deleted})
@@ -288,10 +310,10 @@ def maintain(work: RunContext, on_progress: ProgressCallback) -> StepResult | No
         return None
     version = work.checked[0] if work.checked else work.inspect(lambda topic: read_log_end(topic.log).version)
     if not 0 <= now - schedule["maintained_at"] < interval:
-        result = work.topic.maintain()
+        result = work.start_spark().maintain()
         schedule["maintained_at"] = now
     elif version - schedule.setdefault("compacted_version", version) >= COMPACTION_COMMITS:
-        result = snapshots.compact_bookkeeping(work.topic._context)
+        result = snapshots.compact_bookkeeping(work.start_spark()._context)
     else:
         return None
     schedule["compacted_version"] = version
@@ -307,4 +329,11 @@ STEPS: dict[str, Callable[[RunContext, ProgressCallback], StepResult | None]] = 
     "check": check,
     "publish": publish,
     "maintain": maintain,
+}
+# The steps that replace those above while the topic is idle. Sources, suites, the published table and the time can
+# change without a commit to the topic's tables, so the other steps always check for themselves.
+IDLE_STEPS: dict[str, Callable[[RunContext, ProgressCallback], StepResult]] = {
+    "merge": recall_merge,
+    "snapshot": recall_snapshot,
+    "clean": recall_clean,
 }

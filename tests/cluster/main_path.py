@@ -6,8 +6,8 @@ import json
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from lakelog.job.run import run
 from lakelog.sources.configured import DirectorySource
+from tests.job.runs import run
 
 if TYPE_CHECKING:
     from lakelog import Lake

@@ -16,7 +16,6 @@ import pytest
 from lakelog import Lake
 from lakelog.errors import NotFound
 from lakelog.job.interrupt import Interrupted
-from lakelog.job.run import report_failed_start
 from lakelog.job.runs import get_runs_table, record
 from lakelog.job.settings import Settings
 from lakelog.storage.deltars.stores import use_settings
@@ -24,6 +23,7 @@ from lakelog.storage.deltars.table import Table
 from tests.cluster.servers import ACCESS, BUCKET, REGION, SECRET, Store, run_moto
 from tests.conftest import CliResult
 from tests.job import runs
+from tests.job.runs import fail_to_start
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -129,9 +129,7 @@ def test_interrupted_run_is_recorded_on_s3_without_spark(
     upload_lake(store, tmp_path / "lake")
     Settings(root=store.root, spark=store.spark).open_lake()
 
-    reports = [
-        report_failed_start(store.root, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0) for _ in range(2)
-    ]
+    reports = [fail_to_start(store.root, "orders", Interrupted(signal.SIGTERM)) for _ in range(2)]
     again = record(store.root, reports[:1], None)
 
     assert [report.recorded for report in reports] == [True, True] and again is True
@@ -141,13 +139,13 @@ def test_interrupted_run_is_recorded_on_s3_without_spark(
         for report in sorted(reports, key=lambda one: one.run)
     ]
 
-    nowhere = report_failed_start(f"s3://{BUCKET}/nowhere", "orders", Interrupted(signal.SIGTERM), clock=lambda: 0)
+    nowhere = fail_to_start(f"s3://{BUCKET}/nowhere", "orders", Interrupted(signal.SIGTERM))
     assert "there is no Delta table" in str(nowhere.recorded)
     # The shared session has already started, so its startup settings are replaced.
     startup = {"spark.delta.logStore.s3a.impl": "io.delta.storage.S3DynamoDBLogStore"}
     monkeypatch.setattr("lakelog.storage.object_store.get_startup_conf", lambda spark, name: startup.get(name))
     Settings(root=store.root, spark=store.spark).open_lake()
-    beside = report_failed_start(store.root, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0)
+    beside = fail_to_start(store.root, "orders", Interrupted(signal.SIGTERM))
     assert (
         beside.recorded
         == "Spark is not running, and S3DynamoDBLogStore does not coordinate with delta-rs commits to S3"
@@ -155,5 +153,5 @@ def test_interrupted_run_is_recorded_on_s3_without_spark(
 
     use_settings({**store.spark, "spark.hadoop.fs.s3a.endpoint": "http://127.0.0.1:1"}, s3_writer="")
     monkeypatch.setattr("lakelog.job.runs.WRITE_TIMEOUT_SECONDS", 1.0)
-    silent = report_failed_start(store.root, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0)
+    silent = fail_to_start(store.root, "orders", Interrupted(signal.SIGTERM))
     assert "timed out after 1 seconds" in str(silent.recorded)

@@ -1,7 +1,8 @@
-"""Create a lake's runs table without Spark."""
+"""Start runs, and create and read a lake's runs table."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +11,29 @@ from deltalake import write_deltalake
 
 from lakelog import Lake
 from lakelog.job import runs
+from lakelog.job.interrupt import Signals
+from lakelog.job.settings import Settings
+from lakelog.job.start import Caller, RunOptions, start_run
+from lakelog.model.results import Run
+from lakelog.sources.protocol import Source
 from lakelog.storage import tables
+
+
+def run(
+    lake: Lake, name: str, sources: Sequence[Source] = (), *, signals: Signals | None = None, **options: Any
+) -> Run:
+    """Run a topic that is configured with these sources. ``options`` are those of `RunOptions`."""
+    settings = Settings(file=Path("lakelog.toml"), sources={name: tuple(sources)})
+    return start_run(lambda: settings, RunOptions(name, **options), Caller(signals), lake=lake)
+
+
+def fail_to_start(root: str, name: str, error: BaseException, **options: Any) -> Run:
+    """Start a run that meets an error while it reads its settings."""
+
+    def load_settings() -> Settings:
+        raise error
+
+    return start_run(load_settings, RunOptions(name, root=root, **options))
 
 
 def make(lake: Path) -> Path:

@@ -17,11 +17,11 @@ from lakelog.job import holder
 from lakelog.job.holder import LeaseHolder
 from lakelog.job.interrupt import Interrupted
 from lakelog.job.lease import LEASE_MS, Lease
-from lakelog.job.run import report_failed_start
 from lakelog.storage.deltars.stores import use_settings
 from tests.conftest import CliResult
 from tests.job import runs
 from tests.job.processes import COMMAND, JOB, ended, start
+from tests.job.runs import fail_to_start
 
 
 @pytest.fixture
@@ -120,9 +120,7 @@ def test_root_label_is_normalized(root: Path, tmp_path: Path) -> None:
     figures = tmp_path / "run.prom"
     success = f'lakelog_run_last_success_timestamp_seconds{{root="file:{root}",topic="orders"}} 5.0\n'
     figures.write_text(success)
-    report = report_failed_start(
-        f"file:{root}/", "orders", Interrupted(signal.SIGTERM), clock=lambda: 9000, metrics=figures
-    )
+    report = fail_to_start(f"file:{root}/", "orders", Interrupted(signal.SIGTERM), metrics=figures)
     assert (report.root, report.recorded) == (f"file:{root}", True)
     assert success in figures.read_text()
 
@@ -137,7 +135,7 @@ def test_root_label_is_normalized(root: Path, tmp_path: Path) -> None:
 )
 def test_not_recorded_when_spark_is_required(place: str, why: str) -> None:
     use_settings({})
-    assert report_failed_start(place, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0).recorded == why
+    assert fail_to_start(place, "orders", Interrupted(signal.SIGTERM)).recorded == why
 
 
 def test_delta_rs_panic_is_reported(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -148,7 +146,7 @@ def test_delta_rs_panic_is_reported(root: Path, monkeypatch: pytest.MonkeyPatch)
         raise Panic("index out of bounds")
 
     monkeypatch.setattr("lakelog.storage.deltars.writing.commit_files", panics)
-    recorded = report_failed_start(str(root), "orders", Interrupted(signal.SIGTERM), clock=lambda: 0).recorded
+    recorded = fail_to_start(str(root), "orders", Interrupted(signal.SIGTERM)).recorded
     assert recorded == "NotReady: Panic: index out of bounds" and rows(root) == []
 
 

@@ -13,9 +13,11 @@ from deltalake import DeltaTable
 
 from lakelog import Lake
 from lakelog.job import heartbeat, lease, steps
+from lakelog.job.engines import Engines
 from lakelog.job.holder import LeaseHolder
+from lakelog.job.interrupt import Signals
 from lakelog.job.lease import Lease
-from lakelog.job.run import run
+from lakelog.job.run import QUIET, RunRequest, execute
 from lakelog.job.runs import get_runs_table, to_arrow
 from lakelog.storage.deltars import table as native_table
 from lakelog.storage.deltars.table import Table
@@ -118,6 +120,8 @@ def test_step_without_progress_keeps_lease(lake: Lake, monkeypatch: pytest.Monke
         return steps.merge(work, tell)
 
     monkeypatch.setitem(steps.STEPS, "merge", merge)
-    report = run(lake, "orders", lease_ms=2_000)
+    signals = Signals()
+    request = RunRequest("orders", (), steps.NO_LOOKUP, QUIET, signals.as_error, lease_ms=2_000)
+    report = execute(Engines.of(lake), request, signals)
     assert (report.exit_code, report.lease) == (0, 1), report.error
     assert len(set(seen)) >= 3 and seen == sorted(seen)

@@ -143,7 +143,7 @@ def test_parallel_topics_have_their_own_settings(lake, tmp_path, monkeypatch, cl
     toml, both, seen = declare(tmp_path, "a", "b", "c"), threading.Barrier(2, timeout=60), {}
 
     def merge(work, tell):
-        spark, name = work.topic.spark, work.topic.name
+        spark, name = work.start_spark().spark, work.reader.name
         with override_conf(spark, {"lakelog.test": name}):
             if name != "c":
                 both.wait()

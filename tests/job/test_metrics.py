@@ -11,8 +11,8 @@ import pytest
 
 from lakelog import InvalidRequest
 from lakelog.job.report_files import format_metrics
-from lakelog.job.run import report_failed_start
 from lakelog.model.results import Run, Step
+from tests.job.runs import fail_to_start
 
 NOON = datetime.datetime(2026, 5, 6, 12, tzinfo=datetime.timezone.utc)
 RUN = Run(
@@ -68,5 +68,5 @@ def test_failed_run_keeps_last_success(root: str) -> None:
 def test_missing_prometheus_client_only_warns(tmp_path, monkeypatch) -> None:
     monkeypatch.setitem(sys.modules, "prometheus_client", None)
     with pytest.warns(UserWarning, match="run.prom was not written.*Install prometheus-client"):
-        run = report_failed_start("", "t", InvalidRequest("no root"), clock=lambda: 0, metrics=tmp_path / "run.prom")
+        run = fail_to_start("", "t", InvalidRequest("no root"), metrics=tmp_path / "run.prom")
     assert run.exit_code == 2

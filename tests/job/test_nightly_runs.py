@@ -16,13 +16,12 @@ import pytest
 from lakelog import Lake
 from lakelog.api.lake import Lake as AnyLake
 from lakelog.cli.html.overview import read_overview
-from lakelog.job.run import run
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage.local_tables import READER_VARIABLE
 from lakelog.storage.reader import SparkReader
 from tests.api.sources.inputs import DAY, keys, write
 from tests.conftest import CliResult, Clock
-from tests.job.runs import rows
+from tests.job.runs import rows, run
 from tests.races.processes import build_environment
 
 CYCLES, EVERY = 30, 5.0

@@ -11,12 +11,11 @@ import pytest
 
 from lakelog import Lake
 from lakelog.job.lease import HUNG_AFTER_MS, LEASE_MS
-from lakelog.job.run import run
 from lakelog.sources import directory
 from lakelog.sources.configured import DirectorySource
 from tests.api.sources.inputs import keys, write
 from tests.job.processes import COMMAND, JOB, ended, start
-from tests.job.runs import rows
+from tests.job.runs import rows, run
 
 # Patches that a subprocess applies before it starts the CLI or the job.
 KILLED = """

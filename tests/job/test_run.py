@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,7 +15,6 @@ from prometheus_client.utils import floatToGoString
 
 from lakelog import Conflict, Damaged, InvalidRequest, Lake
 from lakelog.job import report_files, runs
-from lakelog.job.run import run
 from lakelog.model.results import Finding, Run, Verdict
 from lakelog.model.retry import attempts
 from lakelog.quality import findings
@@ -23,7 +23,7 @@ from lakelog.storage import tables
 from lakelog.storage.reader import open_table
 from tests.api.sources.inputs import DAY, write
 from tests.conftest import NOON, Clock
-from tests.job.runs import rows
+from tests.job.runs import rows, run
 
 SUITE = {
     "name": "orders.table",
@@ -181,8 +181,9 @@ def test_recording_failure_keeps_outcome(lake: Lake, monkeypatch: pytest.MonkeyP
     report = run(lake, "orders", report=tmp_path / "r.json")
     assert (report.outcome, report.exit_code, report.recorded) == ("done", 0, "OSError: disk full")
     assert rows(lake) == []
-    with pytest.raises(InvalidRequest, match="The metrics file .* cannot be written"):
-        run(lake, "orders", metrics=tmp_path / "nowhere" / "m.prom")
+    refused = run(lake, "orders", metrics=tmp_path / "nowhere" / "m.prom")
+    assert (refused.exit_code, refused.steps) == (InvalidRequest.exit_code, [])
+    assert re.match("The metrics file .* cannot be written", refused.error["message"])
 
 
 @pytest.mark.long
@@ -229,8 +230,8 @@ def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyP
     within: list[Run] = []
 
     def merge(work: Any, tell: Any) -> steps.StepResult:
-        within.append(run(lake, work.topic.name))
-        within.append(run(lake, work.topic.name, wait_ms=1))
+        within.append(run(lake, work.reader.name))
+        within.append(run(lake, work.reader.name, wait=1))
         clock.tick(20 * 60_000)
         return steps.merge(work, tell)
 

@@ -13,12 +13,12 @@ from pyspark.sql.types import StringType
 
 from lakelog import Lake, Topic
 from lakelog.errors import GateFailed, InvalidRequest, OffsetOutOfRange, Refused
-from lakelog.job.run import run
 from lakelog.latest import erased
 from lakelog.maintenance.erasure import redaction
 from lakelog.model.names import TableRef
 from lakelog.storage import tables
 from tests.conftest import Clock
+from tests.job.runs import run
 from tests.maintenance.topics import DAY, append, read_people
 from tests.quality.folders import rows, stock, write
 from tests.snapshots.topics import copy_backdated

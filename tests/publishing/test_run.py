@@ -7,8 +7,8 @@ import json
 import pytest
 
 from lakelog.job import entry
-from lakelog.job.run import run
 from lakelog.job.settings import load
+from tests.job.runs import run
 from tests.publishing.tables import create_published, put, read_published
 
 RULE = {"type": "expect_rows_to_satisfy", "kwargs": {"name": "has_email", "expression": "email != 'bad'"}}
