@@ -16,8 +16,7 @@ from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types
 from lakelog.model.retry import MAX_ATTEMPTS
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import scratch, table_properties
-from lakelog.storage.deltars import table as native_table
+from lakelog.storage import reader, scratch, table_properties
 from lakelog.storage.table_properties import COMMENTS, IDENTITY, PARTITIONS, PREFIX, TYPES
 
 if TYPE_CHECKING:
@@ -106,7 +105,7 @@ class TopicContext:
             Damaged: A table property has an invalid value.
         """
         if self.session is None:
-            stored = native_table.read_properties(self.bronze)
+            stored = reader.read_properties_without_spark(self.bronze)
         else:
             stored = table_properties.read(self.session, self.bronze)
         self.apply_properties(stored)

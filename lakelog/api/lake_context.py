@@ -14,8 +14,8 @@ from lakelog.model.config import did_you_mean
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.text import choose_hint
 from lakelog.storage import table_properties
-from lakelog.storage.deltars.table import read_properties
 from lakelog.storage.filesystem import list_directory
+from lakelog.storage.reader import read_properties_without_spark
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -30,7 +30,7 @@ class LakeContext:
     clock: Callable[[], int]
 
     def __post_init__(self) -> None:
-        self.table = LakeTable(self.session, self.root, read_properties if self.session is None else None)
+        self.table = LakeTable(self.session, self.root, read_properties_without_spark if self.session is None else None)
 
     @property
     def spark(self) -> SparkSession:

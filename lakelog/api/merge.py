@@ -20,6 +20,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.quality import suite_loader
 from lakelog.quality.merge_gate import Acceptance, MergeGate
 from lakelog.snapshots import take
+from lakelog.storage import commit_cache
 from lakelog.storage.table_properties import FORMAT_VERSION
 
 LOGGER = logging.getLogger("lakelog")
@@ -77,7 +78,10 @@ def merge_topic(
             merged = gate.written(merged)
         if plan.pending is not None and (plan.winners is None or plan.winners.rebuild):
             derived_views.create(log)
-        return take.snapshot_if_due(log, merged, end, now=context.clock())
+        if not take.has_automatic_snapshots(log):
+            return merged
+        with commit_cache.read_afresh():
+            return take.snapshot_if_due(log, merged, end, now=context.clock())
     raise Conflict(
         f"{context.name}: the merge failed after {MAX_ATTEMPTS} commit conflicts. Nothing was changed. Retry later."
     )

@@ -44,6 +44,8 @@ LEASE_MS = 30 * 60_000
 HUNG_AFTER_MS = 6 * 60 * 60_000
 # The polling interval of a waiting run, in seconds.
 POLL_SECONDS = 5.0
+# The query for the leases also finds the report of a previous run that ended at most this long ago.
+RECENT_MS = 2 * 86_400_000
 RUN_IN_PROGRESS, LEASE_LOST = "RUN_IN_PROGRESS", "LEASE_LOST"
 LOGGER = logging.getLogger("lakelog")
 
@@ -143,7 +145,8 @@ def acquire_free(lake: Lake, run_ids: Mapping[str, str], *, lease_ms: int = LEAS
     for _ in attempts(names):
         with table_lock(None, ref) if spark is None else contextlib.nullcontext():
             table = open_table(spark, ref)
-            latest, now, holder = read_latest(table, run_ids), lake.clock(), LeaseHolder.here()
+            latest = read_latest(table, run_ids, recent_ms=lake.clock() - RECENT_MS)
+            now, holder = lake.clock(), LeaseHolder.here()
             leases = {topic: last for topic, last in latest.items() if last.is_live(now)}
             # An earlier attempt may have inserted some of its leases.
             leases |= {topic: offered[topic] for topic, last in leases.items() if last == offered.get(topic)}
@@ -172,19 +175,18 @@ def _try_insert(spark: SparkSession | None, table: TableReader, leases: Sequence
         return runs.append_after(table, rows)
     number = "get_json_object({}.report, '$.number')"
     try:
-        version = tables.merge(
+        is_inserted = tables.merge_few_rows(
             frames.create_local_frame(spark, RUNS_SCHEMA, rows).coalesce(1),
             table.ref,
             on=f"t.verb = '{ROW_TYPE}' AND t.topic = s.topic AND {number.format('t')} = {number.format('s')}",
             clauses="WHEN NOT MATCHED THEN INSERT *",
-            scatter=False,
         )
     except Conflict as error:
         if error.name == TABLE_LOCKED:
             raise
         return False
-    if version is None or len(leases) == 1:
-        return version is not None
+    if not is_inserted or len(leases) == 1:
+        return is_inserted
     holders = read_newest(open_table(spark, table.ref))
     return all(holders.get(lease.topic) == lease for lease in leases)
 
@@ -221,47 +223,62 @@ def renew_if_due(lake: Lake, lease: Lease, *, lease_ms: int = LEASE_MS) -> Lease
 
 def read_newest(table: TableReader) -> dict[str, Lease]:
     """Return each topic's lease with the highest number, without finding out whether it has ended."""
-    rows = table.select(f"""
+    return {row["topic"]: _parse_lease(row) for row in _read_newest_rows(table, f"verb = '{ROW_TYPE}'")}
+
+
+def _read_newest_rows(table: TableReader, condition: str, **strings: str) -> list[dict[str, Any]]:
+    """Of the rows that meet a condition, return each topic's newest lease and its newest run."""
+    query = f"""
         SELECT * FROM (
-            SELECT *, row_number() OVER (PARTITION BY topic ORDER BY lease DESC, until_ms DESC) AS recency
+            SELECT *, row_number() OVER (PARTITION BY topic, verb ORDER BY lease DESC, until_ms DESC) AS recency
             FROM (
-                SELECT topic, run_id, report, CAST(get_json_object(report, '$.number') AS BIGINT) AS lease,
-                       unix_millis(started_at) AS since_ms, unix_millis(ended_at) AS until_ms
-                FROM t WHERE verb = '{ROW_TYPE}'
+                SELECT topic, verb, run_id, report, unix_millis(started_at) AS since_ms,
+                       unix_millis(ended_at) AS until_ms,
+                       CASE WHEN verb = '{ROW_TYPE}' THEN CAST(get_json_object(report, '$.number') AS BIGINT)
+                       END AS lease
+                FROM t WHERE {condition}
             ) AS leases
         ) AS ranked WHERE recency = 1
-    """)  # noqa: S608
-    return {
-        row["topic"]: Lease(
-            row["topic"],
-            row["lease"],
-            row["run_id"],
-            LeaseHolder.of(json.loads(row["report"])),
-            row["since_ms"],
-            row["until_ms"],
-        )
-        for row in rows
-    }
+    """  # noqa: S608
+    return table.select(query, **strings)
 
 
-def read_latest(table: TableReader, topics: Collection[str]) -> dict[str, Lease]:
-    """Return the topics' leases with the highest numbers, with the reports of their runs."""
-    leases = {topic: lease for topic, lease in read_newest(table).items() if topic in topics}
-    if not leases:
-        return {}
-    # The time only serves to skip files. The margin allows for a clock that was set back during a run.
-    since = as_datetime(min(lease.since for lease in leases.values()) - runs.LEASE_RETENTION_MS)
-    rows = table.select(
-        f"SELECT run_id, report FROM t WHERE verb = '{runs.ROW_TYPE}' AND ended_at >= :since"  # noqa: S608
-        f" AND run_id IN ({', '.join(f':run{index}' for index in range(len(leases)))})",
-        since=since.isoformat(timespec="seconds"),
-        **{f"run{index}": lease.run for index, lease in enumerate(leases.values())},
-    )
-    reports = {row["run_id"]: json.loads(row["report"]) for row in rows}
+def _parse_lease(row: Mapping[str, Any]) -> Lease:
+    holder = LeaseHolder.of(json.loads(row["report"]))
+    return Lease(row["topic"], row["lease"], row["run_id"], holder, row["since_ms"], row["until_ms"])
+
+
+def read_latest(table: TableReader, topics: Collection[str], *, recent_ms: int | None = None) -> dict[str, Lease]:
+    """Return the topics' leases with the highest numbers, with the reports of their runs.
+
+    That takes two queries, or one if each lease's run was its topic's last and ended after the time ``recent_ms``.
+    """
+    condition, strings = f"verb = '{ROW_TYPE}'", {}
+    if recent_ms is not None:
+        condition += f" OR (verb = '{runs.ROW_TYPE}' AND ended_at >= :since)"
+        strings["since"] = as_datetime(recent_ms).isoformat(timespec="seconds")
+    rows = [row for row in _read_newest_rows(table, condition, **strings) if row["topic"] in topics]
+    leases = {row["topic"]: _parse_lease(row) for row in rows if row["verb"] == ROW_TYPE}
+    reports = {row["run_id"]: json.loads(row["report"]) for row in rows if row["verb"] == runs.ROW_TYPE}
+    if others := [lease for lease in leases.values() if lease.run not in reports]:
+        reports |= _read_reports(table, others)
     return {
         topic: replace(lease, ended=lease.run in reports, report=reports.get(lease.run, {}))
         for topic, lease in leases.items()
     }
+
+
+def _read_reports(table: TableReader, leases: Sequence[Lease]) -> dict[str, Any]:
+    """Return the reports of those of the leases' runs that have ended, by run id."""
+    # The time only serves to skip files. The margin allows for a clock that was set back during a run.
+    since = as_datetime(min(lease.since for lease in leases) - runs.LEASE_RETENTION_MS)
+    rows = table.select(
+        f"SELECT run_id, report FROM t WHERE verb = '{runs.ROW_TYPE}' AND ended_at >= :since"  # noqa: S608
+        f" AND run_id IN ({', '.join(f':run{index}' for index in range(len(leases)))})",
+        since=since.isoformat(timespec="seconds"),
+        **{f"run{index}": lease.run for index, lease in enumerate(leases)},
+    )
+    return {row["run_id"]: json.loads(row["report"]) for row in rows}
 
 
 def compact_if_due(lake: Lake) -> None:
@@ -295,7 +312,7 @@ def build_in_progress_error(last: Lease, now: int, *, waited: bool) -> Conflict:
             f"It expired at {until}, but the process is still running",
             " If that process is hung, stop it.",
         )
-    wait = choose_hint("wait_ms=600_000", "--wait '10 minutes'")
+    wait = choose_hint('wait="10 minutes"', "--wait '10 minutes'")
     advice = "Retry later." if waited else f"Retry later, or wait for it with {wait}."
     return Conflict(
         f"{last.topic}: another run is in progress: {last.holder} has held lease {last.number} since {since}. {expiry}."

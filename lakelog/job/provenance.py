@@ -21,8 +21,8 @@ from lakelog.storage.reader import open_table
 def read_topic_state(topic: Topic) -> dict[str, Any]:
     """Return a topic's table versions, epoch and offsets, or an empty dict if they cannot be read."""
     try:
-        end = read_log_end(topic.log)
         latest = read_progress(topic.log)
+        end = read_log_end(topic.log)
     except Exception:
         return {}
     return {

@@ -33,6 +33,7 @@ from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, R
 from lakelog.publishing import state as publishing
 from lakelog.sources.configured import Lookup
 from lakelog.sources.protocol import ProgressCallback, Source
+from lakelog.storage import commit_cache
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -105,6 +106,7 @@ class _RunState:
     lease: Lease | None = None
 
 
+@commit_cache.open_run()
 def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: bool = True) -> Run:
     """Run a topic's steps and return the report, which is not recorded yet.
 
@@ -208,9 +210,12 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     )
     state.work = work
     work.audited = request.audited
-    state.configuration = work.inspect(lambda topic: hash_configuration(topic, request.sources))
+    log = work.reader.log
+    commit_cache.watch(log.spark, log.silver, log.table, runs.get_runs_table(lake.root))
     _load_previous_schedule(work, state.lease)
-    work.is_idle = _is_still_idle(work, state.configuration)
+    has_same_tables = _has_idle_tables(work)
+    state.configuration = work.inspect(lambda topic: hash_configuration(topic, request.sources))
+    work.is_idle = has_same_tables and work.previous["configuration"] == state.configuration
     state.before = work.previous["after"] if work.is_idle else _read_state(work)
     for step in STEPS:
         if signals.received is not None:
@@ -279,15 +284,11 @@ def _load_previous_schedule(work: RunContext, held: Lease) -> None:
     work.schedule |= {name: earlier[name] for name in ("maintained_at", "compacted_version") if name in earlier}
 
 
-def _is_still_idle(work: RunContext, configuration: str) -> bool:
-    """Return whether the previous run left nothing to do, and neither the tables nor the settings have changed."""
+def _has_idle_tables(work: RunContext) -> bool:
+    """Return whether the previous run left nothing to do until now, and the tables have had no commit since."""
     now = work.reader.clock()
     idle_until = (work.previous.get("schedule") or {}).get("idle_until", 0)
-    return (
-        now < idle_until <= now + MAX_IDLE_MS
-        and work.previous["configuration"] == configuration
-        and has_versions(work.reader, work.previous["after"])
-    )
+    return now < idle_until <= now + MAX_IDLE_MS and has_versions(work.reader, work.previous["after"])
 
 
 def _pass_on(work: RunContext, before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, Any]:

@@ -138,7 +138,7 @@ def compact_if_due(spark: SparkSession | None, table: TableRef, find_expiry: Cal
     try:
         if spark is None:
             _compact_with_delta_rs(table, find_expiry)
-        elif len(history.list_input_files(tables.read(spark, table))) > COMPACTION_INTERVAL:
+        elif tables.count_files(spark, table) > COMPACTION_INTERVAL:
             _compact_with_spark(spark, table, find_expiry())
     except Exception as error:
         LOGGER.warning("%s was not compacted, and the next run tries again: %s", table, error)

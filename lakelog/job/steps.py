@@ -29,6 +29,7 @@ from lakelog.sources.append import append_from
 from lakelog.sources.configured import Lookup
 from lakelog.sources.protocol import ProgressCallback, Source
 from lakelog.sources.unconfigured import require_configured
+from lakelog.storage import commit_cache
 from lakelog.storage.crashes import translate_crashes
 
 # The lookup for Python callers, who pass their sources directly.
@@ -211,8 +212,9 @@ def snapshot(work: RunContext, on_progress: ProgressCallback) -> StepResult:
         return NO_AUTOMATIC_SNAPSHOTS
     merged = work.merged
     if merged is None or merged.version is None:
-        is_missed = work.inspect(lambda topic: take.is_snapshot_missed(topic.log))
-        taken = take.take_missed_snapshot(work.start_spark().log, now=work.reader.clock()) if is_missed else None
+        with commit_cache.read_afresh():
+            is_missed = work.inspect(lambda topic: take.is_snapshot_missed(topic.log))
+            taken = take.take_missed_snapshot(work.start_spark().log, now=work.reader.clock()) if is_missed else None
         if taken is None:
             return NO_SNAPSHOT_MISSED
         return StepResult(DONE, {"id": taken.id}, counts={"snapshots": int(taken.created)})
@@ -240,13 +242,17 @@ def clean(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     idle = work.inspect(lambda topic: cleaning.confirm_clean(topic._context, horizon_ms=MAX_IDLE_MS))
     if idle is not None:
         work.schedule["idle_until"], work.checked = idle.until, idle.versions
-    plan = work.start_spark().plan_cleaning(roll_idle=True) if idle is None else idle.plan
+        plan = idle.plan
+    else:
+        with commit_cache.read_afresh():
+            plan = work.start_spark().plan_cleaning(roll_idle=True)
     if not is_due(plan):
         reasons = ", ".join(f"{partition.partition}: {partition.reason}" for partition in plan.partitions)
         return StepResult(
             NOTHING, plan.to_dict(), f"nothing is due (partition {reasons})", octets={"log": plan.octets_before}
         )
-    result = work.start_spark().clean(roll_idle=True)
+    with commit_cache.read_afresh():
+        result = work.start_spark().clean(roll_idle=True)
     counts = {"removed": result.records, "expired": result.expired, "forgotten": result.forgotten}
     sizes = {"log_before": result.octets_before, "log": result.octets_after}
     return StepResult(DONE if result.failure is None else FAILED, result.to_dict(), None, result.failure, counts, sizes)
@@ -283,7 +289,8 @@ def check(work: RunContext, on_progress: ProgressCallback) -> StepResult:
         return StepResult(SKIPPED, why="the topic has no table suite (quality.suites)")
     if work.audited is not None and work.audited == work.inspect(lambda topic: read_progress(topic.log).version):
         return StepResult(NOTHING, why="this version has passed its audit")
-    verdict = work.start_spark().check()
+    with commit_cache.read_afresh():
+        verdict = work.start_spark().check()
     work.audited = verdict.version
     error = findings.build_audit_error(verdict)
     return StepResult(DONE if error is None else FAILED, verdict.to_dict(), error=error)
@@ -291,8 +298,11 @@ def check(work: RunContext, on_progress: ProgressCallback) -> StepResult:
 
 def publish(work: RunContext, on_progress: ProgressCallback) -> StepResult | None:
     """Publish the version that passed the audit, if the topic has a published table."""
-    if target.locate(work.reader.log) is None:
+    table = target.locate(work.reader.log)
+    if table is None:
         return None
+    # No guard protects this table, so it is read only now, just before the publish.
+    commit_cache.watch(work.reader.log.spark, table)
     # Others can change or drop the table, so the previous run's report says nothing about it.
     if not work.inspect(lambda topic: is_publish_due(topic.log)):
         return StepResult(NOTHING, why="nothing to publish")
@@ -310,10 +320,12 @@ def maintain(work: RunContext, on_progress: ProgressCallback) -> StepResult | No
         return None
     version = work.checked[0] if work.checked else work.inspect(lambda topic: read_log_end(topic.log).version)
     if not 0 <= now - schedule["maintained_at"] < interval:
-        result = work.start_spark().maintain()
+        with commit_cache.read_afresh():
+            result = work.start_spark().maintain()
         schedule["maintained_at"] = now
     elif version - schedule.setdefault("compacted_version", version) >= COMPACTION_COMMITS:
-        result = snapshots.compact_bookkeeping(work.start_spark()._context)
+        with commit_cache.read_afresh():
+            result = snapshots.compact_bookkeeping(work.start_spark()._context)
     else:
         return None
     schedule["compacted_version"] = version

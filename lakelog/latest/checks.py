@@ -5,13 +5,8 @@ from __future__ import annotations
 from lakelog.errors import Damaged
 from lakelog.metadata.progress import read_progress
 from lakelog.model.hints import rebuild_hint
-from lakelog.model.names import TableRef
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import commit_file
-from lakelog.storage.commit_file import CommitFile
-
-# The commit at which this process last validated each latest table.
-_validated_commits: dict[TableRef, CommitFile] = {}
+from lakelog.storage import commit_cache
 
 
 def require_valid_progress(log: TopicLog) -> None:
@@ -20,12 +15,7 @@ def require_valid_progress(log: TopicLog) -> None:
     Raises:
         Damaged: The control rows are missing or duplicated.
     """
-    if commit_file.is_current(log.spark, log.silver, _validated_commits.get(log.silver)):
-        return
-    newest = commit_file.find_latest(log.spark, log.silver)
-    read_progress(log)
-    if newest is not None:
-        _validated_commits[log.silver] = newest
+    commit_cache.recall(log.spark, log.silver, ("progress", log.uuid), lambda: read_progress(log))
 
 
 def check_rule_changed(log: TopicLog, name: str) -> dict[str, str]:

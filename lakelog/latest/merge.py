@@ -24,6 +24,7 @@ from lakelog.model.merge_steps import plan_step_ends
 from lakelog.model.results import Merged
 from lakelog.model.snapshot_id import find_common_end
 from lakelog.model.topic_log import TopicLog
+from lakelog.storage import commit_cache
 
 
 def format_incomplete_log_advice(log: TopicLog, state: Progress | None) -> str:
@@ -167,6 +168,8 @@ def commit_merge(log: TopicLog, plan: MergePlan) -> Merged:
     version = plan.pending.commit()
     if version is None:
         raise StaleMerge
+    if plan.winners is not None and not plan.winners.rebuild:
+        commit_cache.inherit(log.silver, version)
     return _build_result(log.name, version, plan.pending, plan.end.ends())
 
 

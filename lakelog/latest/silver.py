@@ -233,7 +233,7 @@ def read_rows(log: TopicLog, at: int | None = None) -> DataFrame:
 
 def read_for_rewrite(log: TopicLog) -> DataFrame:
     """Read all rows for a statement that writes the table. It sees its own transaction, never Spark's cache."""
-    return tables.read_analyzed(log.spark, log.silver, identity=object())
+    return tables.read_analyzed(log.spark, log.silver)
 
 
 def read_remembered_versions(log: TopicLog, at: int | None = None) -> DataFrame:

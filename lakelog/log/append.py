@@ -37,7 +37,7 @@ from lakelog.model.retry import attempts
 from lakelog.model.row_rules import RowRules
 from lakelog.model.segments import OffsetAssignment
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import tables
+from lakelog.storage import commit_cache, tables
 from lakelog.storage.lock import table_lock
 
 # Stages a request with optional rules. The flag defers the rejecting rules to the write (`staging.stage_request`).
@@ -232,6 +232,7 @@ def _reread_log_end(log: TopicLog, name: str, epoch: int | None) -> LogEnd:
         FencedEpoch: The log has a newer epoch.
         Conflict: Validation settings have changed.
     """
+    commit_cache.end_trust()
     end = read_log_end(log)
     check_epoch(name, epoch, end.epoch)
     require_same_settings(log)
@@ -374,5 +375,7 @@ def check_epoch(name: str, epoch: int | None, current: int) -> None:
 
 def _build_repeated_result(log: TopicLog, name: str, token: Token, original: Mapping[str, Any]) -> Appended:
     """Rebuild the original result of a committed token."""
+    # The caller did not know of that append, and will look at the log again.
+    commit_cache.end_trust()
     version = bronze.find_batch_version(log, original["batch"])
     return Appended(name, original["offsets"], version, original["records"], original["batch"], token.text, True, None)

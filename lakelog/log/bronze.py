@@ -16,15 +16,16 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Conflict, Damaged, FencedEpoch, TopicNotFound
 from lakelog.ingest.staging.spark import Batch
-from lakelog.log import guard
+from lakelog.log import guard, ledger
 from lakelog.log.append_conditions import AppendConditions as AppendConditions
 from lakelog.log.append_conditions import require_same_settings
 from lakelog.log.conditions import check_expected_offsets
 from lakelog.log.state import build_state_row, require_writable
 from lakelog.log.tokens import TokenAlreadyCommitted
+from lakelog.metadata import segments
 from lakelog.metadata.commit_metadata import build_metadata
 from lakelog.metadata.log_rows import RECORD_COLUMNS, build_control_frame, build_control_row, build_log_schema, open_log
-from lakelog.metadata.tail import LogEnd, read_log_end
+from lakelog.metadata.tail import LOG_END, LogEnd, read_log_end
 from lakelog.model.arguments import require_partition
 from lakelog.model.log_state import PartitionState
 from lakelog.model.merge_steps import BatchEnd
@@ -36,7 +37,7 @@ from lakelog.model.segments import OffsetAssignment, PartitionBatch, Tail
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
-from lakelog.storage import commit_file, history, table_properties, tables
+from lakelog.storage import commit_cache, history, table_properties, tables
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.local_tables import scan_files
 
@@ -46,6 +47,9 @@ if TYPE_CHECKING:
 ATTEMPTS = 60
 # Batches of up to this many records are written by a single task.
 SINGLE_TASK_MAX_RECORDS = 100_000
+# The key in the commit cache, and the most entries, of the batch IDs that preceded this process's own appends. They are
+# listed by partition and last offset, because the next merge checks that its last batch still ends there.
+EARLIER_BATCHES, MAX_EARLIER_BATCHES = "earlier batches", 1000
 
 
 def create(
@@ -200,21 +204,31 @@ def append(
             if version is None and not isinstance(error, Conflict):
                 raise
         if version is not None:
-            return version, assignments, _compute_log_end(log, version, batch_id, current, plan.tails)
+            return version, assignments, _compute_log_end(log, version, batch_id, current, plan, now)
     raise Conflict(
         f"{log.table}: the append failed after {ATTEMPTS} commit conflicts. Nothing was written. Retry later."
     )
 
 
 def _compute_log_end(
-    log: TopicLog, version: int, batch_id: str, before: LogEnd, tails: dict[int, Tail]
+    log: TopicLog, version: int, batch_id: str, before: LogEnd, plan: AppendPlan, now: int
 ) -> LogEnd | None:
     """Return the log end after our commit, or None if an intervening commit may have moved other partitions."""
     if version != before.version + 1:
         return None
-    file = commit_file.get_if_latest(log.spark, log.table, version)
-    table_properties.advance_cache(log.table, file)
-    return LogEnd(version, tails, before.committed_ends, batch_id, file)
+    file = commit_cache.get_file_if_latest(log.spark, log.table, version)
+    end = LogEnd(version, plan.tails, before.committed_ends, batch_id, file)
+    earlier, later = commit_cache.inherit(log.table, version)
+    later |= ledger.add_entries(earlier, plan.control_rows, now)
+    if LOG_END in earlier and end.covers(range(log.partitions)):
+        later[LOG_END] = end
+        batches = {(index, tail.end - 1): tail.batch for index, tail in before.tails.items() if tail.batch}
+        later[EARLIER_BATCHES] = dict(list((earlier.get(EARLIER_BATCHES, {}) | batches).items())[-MAX_EARLIER_BATCHES:])
+    if segments.APPENDED_SEGMENTS in earlier:
+        appended = segments.add_batch(earlier[segments.APPENDED_SEGMENTS], plan.assignments)
+        if appended is not None:
+            later[segments.APPENDED_SEGMENTS] = appended
+    return end
 
 
 def _advance_tail(tail: Tail, assignment: OffsetAssignment | None, batch_id: str) -> Tail:
@@ -351,6 +365,10 @@ def find_batches_ending_at(log: TopicLog, offsets: Mapping[int, int], at: int) -
 
     Partitions where no batch ends at that offset are omitted.
     """
+    trusted = commit_cache.get_trusted(log.table, at)
+    known = {} if trusted is None else trusted.values.get(EARLIER_BATCHES, {})
+    if known and all(place in known for place in offsets.items()):
+        return {index: known[index, offset] for index, offset in offsets.items()}
     rows = open_log(log, at).select(
         "SELECT `partition`, `offset`, batch FROM t WHERE segment >= 0 AND control IS NOT NULL"
         f" AND `partition` IN ({format_sql_list(offsets)}) AND `offset` IN ({format_sql_list(set(offsets.values()))})"

@@ -12,20 +12,25 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from lakelog.ingest.identity import InputIdentity
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, Token, encode_result, read_token_rows
 from lakelog.model.names import format_sql_list
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import commit_file
+from lakelog.storage import commit_cache
 
 ROW_TYPE = "source"
 # The kinds of input whose records are chosen by comparing it with the topic's rows.
 DUMP, CORRECTION = "dump", "correction"
-_last_read: dict[object, dict[str, LedgerEntry]] = {}
+
+
+class _CacheKey(NamedTuple):
+    """The key of a source's entries in the commit cache."""
+
+    sources: tuple[str, ...]
 
 
 @dataclass(frozen=True)
@@ -131,7 +136,7 @@ class SourceToken(Token):
         """Return the result of an append that ingested any of the entries, or None."""
 
         row_offsets = self.row_offsets
-        if not row_offsets:
+        if not row_offsets or _is_known_to_be_new(log, self.source, [entry.name for entry in self.entries]):
             return None
         condition = (
             f"segment = {compute_source_segment(self.source)} AND `offset` IN ({format_sql_list(row_offsets.values())})"
@@ -189,37 +194,53 @@ class InputToken(Token):
 
 
 def read_entries(log: TopicLog, *source: str) -> dict[str, LedgerEntry]:
-    """Read a source's entries by name. If the source has several IDs, the newest entry for a name wins.
+    """Read a source's entries by name. If the source has several IDs, the newest entry for a name wins."""
 
-    A run asks several times, so the last result for a local log is kept until its next commit.
-    """
-    newest = commit_file.find_latest(log.spark, log.table)
-    key = (log.table, newest, source)
-    entries = _last_read.get(key)
-    if entries is None:
-        entries = _read_entries(log, source)
-        _last_read.clear()
-        if newest is not None:
-            _last_read[key] = entries
-    return dict(entries)
+    def read() -> dict[str, LedgerEntry]:
+        rows = read_token_rows(log, f"segment IN ({format_sql_list(map(compute_source_segment, source))})")
+        return _index_entries(_parse_entry(content, row["ms"]) for row, content in rows if content["source"] in source)
+
+    return dict(commit_cache.recall(log.spark, log.table, _CacheKey(source), read))
 
 
-def _read_entries(log: TopicLog, source: Sequence[str]) -> dict[str, LedgerEntry]:
-    rows = read_token_rows(log, f"segment IN ({format_sql_list(map(compute_source_segment, source))})")
-    matching = [
-        LedgerEntry(
-            content["name"],
-            content["size"],
-            content["content"],
-            content["modified"],
-            content.get("taken", row["ms"]),
-            content["more"],
-            content.get("reverted", False),
+def add_entries(
+    cached: Mapping[Hashable, Any], control_rows: Sequence[tuple[Any, ...]], now: int
+) -> dict[Hashable, dict[str, LedgerEntry]]:
+    """Return the entries among a commit's cached values, as they are after an append of these control rows."""
+    contents = [json.loads(row[-1]) for row in control_rows if row[0] == TOKEN_PARTITION]
+    added = [content for content in contents if content["type"] == ROW_TYPE]
+    return {
+        key: _index_entries(
+            [*entries.values(), *(_parse_entry(content, now) for content in added if content["source"] in key.sources)]
         )
-        for row, content in rows
-        if content["source"] in source
-    ]
-    return {entry.name: entry for entry in sorted(matching, key=lambda entry: (not entry.reverted, entry.taken_ms))}
+        for key, entries in cached.items()
+        if isinstance(key, _CacheKey)
+    }
+
+
+def _is_known_to_be_new(log: TopicLog, source: str, names: Sequence[str]) -> bool:
+    """Return whether this run has read the source's entries, and none has one of the names."""
+    trusted = commit_cache.get_trusted(log.table)
+    return trusted is not None and any(
+        isinstance(key, _CacheKey) and source in key.sources and not any(name in entries for name in names)
+        for key, entries in list(trusted.values.items())
+    )
+
+
+def _parse_entry(content: Mapping[str, Any], appended_ms: int) -> LedgerEntry:
+    return LedgerEntry(
+        name=content["name"],
+        size=content["size"],
+        content=content["content"],
+        modified=content["modified"],
+        taken_ms=content.get("taken", appended_ms),
+        more=content["more"],
+        reverted=content.get("reverted", False),
+    )
+
+
+def _index_entries(entries: Iterable[LedgerEntry]) -> dict[str, LedgerEntry]:
+    return {entry.name: entry for entry in sorted(entries, key=lambda entry: (not entry.reverted, entry.taken_ms))}
 
 
 def is_file_entry(content: Mapping[str, Any]) -> bool:

@@ -26,12 +26,12 @@ WITHDRAWN_SEGMENT = -4
 
 def read_log_rows(log: TopicLog) -> DataFrame:
     """Return all rows of the log, including control rows. Each action sees the current table version."""
-    return tables.read_analyzed(log.spark, log.table, (log.uuid, log.types))
+    return tables.read_analyzed(log.spark, log.table, reuse=True)
 
 
 def open_log(log: TopicLog, version: int | None = None) -> TableReader:
     """Open bronze for metadata reads, optionally at a version."""
-    return open_table(log.spark, log.table, version, identity=(log.uuid, log.types))
+    return open_table(log.spark, log.table, version, reuse=True)
 
 
 def build_segment_filter(segments: Mapping[int, Sequence[int]]) -> Column:

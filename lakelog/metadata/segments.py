@@ -14,9 +14,13 @@ from lakelog.model.cleaning_policy import PartitionLog, Segment, compute_retenti
 from lakelog.model.config import TopicConfig
 from lakelog.model.names import format_sql_list
 from lakelog.model.results import CleaningStatus
+from lakelog.model.segments import OffsetAssignment
 from lakelog.model.topic_log import TopicLog
+from lakelog.storage import commit_cache
 from lakelog.storage.reader import TableReader
 
+# The key of the segments, as their batch rows describe them, in the commit cache.
+APPENDED_SEGMENTS = "appended segments"
 Key = TypeVar("Key")
 Value = TypeVar("Value")
 
@@ -43,10 +47,41 @@ def read_with_count(bronze: TableReader, end: LogEnd) -> tuple[SegmentLayout, in
 def read_available(log: TopicLog, end: LogEnd) -> tuple[SegmentLayout, dict[int, LakelogError]]:
     """Like `read`, but return an error and no segments for each partition that has an unreadable file."""
     bronze = open_log(log, end.version)
-    appended, errors = query_with_fallback(
-        end.tails, lambda partitions: _read_appended_segments(bronze, end, partitions)[0]
+
+    def read_appended(partitions: Collection[int]) -> dict[int, list[Segment]]:
+        key = APPENDED_SEGMENTS if len(partitions) == log.partitions else (APPENDED_SEGMENTS, *partitions)
+        return commit_cache.recall_in_run(
+            log.table, end.version, key, lambda: _read_appended_segments(bronze, end, partitions)[0]
+        )
+
+    appended, errors = query_with_fallback(end.tails, read_appended)
+    checkpoints = commit_cache.recall_in_run(
+        log.table, end.version, "checkpoints", lambda: read_checkpoints(bronze), lasting=True
     )
-    return assemble(appended, read_checkpoints(bronze), end), errors
+    return assemble(appended, checkpoints, end), errors
+
+
+def add_batch(
+    appended: Mapping[int, Sequence[Segment]], assignments: Mapping[int, OffsetAssignment]
+) -> dict[int, list[Segment]] | None:
+    """Return the segments as `_read_appended_segments` would after one more append, or None if only it can tell."""
+    after = {index: list(listed) for index, listed in appended.items()}
+    for index, placed in assignments.items():
+        listed = after.setdefault(index, [])
+        first_ms = None if placed.undated else placed.first_ms
+        segment = Segment(placed.segment, placed.end, placed.records, placed.octets, first_ms, placed.largest_ms)
+        if listed and listed[-1].base >= placed.segment:
+            last = listed.pop()
+            if last.base > placed.segment or last.first_ms is None:
+                return None
+            segment = replace(
+                segment,
+                records=last.records + placed.records,
+                first_ms=last.first_ms,
+                largest_ms=max(last.largest_ms, placed.largest_ms),
+            )
+        listed.append(segment)
+    return after
 
 
 def query_with_fallback(

@@ -20,10 +20,13 @@ from lakelog.model.log_state import Intent, PartitionState
 from lakelog.model.names import format_sql_list
 from lakelog.model.segments import Tail
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import commit_file, tables
+from lakelog.storage import commit_cache, commit_file, tables
 from lakelog.storage.commit_file import CommitFile
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.reader import TableReader
+
+# The key of the log end in the commit cache.
+LOG_END = "log end"
 
 
 @dataclass(frozen=True)
@@ -140,10 +143,11 @@ def read_log_end(
         Damaged: An external writer changed the log, or control rows are missing.
 
     Cost: no Spark job if local commit files show that ``known`` is current. Otherwise reads the latest commit and, if
-    ``known`` is stale, runs one metadata query that skips the files before the recorded log ends.
+    ``known`` is stale, runs one metadata query that skips the files before the recorded log ends. A run does each of
+    these once.
     """
     wanted = list(partitions) if partitions is not None else list(range(log.partitions))
-    if known is not None and known.covers(wanted) and commit_file.is_current(log.spark, log.table, known.file):
+    if known is not None and known.covers(wanted) and commit_cache.is_current(log.spark, log.table, known.file):
         return known
     bronze = bronze or open_log(log)
     version, metadata = check_latest_commit(log, bronze)
@@ -157,13 +161,17 @@ def read_log_end(
     if known is not None and same and known.covers(wanted):
         return known
     hints = {int(index): int(end) for index, end in metadata.get("ends", {}).items()}
-    if pin:
-        bronze = bronze.at_version(version)
-    tails = _read_tails(bronze, wanted, hints)
-    below_hint = [index for index in wanted if tails[index].end < hints.get(index, 0)]
-    if below_hint:
-        tails |= _read_tails(bronze, below_hint, {})
-    return LogEnd(version, tails, hints, commit_id, commit_file.get_if_latest(log.spark, log.table, version))
+    trusted = commit_cache.get_trusted(log.table, version) if len(wanted) == log.partitions else None
+    rows = bronze.at_version(version) if pin or commit_cache.get_trusted(log.table) else bronze
+
+    def read() -> LogEnd:
+        tails = _read_tails(rows, wanted, hints)
+        below_hint = [index for index in wanted if tails[index].end < hints.get(index, 0)]
+        if below_hint:
+            tails |= _read_tails(rows, below_hint, {})
+        return LogEnd(version, tails, hints, commit_id, commit_cache.get_file_if_latest(log.spark, log.table, version))
+
+    return read() if trusted is None else trusted.recall(LOG_END, read)
 
 
 def group_by_end_offset(hints: Mapping[int, int], most: int = 16) -> list[tuple[int, list[int]]]:
@@ -269,12 +277,14 @@ def advance_log_end(log: TopicLog, known: LogEnd) -> LogEnd | None:
 
     Returns None unless the table is on local disk and all the later commits are lakelog appends.
     """
-    if (
-        known.file is None
-        or not known.covers(range(log.partitions))
-        or not commit_file.is_unchanged(log.spark, log.table, known.file)
-    ):
+    if known.file is None or not known.covers(range(log.partitions)):
         return None
+    if commit_cache.is_current(log.spark, log.table, known.file):
+        return known
+    if not commit_file.is_unchanged(log.spark, log.table, known.file):
+        return None
+    # Another writer has committed.
+    commit_cache.end_trust()
     version, tails, end_hints, batch_id = known.version, dict(known.tails), dict(known.committed_ends), known.batch
     while (
         version < known.version + HISTORY_CHECK_LIMIT

@@ -40,6 +40,8 @@ from lakelog.storage.statement import disable_codegen, lock_for_commit
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
+# The table of a topic with up to this many records is small enough to sort in a MERGE.
+SMALL_TOPIC_RECORDS = 500_000
 # Delta's errors for a write that a rule of the table forbids.
 REJECTED = re.compile(
     r"\[DELTA_(?:VIOLATE_CONSTRAINT|NOT_NULL_CONSTRAINT|EXCEED_CHAR|CANNOT_MODIFY_APPEND_ONLY|IDENTITY_COLUMNS"
@@ -296,6 +298,11 @@ class _Write:
         return "compare"
 
     @property
+    def _is_small(self) -> bool:
+        """Whether the table has so few rows that adaptive execution would only add jobs."""
+        return sum(self.pending.cursor.offsets) <= SMALL_TOPIC_RECORDS
+
+    @property
     def _has_vectors(self) -> bool:
         return open_table(self.log.spark, self.table).properties.get(DELETION_VECTORS, "").lower() == "true"
 
@@ -351,7 +358,7 @@ class _Write:
             clauses=f"WHEN MATCHED AND s.{DELETED} THEN DELETE{update if assignments else ''}"
             f" WHEN NOT MATCHED AND NOT s.{DELETED}"
             f" THEN INSERT ({', '.join(values)}) VALUES ({', '.join(values.values())})",
-            adaptive=True,
+            adaptive=not self._is_small,
             user_metadata=self._metadata,
             conf=conversion.merge_conf,
         )

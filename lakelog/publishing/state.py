@@ -21,10 +21,11 @@ from lakelog.model.names import TableRef
 from lakelog.model.results import PublishedStatus
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import target
+from lakelog.storage import commit_cache
 from lakelog.storage.commits import get_commit_tag
 from lakelog.storage.errors import get_condition
 from lakelog.storage.location import is_absent
-from lakelog.storage.reader import TableReader, open_table
+from lakelog.storage.reader import open_table
 
 OPERATION = "publish"
 # The history is read in pages of these sizes, until the last publish is found.
@@ -185,9 +186,8 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
     A merge gives each row that it changes an offset beyond the previous progress, so after merges alone the rows with
     such offsets are the changes. Any other commit that may change live rows calls for a comparison.
     """
-    silver = progress.open_silver(log)
     published = state.cursor if state and state.cursor and state.cursor.uuid == log.uuid else None
-    commits = _read_commits(log, silver, published, version)
+    commits = _read_commits(log, published, version)
     is_known = published is not None and (commits[0]["version"], _identify(commits[0])) == (
         published.version,
         published.source,
@@ -197,7 +197,7 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
     if published and is_intact and not changes and published.has_columns_of(log):
         return None
     merged = progress.parse_commit_progress(commits[-1]) or progress.parse_control_rows(
-        log.silver, collect_control_rows(silver.at_version(commits[-1]["version"]))
+        log.silver, collect_control_rows(open_table(log.spark, log.silver, commits[-1]["version"]))
     )
     cursor = Cursor.at(log, commits[-1], progress.validate_progress(log, merged))
     if published and is_intact and _are_merges(log, published, changes, commits):
@@ -205,20 +205,27 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
     return Pending(cursor, None, cursor.version, changes, is_known)
 
 
-def _read_commits(log: TopicLog, silver: TableReader, published: Cursor | None, version: int | None) -> list[Any]:
+def _read_commits(log: TopicLog, published: Cursor | None, version: int | None) -> list[Any]:
     """Read the latest table's commits from the published one up to ``version``, oldest first."""
+    silver = progress.open_silver(log)
     try:
         commits = silver.history(1)
     except NotFound as error:
         raise progress.build_missing_table_error(log.silver) from error
     newest = int(commits[0]["version"])
+    if published is not None and published.version > newest and commit_cache.get_trusted(log.silver):
+        # Another process has merged and published since this run read the latest table.
+        with commit_cache.read_afresh():
+            return _read_commits(log, published, version)
     last = newest if version is None else min(version, newest)
     first = last if published is None or published.version > newest else published.version
     # The published table never goes back to an earlier version.
     last = max(first, last)
     if first < newest:
-        # The margin allows for commits since the newest was read.
-        commits = silver.history(newest - first + 5)
+        commits = silver.history(newest - first + 1)
+    if commits[0]["version"] > newest:
+        # The margin allows for further commits since the newest was read.
+        commits = silver.history(commits[0]["version"] - first + 5)
     return [commit for commit in reversed(commits) if first <= commit["version"] <= last] or commits[:1]
 
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import Damaged, NotFound
 from lakelog.model.names import TableRef
 from lakelog.model.spark_functions import F
-from lakelog.storage import commit_file
+from lakelog.storage import commit_cache, commit_file
 from lakelog.storage.errors import translate_errors
 from lakelog.storage.session import get_conf
 from lakelog.storage.statement import disable_codegen
@@ -120,7 +120,7 @@ def resolve_commit(spark: SparkSession, table: TableRef, tag: str, before: int |
         version = _find_untagged_create(spark, table, before)
         commit = None if version is None else WrittenVersion(version)
     else:
-        commit = _read_last_commit(spark, table, tag) or _find_by_tag(spark, table, tag)
+        commit = _read_last_commit(spark, table, tag) or _find_by_tag(spark, table, tag, is_own=True)
     if commit is None:
         raise Damaged(
             f"{table}: the commit that was just made is missing from the table history. Check DESCRIBE HISTORY before"
@@ -137,6 +137,7 @@ def _read_last_commit(spark: SparkSession, table: TableRef, tag: str) -> Written
     info = commit_file.read_commit_info(spark, table, int(version))
     if info is None or info.get("userMetadata") != tag or info.get("operation") == COMPACTION:
         return None
+    commit_cache.add_own_commit(spark, table, int(version))
     return WrittenVersion.from_metrics(int(version), info.get("operationMetrics"))
 
 
@@ -175,14 +176,20 @@ def find_version_by_tag(spark: SparkSession, table: TableRef, tag: str) -> int |
     return None if commit is None else commit.version
 
 
-def _find_by_tag(spark: SparkSession, table: TableRef, tag: str) -> WrittenVersion | None:
+def _find_by_tag(spark: SparkSession, table: TableRef, tag: str, *, is_own: bool = False) -> WrittenVersion | None:
+    identity = (tag[:TAG_ID_LENGTH] if tag.startswith('{"commit"') else tag).encode().hex()
     newest = commit_file.read_latest_commit(spark, table)
-    if newest is not None and tag in (newest["userMetadata"] or "") and newest["operation"] != COMPACTION:
+    if newest is None:
+        with translate_errors(table), disable_codegen(spark):
+            (newest,) = spark.sql(f"DESCRIBE HISTORY {table.sql()} LIMIT 1").collect()
+    predicate = (newest["operationParameters"] or {}).get("predicate") or ""
+    if newest["operation"] != COMPACTION and (tag in (newest["userMetadata"] or "") or identity in predicate):
+        if is_own:
+            commit_cache.add_own_commit(spark, table, newest["version"], newest)
         return WrittenVersion.from_metrics(newest["version"], newest["operationMetrics"])
-    identity = tag[:TAG_ID_LENGTH] if tag.startswith('{"commit"') else tag
-    in_predicate = F.col("operationParameters")["predicate"].contains(identity.encode().hex())
+    in_predicate = F.col("operationParameters")["predicate"].contains(identity)
     is_match = (F.col("userMetadata").contains(tag) | in_predicate) & (F.col("operation") != COMPACTION)
-    for limit in (" LIMIT 1", " LIMIT 100", ""):
+    for limit in (" LIMIT 100", ""):
         with translate_errors(table), disable_codegen(spark):
             commits = spark.sql(f"DESCRIBE HISTORY {table.sql()}{limit}")
             matches = commits.filter(is_match).select("version", "operationMetrics").limit(1).collect()

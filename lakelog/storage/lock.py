@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 from lakelog.errors import TABLE_LOCKED, Conflict, InvalidRequest
 from lakelog.model.names import TableRef
 from lakelog.model.waiting import wait_in_steps
+from lakelog.storage import commit_cache
 from lakelog.storage.location import resolve_local_path
 from lakelog.storage.mounts import describe_host_only_locks
 
@@ -54,6 +55,16 @@ def table_lock(spark: SparkSession | None, table: TableRef, *, creating: bool = 
         Conflict: Another writer held the lock for `LOCK_TIMEOUT_SECONDS` seconds. Nothing was written.
         InvalidRequest: The lock file cannot be opened. Nothing was written.
     """
+    # A delta-rs writer reads and commits under this lock. Spark's writes are tracked by `lock_for_commit`.
+    with (
+        _hold_lock(spark, table, creating),
+        commit_cache.track_write(table) if spark is None else contextlib.nullcontext(),
+    ):
+        yield
+
+
+@contextlib.contextmanager
+def _hold_lock(spark: SparkSession | None, table: TableRef, creating: bool) -> Iterator[None]:
     file = get_lock_path(spark, table)
     if file is None or not (creating or os.path.isdir(os.path.dirname(os.path.dirname(os.path.dirname(file))))):
         yield

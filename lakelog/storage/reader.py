@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from lakelog.errors import NotFound
 from lakelog.model.names import TableRef, quote_literal
-from lakelog.storage import commit_file, history, table_properties, tables
+from lakelog.storage import commit_cache, commit_file, history, table_properties, tables
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.local_tables import can_skip_spark, pass_to_spark
 from lakelog.storage.location import is_absent
@@ -71,17 +71,17 @@ class TableReader(Protocol):
 
 @dataclass(frozen=True)
 class SparkReader:
-    """A `TableReader` on Spark. With an ``identity``, the table is read through `tables.read_analyzed`."""
+    """A `TableReader` on Spark. With ``reuse``, the table is read through `tables.read_analyzed`."""
 
     spark: SparkSession
     ref: TableRef
-    identity: object = None
+    reuse: bool = False
     version: int | None = None
 
     @cached_property
     def _rows(self) -> DataFrame:
-        if self.version is None and self.identity is not None:
-            return tables.read_analyzed(self.spark, self.ref, self.identity)
+        if self.version is None and self.reuse:
+            return tables.read_analyzed(self.spark, self.ref, reuse=True)
         return history.read_pinned(self.spark, self.ref, self.version)
 
     @property
@@ -107,7 +107,7 @@ class SparkReader:
             return [row.asDict() for row in self.spark.sql(statement, rows=self._rows).collect()]
 
     def history(self, limit: int) -> list[Any]:
-        return tables.read_history(self.spark, self.ref, limit)
+        return commit_cache.recall_history(self.ref, limit, lambda: tables.read_history(self.spark, self.ref, limit))
 
     def aged_history(self) -> list[Any]:
         return history.read_commits(self.spark, self.ref)
@@ -123,7 +123,9 @@ class SparkReader:
 class FallbackReader:
     """A `TableReader` that tries delta-rs and repeats a failed read on Spark, so that errors are always Spark's."""
 
-    def __init__(self, fallback: SparkReader) -> None:
+    def __init__(self, fallback: SparkReader, newest: int | None = None) -> None:
+        """``newest`` is the table's newest version, if the caller knows it."""
+        self._version = newest if fallback.version is None else fallback.version
         self.ref = fallback.ref
         self._fallback = fallback
         self._native: Table | None = None
@@ -132,7 +134,7 @@ class FallbackReader:
     def _read(self, read: Callable[[TableReader], T]) -> T:
         if not self._failed:
             try:
-                self._native = self._native or Table(self.ref, self._fallback.version)
+                self._native = self._native or Table(self.ref, self._version)
                 return read(self._native)
             except BaseException as error:
                 pass_to_spark(self.ref, error)
@@ -158,7 +160,7 @@ class FallbackReader:
         return self._read(lambda table: table.select(query, **strings))
 
     def history(self, limit: int) -> list[Any]:
-        if limit == 1 and self._native is None:
+        if limit == 1 and self._native is None and commit_cache.get_trusted(self.ref) is None:
             # One commit file is cheaper to read than the table is to open.
             newest = commit_file.read_latest_commit(self._fallback.spark, self.ref)
             if newest is not None:
@@ -176,13 +178,21 @@ class FallbackReader:
 
 
 def open_table(
-    spark: SparkSession | None, table: TableRef, version: int | None = None, *, identity: object = None
+    spark: SparkSession | None, table: TableRef, version: int | None = None, *, reuse: bool = False
 ) -> TableReader:
     """Open a table with the cheapest reader that can reach it. `NotFound` is raised here or by the first read."""
-    if spark is None:
-        return Table(table, version)
-    reader = SparkReader(spark, table, identity, version)
-    return FallbackReader(reader) if can_skip_spark(spark, table) else reader
+    if spark is not None and not can_skip_spark(spark, table):
+        return SparkReader(spark, table, reuse, version)
+    at = commit_cache.find_version_in_run(spark, table) if version is None else version
+    return Table(table, at) if spark is None else FallbackReader(SparkReader(spark, table, reuse, version), at)
+
+
+def read_properties_without_spark(table: TableRef) -> dict[str, str] | None:
+    """Return a table's properties, or None if the table does not exist."""
+    try:
+        return open_table(None, table).properties
+    except NotFound:
+        return None
 
 
 def select_if_exists(spark: SparkSession | None, table: TableRef, query: str, **strings: str) -> list[dict[str, Any]]:

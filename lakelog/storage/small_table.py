@@ -45,10 +45,7 @@ class SmallTable:
         if table_properties.read(spark, self.table) is None:
             self._create(spark)
         source = frames.create_local_frame(spark, self.columns, rows).coalesce(1)
-        version = retry_on_conflict(
-            self.table, lambda: tables.merge(source, self.table, on=on, clauses=clauses, scatter=False)
-        )
-        return version is not None
+        return retry_on_conflict(self.table, lambda: tables.merge_few_rows(source, self.table, on=on, clauses=clauses))
 
     def _create(self, spark: SparkSession) -> None:
         empty = frames.create_local_frame(spark, self.columns, [])

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from lakelog.model.names import TableRef
+from lakelog.storage import commit_cache
 from lakelog.storage.location import is_connect_session
 from lakelog.storage.lock import table_lock
 from lakelog.storage.object_store import warn_if_single_writer
@@ -62,7 +63,7 @@ def lock_for_commit(spark: SparkSession, table: TableRef, *, creating: bool = Fa
         Conflict: Waiting for the table lock timed out.
     """
     warn_if_single_writer(spark, table)
-    with table_lock(spark, table, creating=creating), use_writer_conf(spark):
+    with table_lock(spark, table, creating=creating), commit_cache.track_write(table), use_writer_conf(spark):
         yield
 
 

@@ -1,4 +1,4 @@
-"""Read and change Delta table properties. Reads of a local table are cached until its next commit."""
+"""Read and change Delta table properties. Reads are cached until the table's next commit."""
 
 from __future__ import annotations
 
@@ -10,9 +10,8 @@ from lakelog.errors import Conflict, Damaged, InvalidConfig, NotFound
 from lakelog.model.config import Setting
 from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.text import choose_hint
-from lakelog.storage import commit_file
+from lakelog.storage import commit_cache
 from lakelog.storage.catalog import join_split_values, split_long_values
-from lakelog.storage.commit_file import CommitFile
 from lakelog.storage.errors import translate_errors
 from lakelog.storage.local_tables import try_read
 from lakelog.storage.location import is_absent
@@ -32,8 +31,6 @@ FORMAT_VERSION = 2
 REDACTED = "*********(redacted)"
 # Seconds to wait for a concurrent CREATE, which occupies the path a second or two before it commits.
 CREATE_TIMEOUT_SECONDS = 10.0
-# Cached properties, with the commit at which they were read.
-_cache: dict[TableRef, tuple[CommitFile, dict[str, str]]] = {}
 
 
 def read(spark: SparkSession, table: TableRef) -> dict[str, str] | None:
@@ -41,26 +38,24 @@ def read(spark: SparkSession, table: TableRef) -> dict[str, str] | None:
 
     Cost: no Spark job, except at most a small one if Spark redacts a value.
     """
-    if table in _cache and commit_file.is_current(spark, table, _cache[table][0]):
-        return dict(_cache[table][1])
     # Spark is slow to report a missing table. It is still asked about one that it has seen, to refresh its own cache.
-    if table not in _cache and is_absent(spark, table):
+    if not commit_cache.has_seen(table) and is_absent(spark, table):
         return None
-    newest = commit_file.find_latest(spark, table)
-    properties = try_read(spark, table, lambda opened: opened.properties)
+    try:
+        return dict(commit_cache.recall(spark, table, "properties", lambda: _read_stored(spark, table), lasting=True))
+    except NotFound:
+        return None
+
+
+def _read_stored(spark: SparkSession, table: TableRef) -> dict[str, str]:
+    version = commit_cache.find_version_in_run(spark, table)
+    properties = try_read(spark, table, lambda opened: opened.properties, version)
     if properties is None:
-        try:
-            with translate_errors(table):
-                properties = {row[0]: row[1] for row in spark.sql(f"SHOW TBLPROPERTIES {table.sql()}").collect()}
-                if REDACTED in properties.values():
-                    properties |= dict(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["properties"])
-        except NotFound:
-            return None
-    properties = join_split_values(properties)
-    # The properties are at least as recent as the commit that was looked up before them.
-    if newest is not None:
-        _cache[table] = (newest, properties)
-    return dict(properties)
+        with translate_errors(table):
+            properties = {row[0]: row[1] for row in spark.sql(f"SHOW TBLPROPERTIES {table.sql()}").collect()}
+            if REDACTED in properties.values():
+                properties |= dict(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["properties"])
+    return join_split_values(properties)
 
 
 def parse_property(
@@ -133,6 +128,7 @@ def poll_for_property(spark: SparkSession, table: TableRef, name: str, value: st
     """Wait up to `CREATE_TIMEOUT_SECONDS` for a property (with ``value``, if given). Return whether it appeared."""
     deadline = time.monotonic() + CREATE_TIMEOUT_SECONDS
     while True:
+        commit_cache.end_trust()
         actual = (read(spark, table) or {}).get(name)
         if actual is not None and value in (None, actual):
             return True
@@ -153,12 +149,6 @@ def wait_for(spark: SparkSession, table: TableRef, name: str, value: str | None 
             " error persists and no other writer is running, the location has no lakelog table: check its contents,"
             " delete them and try again."
         )
-
-
-def advance_cache(table: TableRef, commit: CommitFile | None) -> None:
-    """Keep the cached properties valid after our own data commit, if no other commit came in between."""
-    if commit is not None and table in _cache and _cache[table][0].version == commit.version - 1:
-        _cache[table] = (commit, _cache[table][1])
 
 
 def change(spark: SparkSession, table: TableRef, changes: Mapping[str, str | None]) -> None:

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import contextlib
 import datetime
 import uuid
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Conflict, NotFound
 from lakelog.model.names import TableRef, quote_identifier, quote_literal, quote_schema
 from lakelog.model.retry import attempts
 from lakelog.model.spark_functions import F
-from lakelog.storage import commit_file, errors, table_properties
+from lakelog.storage import commit_cache, commit_file, errors, table_properties
 from lakelog.storage.catalog import (
     DELETION_VECTORS,
     is_lost_response,
@@ -32,6 +31,7 @@ from lakelog.storage.commits import find_version_by_tag as find_version_by_tag
 from lakelog.storage.commits import resolve_commit_version as resolve_commit_version
 from lakelog.storage.errors import SOURCE_CHANGED as SOURCE_CHANGED
 from lakelog.storage.errors import get_condition
+from lakelog.storage.errors import translate_errors as translate_errors
 from lakelog.storage.errors import translate_input_errors as translate_input_errors
 from lakelog.storage.filesystem import is_leftover_directory, remove
 from lakelog.storage.frames import is_cached
@@ -45,20 +45,6 @@ MAX_VERSION = 2**63 - 1
 # Leases, snapshot names and guards rely on serializable commits. Databricks defaults to WriteSerializable.
 DEFAULT_PROPERTIES = {"delta.isolationLevel": "Serializable"}
 LISTING_ATTEMPTS = 5
-# The DataFrames cached by `read_analyzed`, each with the identity of the table it was analyzed for.
-_analyzed_frames: dict[TableRef, tuple[object, DataFrame]] = {}
-
-
-@contextlib.contextmanager
-def translate_errors(table: object) -> Iterator[None]:
-    """Translate errors like `errors.translate_errors`, and clear the cached DataFrames if a schema has changed."""
-    try:
-        with errors.translate_errors(table):
-            yield
-    except Conflict as error:
-        if error.__cause__ is not None and errors.is_schema_changed(error.__cause__):
-            _analyzed_frames.clear()
-        raise
 
 
 def create(
@@ -153,13 +139,10 @@ def overwrite(
         return resolve_commit_version(spark, table, tag)
 
 
-def append(rows: DataFrame, table: TableRef) -> int:
-    """Append rows in one unconditional commit and return the version."""
-    spark, tag = rows.sparkSession, create_commit_tag(None)
-    with lock_for_commit(spark, table), translate_errors(table):
-        clear_last_version(spark)
-        rows.writeTo(table.sql()).option("userMetadata", tag).append()
-        return resolve_commit_version(spark, table, tag)
+def append(rows: DataFrame, table: TableRef) -> None:
+    """Append rows in one unconditional commit."""
+    with lock_for_commit(rows.sparkSession, table), translate_errors(table):
+        rows.writeTo(table.sql()).option("userMetadata", create_commit_tag(None)).append()
 
 
 def replace(
@@ -197,6 +180,12 @@ def read_size(spark: SparkSession, table: TableRef) -> int:
         return int(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["sizeInBytes"])
 
 
+def count_files(spark: SparkSession, table: TableRef) -> int:
+    """Return the number of the table's live files. Cost: at most one small Spark job."""
+    with translate_errors(table), disable_codegen(spark):
+        return int(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["numFiles"])
+
+
 def read_partition_columns(spark: SparkSession, table: TableRef) -> tuple[str, ...]:
     """Return the table's partition columns. Cost: at most one small Spark job."""
     with translate_errors(table), disable_codegen(spark):
@@ -230,26 +219,22 @@ def build_version_query(table: TableRef, version: int) -> str:
     return f"SELECT * FROM {table.sql()} VERSION AS OF {int(version)}"  # noqa: S608
 
 
-def read_analyzed(spark: SparkSession, table: TableRef, identity: object) -> DataFrame:
-    """Return a DataFrame that reads the current table on every action. Path tables are analyzed only once.
+def read_analyzed(spark: SparkSession, table: TableRef, *, reuse: bool = False) -> DataFrame:
+    """Return a DataFrame that reads the current table on every action.
 
-    Reusing the analysis saves one Delta log refresh per table reference. Inside a transaction, the DataFrame reads that
-    transaction's snapshot. Any copy in Spark's cache is dropped, because it would miss commits by other processes. Do
-    not hand the result to users: its columns would be ambiguous in a self-join.
+    Inside a transaction, it reads that transaction's snapshot. Any copy in Spark's cache is dropped, because it would
+    miss commits by other processes. Do not hand the result to users: its columns would be ambiguous in a self-join.
 
-    Args:
-        spark: The session.
-        table: The table.
-        identity: A cache key that changes when the table or its schema does. `translate_errors` clears entries that
-            turn out to be stale anyway.
+    With ``reuse``, a path table is not analyzed again after this process's own appends, which saves one refresh of the
+    Delta log each time. A catalog table always is, because catalogs issue short-lived credentials.
     """
-    cached = _analyzed_frames.get(table)
-    if cached is None or cached[0] != identity or cached[1].sparkSession is not spark:
-        cached = (identity, read(spark, table))
-        # Do not cache catalog tables, because catalogs issue short-lived credentials.
-        if table.path is not None:
-            _analyzed_frames[table] = cached
-    return cached[1].unpersist() if is_cached(cached[1]) else cached[1]
+    newest = commit_cache.find_newest(spark, table) if reuse and table.path is not None else None
+    rows = None if newest is None else newest.recall("rows", lambda: read(spark, table), lasting=True)
+    if rows is None or rows.sparkSession is not spark:
+        rows = read(spark, table)
+        if newest is not None:
+            newest.values["rows"] = rows
+    return rows.unpersist() if is_cached(rows) else rows
 
 
 def find_version_at(spark: SparkSession, table: TableRef, at: datetime.datetime) -> int:
@@ -321,6 +306,32 @@ def merge(
         Conflict: A concurrent commit changed data that the MERGE read.
     """
     spark, tag = source.sparkSession, create_commit_tag(user_metadata)
+    with lock_for_commit(spark, table), translate_errors(table):
+        clear_last_version(spark)
+        is_changed = _run_merge(
+            source, table, tag, on=on, clauses=clauses, scatter=scatter, adaptive=adaptive, conf=conf
+        )
+        return resolve_commit_version(spark, table, tag) if is_changed else None
+
+
+def merge_few_rows(source: DataFrame, table: TableRef, *, on: str, clauses: str) -> bool:
+    """`merge` into a small table, and return whether any row changed. Not looking up the version saves a Spark job."""
+    with lock_for_commit(source.sparkSession, table), translate_errors(table):
+        return _run_merge(source, table, create_commit_tag(None), on=on, clauses=clauses)
+
+
+def _run_merge(
+    source: DataFrame,
+    table: TableRef,
+    tag: str,
+    *,
+    on: str,
+    clauses: str,
+    scatter: bool = False,
+    adaptive: bool = False,
+    conf: Mapping[str, str] | None = None,
+) -> bool:
+    spark = source.sparkSession
     settings = {
         "spark.databricks.delta.merge.materializeSource": "none",
         # The source has helper columns that must not be added to the target.
@@ -334,20 +345,12 @@ def merge(
     view = f"lakelog_{uuid.uuid4().hex}"
     source.createOrReplaceTempView(view)
     try:
-        with lock_for_commit(spark, table), translate_errors(table):
-            clear_last_version(spark)
-            with override_conf(spark, settings), plan_once(spark, not adaptive):
-                condition = (
-                    on
-                    if is_tag_set(spark, tag)
-                    else f"{on} AND {build_tag_predicate(f's.{quote_identifier(source.columns[0])}', tag)}"
-                )
-                metrics = spark.sql(
-                    f"MERGE INTO {table.sql()} t USING {quote_identifier(view)} s ON {condition} {clauses}"
-                ).collect()
-            if not metrics or not metrics[0][0]:
-                return None
-            return resolve_commit_version(spark, table, tag)
+        with override_conf(spark, settings), plan_once(spark, not adaptive):
+            if not is_tag_set(spark, tag):
+                on += f" AND {build_tag_predicate(f's.{quote_identifier(source.columns[0])}', tag)}"
+            statement = f"MERGE INTO {table.sql()} t USING {quote_identifier(view)} s ON {on} {clauses}"
+            metrics = spark.sql(statement).collect()
+        return bool(metrics and metrics[0][0])
     finally:
         spark.catalog.dropTempView(view)
 

@@ -244,7 +244,7 @@ def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyP
         error = refused.error or {}
         assert (error["error"], error["lease"], error["run"], error["retry"]) == ("RUN_IN_PROGRESS", 1, first.run, True)
         assert (error["since"], error["until"]) == ("2023-11-14T22:13:20+00:00", "2023-11-14T22:43:20+00:00")
-    assert "with wait_ms=600_000." in within[0].error["message"] and "wait_ms" not in within[1].error["message"]
+    assert 'with wait="10 minutes".' in within[0].error["message"] and "wait=" not in within[1].error["message"]
     # The lease was renewed after twenty minutes.
     table = open_table(lake.spark, runs.get_runs_table(lake.root))
     assert lease.read_newest(table)["orders"].until == clock.now + lease.LEASE_MS

@@ -17,6 +17,7 @@ from lakelog.metadata.tail import read_log_end
 from lakelog.model.cleaning_policy import PartitionLog, compute_retention_start, decide
 from lakelog.model.results import Cleaned
 from lakelog.model.topic_log import TopicLog
+from lakelog.storage import commit_cache
 from lakelog.storage.reader import TableReader
 
 
@@ -45,7 +46,7 @@ def confirm_nothing_due(
     layout, errors = segments.read_available(log, end)
     if errors or progress.next != end.ends():
         return None
-    expiry = _find_next_expiry(log, silver.at_version(progress.version or 0))
+    expiry = _recall_next_expiry(log, silver, progress.version or 0, now)
 
     def roll(at: int) -> dict[int, PartitionLog]:
         tails = simulate_roll(end, lambda tail: is_old(tail, config.roll_ms(), at)).tails
@@ -74,6 +75,21 @@ def confirm_nothing_due(
     plan = CleaningPlan(end, replace(layout, logs=roll(now)), decisions, {}, {}, now, {}, {}, end.ends(), {})
     result = plan.to_result(log.name, dry_run=True, starts=end.starts(), retired={}, errors={}, blocked=blocked)
     return NothingToClean(result, now + wait, (end.version, progress.version))
+
+
+def _recall_next_expiry(log: TopicLog, silver: TableReader, version: int, now: int) -> int | None:
+    """Return a time before which nothing expires. A merge can remove a tombstone's deadline, but never sets one."""
+
+    def read() -> int | None:
+        return _find_next_expiry(log, silver.at_version(version))
+
+    trusted = commit_cache.get_trusted(log.silver, version)
+    if trusted is None:
+        return read()
+    key = ("expiry", log.config.cleans_by("compact"), log.config.number("tombstone.version.retention.ms"))
+    if (trusted.values.get(key) or now + 1) <= now:
+        del trusted.values[key]
+    return trusted.recall(key, read, lasting=True)
 
 
 def _find_next_expiry(log: TopicLog, silver: TableReader) -> int | None:
