@@ -22,6 +22,10 @@ jobs:
           - >-
             pytest -m long --ignore tests/conformance --ignore tests/properties --ignore tests/races
             --ignore tests/api --ignore tests/cli --ignore tests/docs --ignore tests/job
+          # The default suite on the paths that clusters take.
+          - LAKELOG_METADATA_READER=spark pytest
+          - LAKELOG_TEST_SESSION=connect pytest
+          - LAKELOG_TEST_CODE=generated pytest
           - env -u PIP_CONSTRAINT nox
     env:
       PIP_CONSTRAINT: ${{ github.workspace }}/.ci/constraints.txt

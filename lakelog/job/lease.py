@@ -230,9 +230,9 @@ def _read_newest_rows(table: TableReader, condition: str, **strings: str) -> lis
     """Of the rows that meet a condition, return each topic's newest lease and its newest run."""
     query = f"""
         SELECT * FROM (
-            SELECT *, row_number() OVER (PARTITION BY topic, verb ORDER BY lease DESC, until_ms DESC) AS recency
+            SELECT *, row_number() OVER (PARTITION BY topic, `verb` ORDER BY lease DESC, until_ms DESC) AS recency
             FROM (
-                SELECT topic, verb, run_id, report, unix_millis(started_at) AS since_ms,
+                SELECT topic, `verb`, run_id, report, unix_millis(started_at) AS since_ms,
                        unix_millis(ended_at) AS until_ms,
                        CASE WHEN verb = '{ROW_TYPE}' THEN CAST(get_json_object(report, '$.number') AS BIGINT)
                        END AS lease

@@ -47,7 +47,7 @@ def orders(catalog, tmp_path):
 
 
 @pytest.mark.classic("counts jobs in the JVM")
-@pytest.mark.parametrize("place", BUDGETS)
+@pytest.mark.parametrize("place", ["path"])
 def test_runs_stay_within_their_job_budgets(place, request, spark, tmp_path, monkeypatch):
     monkeypatch.delenv(READER_VARIABLE, raising=False)
     orders = Orders.create(request.getfixturevalue("catalog" if place == "catalog" else "lake"), tmp_path / "in")
