@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRequest, LakelogError, NotFound
+from lakelog.errors import InvalidRequest, LakelogError, NotFound, NotReady
 from lakelog.model.comments import walk_fields
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import TableRef, format_json_key, quote_identifier
@@ -133,10 +134,9 @@ def list_notes(existing: ExistingTable) -> list[str]:
         f"Runs and maintain vacuum the table, which ends time travel to versions older than {retention}. To keep"
         f" them longer, set its property {RETENTION} before the first run."
     ]
-    if (other := find_other_file(definition)) is not None:
-        notes.append(
-            f"Its directory has other files, such as {other}. lakelog leaves them, but a VACUUM of your own would not."
-        )
+    with contextlib.suppress(NotReady):
+        if (other := find_other_file(definition)) is not None:
+            notes.append(f"Its directory also has {other}. lakelog leaves such files, but your own VACUUM would not.")
     notes += [
         f"The topic's name for {field.name!r} is {to_topic_name(field.name)}."
         for _, field in walk_fields(definition.schema)

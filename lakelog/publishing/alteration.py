@@ -129,7 +129,7 @@ def _require_independent(log: TopicLog, definition: Definition, alteration: Alte
     for path in changed + [(name,) for name in alteration.dropped + alteration.retyped]:
         if generated := definition.list_generated_from(*path):
             problem = f"{'.'.join(path)} would change, but the column {generated[0]} is generated from it"
-            raise _refuse(log, definition, problem, f"Drop {generated[0]} from the table")
+            raise _refuse(log, definition, problem, f"Drop {generated[0]}, which needs column mapping")
     for name in alteration.dropped:
         if constraints := definition.list_constraints_on(name):
             problem = f"{name} would be dropped, but the constraint {constraints[0]} checks it"

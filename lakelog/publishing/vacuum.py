@@ -11,7 +11,7 @@ import re
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 
-from lakelog.errors import CATALOG_RESTRICTED, InvalidRequest
+from lakelog.errors import CATALOG_RESTRICTED, InvalidRequest, NotReady
 from lakelog.model.names import TableRef
 from lakelog.publishing.definition import Definition, escape_glob
 from lakelog.storage import history, tables
@@ -33,7 +33,10 @@ def vacuum_published(spark: SparkSession, table: TableRef) -> None:
     Raises:
         InvalidRequest: The catalog forbids it, or it would delete other files (CATALOG_RESTRICTED).
     """
-    other = find_other_file(Definition.read(spark, table))
+    try:
+        other = find_other_file(Definition.read(spark, table))
+    except NotReady:
+        other = "any other files in its directory, which this user may not list"
     try:
         history.vacuum(spark, table, lite=other is not None)
     except Exception as error:
@@ -48,6 +51,9 @@ def vacuum_published(spark: SparkSession, table: TableRef) -> None:
 
 def find_other_file(definition: Definition) -> str | None:
     """Return the relative path of a file in the table's directory that is not the table's, or None.
+
+    Raises:
+        NotReady: The catalog gives no access to the directory.
 
     Cost: lists the directory.
     """
