@@ -122,7 +122,8 @@ def require_publishable(log: TopicLog, table: TableRef | None, predecessor: Pred
         Refused: It cannot, or it would lose a part of its definition (PUBLISH_REJECTED).
     """
     columns.build_table_schema(log)
-    if table is not None and read_state(log, table) is not None:
+    if table is not None and (state := read_state(log, table)) is not None:
+        predecessor = predecessor or ownership.find_predecessor(log, state)
         definition = Definition.read(log.spark, table)
         alteration.require_writable(log, definition)
         alteration.plan(log, definition, replaceable=predecessor.columns if predecessor else ())
