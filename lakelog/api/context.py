@@ -16,7 +16,7 @@ from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types
 from lakelog.model.retry import MAX_ATTEMPTS
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import reader, scratch, table_properties
+from lakelog.storage import commit_cache, reader, scratch, table_properties
 from lakelog.storage.table_properties import COMMENTS, IDENTITY, PARTITIONS, PREFIX, TYPES
 
 if TYPE_CHECKING:
@@ -157,7 +157,8 @@ class TopicContext:
                 self.refresh()
             if self.cached_end.intent is None:
                 return self.cached_end
-            intents.finish(self.log, self.cached_end, now=self.clock())
+            with commit_cache.read_afresh():
+                intents.finish(self.log, self.cached_end, now=self.clock())
             self.cached_end = None
         raise Conflict(
             f"{self.name}: found a pending operation on each of {MAX_ATTEMPTS} attempts. Your request was not"
