@@ -11,10 +11,11 @@ import traceback
 import uuid
 import warnings
 from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.lake import Lake
-from lakelog.errors import UNSUPPORTED_FEATURE, ExpectedOffsetMismatch, LakelogError, NotFound
+from lakelog.errors import UNSUPPORTED_FEATURE, ExpectedOffsetMismatch, LakelogError, NotFound, NotReady
 from lakelog.job.interrupt import Interrupted
 from lakelog.job.settings import Settings
 from lakelog.job.start import RunOptions, list_runs, start_run
@@ -24,6 +25,8 @@ from lakelog.model.config import SETTINGS
 from lakelog.model.names import TableRef, quote_schema, resolve_folder
 from lakelog.model.retry import retry_on_conflict
 from lakelog.publishing.target import DEFAULT_NAME
+from lakelog.sources.jdbc.connection import JdbcConnection
+from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.storage import frames, scratch, table_properties, tables
 from lakelog.storage.deltars.stores import PACKAGES as NATIVE_PACKAGES
 from lakelog.storage.errors import summarize_error
@@ -40,6 +43,12 @@ VALUE_TYPE = "name STRING, revision BIGINT"
 FIRST_ROWS = {1: "ann", 2: "bob", 3: "kim"}
 # The scratch topic inherits these from the lake, because the platform may require them.
 PLATFORM_SETTINGS = ("deletion.vectors", scratch.SETTING)
+DERBY_URL, DERBY_DRIVER = (
+    "jdbc:derby:memory:lakelog_selftest;create=true",
+    "org.apache.derby.iapi.jdbc.AutoloadedDriver",
+)
+# Derby writes this file in the working directory when it starts.
+DERBY_LOG = Path("derby.log")
 SUITE = {
     "name": "self-test",
     "expectations": [
@@ -161,6 +170,7 @@ class SelfTest:
             ("copy", self.copy, "merge"),
             ("verify", self.verify, "merge"),
             ("adopt", self.adopt, "publish"),
+            ("jdbc", self.read_database, "merge"),
         ]
 
     def create(self) -> str:
@@ -372,6 +382,25 @@ class SelfTest:
         self.lake.adopt(name, str(self.published), key_columns=["id"], config=config)
         _expect_rows(self.lake.topic(name).latest(), self.rows)
         return "created a topic from an existing table"
+
+    def read_database(self) -> str:
+        """Load a table over JDBC. Each JVM creates the same database in memory, so a cluster needs no server."""
+        name = f"{self.name}_jdbc"
+        self.other_topics.append(name)
+        value = "SCHEMAID STRING, AUTHORIZATIONID STRING"
+        topic = self.lake.create_topic(name, key="SCHEMANAME STRING", value=value, config=_build_default_config())
+        source = JdbcSource(JdbcConnection(DERBY_URL, driver=DERBY_DRIVER), "SYS.SYSSCHEMAS")
+        had_log = DERBY_LOG.exists()
+        try:
+            records = source.append(topic).records
+        except NotReady as error:
+            raise Skipped(str(error)) from error
+        finally:
+            if not had_log:
+                DERBY_LOG.unlink(missing_ok=True)
+        _expect(topic.merge().inserted, records)
+        _expect(topic.latest().filter("SCHEMANAME = 'SYS'").count(), 1)
+        return "loaded a table of Spark's embedded Derby database"
 
     def remove(self) -> str:
         """Remove the topic, its rows in the lake's system tables, and the sample files."""

@@ -47,15 +47,17 @@ def orders(catalog, tmp_path):
 
 
 @pytest.mark.classic("counts jobs in the JVM")
-@pytest.mark.parametrize("place", ["path"])
+@pytest.mark.parametrize("place", BUDGETS)
 def test_runs_stay_within_their_job_budgets(place, request, spark, tmp_path, monkeypatch):
     monkeypatch.delenv(READER_VARIABLE, raising=False)
     orders = Orders.create(request.getfixturevalue("catalog" if place == "catalog" else "lake"), tmp_path / "in")
     first = dict.fromkeys(range(1000), "new")
     changes = dict.fromkeys(range(900, 1100, 2), "paid")
-    orders.deliver("1.csv", first)
-    orders.run()
-    orders.deliver("2.csv", changes)
+    # The first publish changes the log's properties, so only the second run leaves everything cached.
+    for name, status in (("1.csv", "draft"), ("2.csv", "new")):
+        orders.deliver(name, dict.fromkeys(first, status))
+        orders.run()
+    orders.deliver("3.csv", changes)
 
     jobs = []
     with override_conf(spark, USER_SETTINGS):
@@ -103,8 +105,8 @@ def test_later_runs_see_the_restore_and_revert_of_another_process(orders):
 
     with act_as_another_process():
         orders.topic.restore("first")
-    # The restore has withdrawn the file from the ledger.
-    assert orders.run() == ALL_WORK
+    # The restore has withdrawn the file from the ledger, and closed the segment.
+    assert orders.run() == ["append", "merge", "clean", "publish"]
     assert orders.read_published() == {1: "new", 2: "paid"}
 
     with act_as_another_process():

@@ -28,6 +28,10 @@ def test_self_test_passes_and_leaves_nothing(lake, tmp_path):
     assert list((tmp_path / "files").iterdir()) == []
 
 
+def test_jdbc_step_needs_no_server(lake):
+    assert "Derby" in SelfTest(lake, None).read_database()
+
+
 def test_managed_defaults_without_ansi_mode(lake, tmp_path, monkeypatch):
     remove, properties, operations = SelfTest.remove, {}, set()
 

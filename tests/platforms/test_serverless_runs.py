@@ -7,10 +7,14 @@ import math
 import pytest
 
 from lakelog import Lake
+from lakelog.job.self_test import DERBY_DRIVER
 from lakelog.publishing import target
+from lakelog.sources.jdbc.connection import JdbcConnection
+from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.storage import commit_cache, tables
 from tests.conftest import CONNECT, QUICK
 from tests.job.catalogs import Orders, count_started_jobs, create_schema
+from tests.job.runs import run
 from tests.platforms.connect_server import connect_to
 from tests.serverless import simulate_serverless
 
@@ -64,3 +68,18 @@ def test_load_merge_publish_and_revert(spark, serverless, scratch, tmp_path, mon
     orders.topic.revert("2.csv")
     orders.topic.publish()
     assert orders.read_published() == {1: "new", 2: "new"}
+
+
+@pytest.mark.long
+def test_adopt_a_table_and_replicate_a_database_into_it(serverless, scratch, tmp_path):
+    spark, table = serverless.spark, f"{serverless.root}.customers"
+    url = f"jdbc:derby:memory:{serverless.root}"
+    spark.sql(f"CREATE TABLE {table} USING delta AS SELECT * FROM VALUES (1, 10), (2, 20) t(ID, POINTS)")
+    rows = spark.sql("SELECT * FROM VALUES (2, 21), (3, 30) t(ID, POINTS)")
+    rows.write.jdbc(f"{url};create=true", "CUSTOMERS", properties={"driver": DERBY_DRIVER})
+
+    serverless.adopt("crm", table, key_columns=["ID"], config=scratch)
+    report = run(serverless, "crm", [JdbcSource(JdbcConnection(url, driver=DERBY_DRIVER), "CUSTOMERS")])
+
+    assert report.error is None
+    assert sorted(map(tuple, spark.table(table).collect())) == [(2, 21), (3, 30)]
