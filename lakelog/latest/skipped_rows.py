@@ -62,7 +62,9 @@ def _mark_instead_of_skipping(mapping: RowMapping) -> RowMapping | None:
     conditions: list[str] = []
     for term in split_conjuncts(mapping.where) if mapping.where else ():
         names = {path[0].lower() for path in find_references(term)}
-        is_choice = bool(names & ORIGIN_COLUMNS.keys()) or (bool(nested) and nested.isdisjoint(names))
+        # On its own, source is an ordinary column.
+        reads_origin = any(path[0].lower() in ORIGIN_COLUMNS and path != ("source",) for path in find_references(term))
+        is_choice = reads_origin or (bool(nested) and nested.isdisjoint(names))
         # A term may end in a comment.
         (choices if is_choice else conditions).append(f"({term}\n)")
     if not conditions:

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import reduce
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import Conflict, InvalidConfig, LakelogError, NotFound, NotReady
 from lakelog.model.spark_functions import F
@@ -136,7 +136,7 @@ def _report_end_offsets(stream: DataFrame) -> Any:
             directory = scratch.allocate(spark)
             cleanup.callback(scratch.discard, filesystem.resolve_client_location(spark, directory))
             query = writer.option("checkpointLocation", directory).start()
-        wait_in_steps(query.awaitTermination)
+        wait_in_steps(cast(Any, query).awaitTermination)  # It takes fractions of a second, despite its annotation.
         progress = query.lastProgress
     # Only the JSON form of the progress is the same over Spark Connect.
     return None if progress is None else json.loads(progress.json)["sources"][0]["endOffset"]

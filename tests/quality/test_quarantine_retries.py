@@ -145,9 +145,9 @@ def test_passing_retry_clears_quarantine(
         topic = create_gated_topic(lake, tmp_path, name)
         interrupt_append(topic, monkeypatch, records, "day")
         write(tmp_path / "suites", name, append=[rows("positive", "value > -10")])
-        if name == "refuses":
+        if name != "expects":
             topic.configure({"quality.on.failure": "refuse"})
-        elif name == "open":
+        if name == "open":
             (tmp_path / "suites" / name / "append.json").unlink()
         assert read_quarantine(topic) == ["bad"]
         appended = topic.append(records, token="day", expected_offset=ends)
