@@ -24,7 +24,6 @@ COLUMNS = "relation BIGINT, position BIGINT, operation STRING, texts ARRAY<STRIN
 # Stands for a large value that an update did not change. PostgreSQL leaves those out of its log.
 UNCHANGED: Any = object()
 ARRAY_PART = re.compile(r'[{},]|"((?:[^"\\]|\\.)*)"|([^{},"]+)', re.DOTALL)
-INT16, INT32, UINT32, INT64 = (struct.Struct(form).unpack_from for form in (">h", ">i", ">I", ">q"))
 
 # The `COLUMNS` of one change. ``position`` is that of its transaction's commit.
 Change = tuple[int, int, str, "list[str | None] | None", "list[int] | None"]
@@ -91,13 +90,13 @@ class _Relation:
     def read_row(self, message: bytes, offset: int) -> tuple[list[Any], int]:
         """Read the tuple at an offset. Return the wanted values, and the offset after the tuple."""
         values: list[Any] = []
-        (count,) = INT16(message, offset)
+        (count,) = struct.unpack_from(">h", message, offset)
         offset += 2
         for _ in range(count):
             kind = message[offset : offset + 1]
             if kind == b"t":
                 start = offset + 5
-                offset = start + INT32(message, offset + 1)[0]
+                offset = start + struct.unpack_from(">i", message, offset + 1)[0]
                 values.append(message[start:offset].decode())
             else:
                 values.append(None if kind == b"n" else UNCHANGED)
@@ -134,13 +133,13 @@ class Decoder:
         if kind in b"IUD":
             return self._decode_row(kind, message)
         if kind == b"B":
-            (self._position,) = INT64(message, 1)
+            (self._position,) = struct.unpack_from(">q", message, 1)
         elif kind == b"C":
-            (self._end,) = INT64(message, 10)
+            (self._end,) = struct.unpack_from(">q", message, 10)
         elif kind == b"R":
             self._add_relation(message)
         elif kind == b"T":
-            truncated = (UINT32(message, offset)[0] for offset in range(6, len(message), 4))
+            truncated = (struct.unpack_from(">I", message, offset)[0] for offset in range(6, len(message), 4))
             return [(oid, self._position, RELOAD, None, None) for oid in truncated if oid in self._layouts]
         return ()
 
@@ -149,7 +148,7 @@ class Decoder:
         return self._messages, self._end, END, None, None
 
     def _add_relation(self, message: bytes) -> None:
-        (oid,) = UINT32(message, 1)
+        (oid,) = struct.unpack_from(">I", message, 1)
         if oid not in self._layouts:
             return
         # The names of the schema and the table, the replica identity and the number of columns come first.
@@ -163,7 +162,7 @@ class Decoder:
         self._relations[oid] = _Relation(self._layouts[oid], names)
 
     def _decode_row(self, kind: bytes, message: bytes) -> Sequence[Change]:
-        (oid,) = UINT32(message, 1)
+        (oid,) = struct.unpack_from(">I", message, 1)
         relation = self._relations.get(oid)
         if relation is None:
             return ()

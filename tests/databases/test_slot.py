@@ -1,0 +1,154 @@
+"""A database that is followed through a replication slot."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from lakelog import Lake
+from lakelog.sources.databases import slot_feed
+from lakelog.sources.jdbc import slot
+from tests.databases.replicas import LOGIN, assert_equal, list_appended, read_rows, run, run_json
+from tests.databases.servers import USER
+
+LARGE = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 500) i)"
+KINDS = """id bigint PRIMARY KEY, "Unit Price" numeric(9, 3), free numeric, ratio real, flag bool, day date,
+    at timestamptz, code char(4), data bytea, tags text[], host inet, body text"""
+ROW = f"""19.999, 1.5, 0.1, true, '1582-10-10', '1883-01-01 00:00+05:30', 'ab', '\\x00ff', ARRAY['a,"b', NULL],
+    '10.0.0.1', {LARGE}"""
+RENAMED = {"unit_price": "Unit Price"}
+
+
+def replicate(cli, server, options=""):
+    return run(cli, f"replicate {server.url} --user cdc --name shop --slot lakelog {options}")
+
+
+def run_all(cli, code=0):
+    """Run, and return the summary and the topics that queried their whole table."""
+    summary = run_json(cli, "run --all", code)
+    reads = {
+        item["topic"]
+        for item in summary["runs"]
+        for step in item["steps"][:1]
+        for source in step["report"].get("sources", ())
+        if any("all rows" in batch["names"] for batch in source["batches"])
+    }
+    return summary, reads
+
+
+def read_slot(server, column):
+    return int(server.execute(f"SELECT {column} - '0/0' FROM pg_replication_slots"))
+
+
+def test_changes_come_from_the_log(postgres, cli, here):
+    postgres.execute(f"CREATE TABLE items ({KINDS}); INSERT INTO items SELECT i, {ROW} FROM generate_series(1, 3) i")
+    replicate(cli, postgres)
+    with postgres.commit_late("UPDATE items SET code = 'late' WHERE id = 3"):
+        postgres.execute(
+            f"""INSERT INTO items VALUES (4, {ROW}); UPDATE items SET flag = false WHERE id IN (1, 4);
+            UPDATE items SET id = 5, body = 'small' WHERE id = 2; INSERT INTO items (id) VALUES (6), (7)"""
+        )
+    postgres.execute("DELETE FROM items WHERE id = 7")
+    before = read_slot(postgres, "confirmed_flush_lsn")
+    summary, reads = run_all(cli)
+    assert reads == set()
+    assert list_appended(summary) == {"items": 9}
+    assert_equal(postgres, "items", "items", RENAMED)
+    assert read_slot(postgres, "confirmed_flush_lsn") > before
+    assert re.search(r"its replication slot kept .* of log", run(cli, "status items").out)
+
+
+@pytest.mark.long
+def test_administrator_gets_the_statements(postgres, cli, here):
+    """The application's tables keep working, and one that the log cannot serve is queried."""
+    postgres.execute(
+        """CREATE TABLE items (id int PRIMARY KEY, n int); CREATE TABLE child () INHERITS (items);
+        CREATE TABLE links (id int NOT NULL UNIQUE, n int); INSERT INTO links VALUES (1, 1)"""
+    )
+    command = f"replicate {postgres.url} {LOGIN} --slot lakelog"
+    for statement in (f'ALTER ROLE "{USER}" REPLICATION;', "CREATE PUBLICATION .*?;"):
+        postgres.execute(re.search(statement, run(cli, f"{command} --dry-run", 2).err)[0])
+    assert "REPLICA IDENTITY FULL" in run(cli, f"{command} --dry-run").err
+    assert postgres.execute("SELECT count(*) FROM pg_replication_slots") == "0\n"
+    run(cli, command)
+    postgres.execute("UPDATE child SET n = 1; UPDATE links SET n = 2; INSERT INTO items VALUES (1, 1)")
+    assert run_all(cli)[1] == {"links"}
+    assert read_rows("links") == [(1, 2)]
+    assert read_rows("items") == [(1, 1)]
+
+
+@pytest.mark.long
+def test_events_that_the_log_does_not_describe(postgres, cli, here, monkeypatch):
+    monkeypatch.setattr(slot, "WAIT_SECONDS", 0.5)
+    postgres.execute(
+        """CREATE TABLE events (id int, day int, n int, PRIMARY KEY (id, day)) PARTITION BY LIST (day);
+        CREATE TABLE day1 PARTITION OF events FOR VALUES IN (1);
+        CREATE TABLE day2 PARTITION OF events FOR VALUES IN (2);
+        INSERT INTO events SELECT i, 1, 0 FROM generate_series(1, 2000) i"""
+    )
+    replicate(cli, postgres)
+
+    postgres.execute(
+        """UPDATE events SET day = 2 WHERE id = 1; CREATE TABLE day3 PARTITION OF events FOR VALUES IN (3);
+        CREATE TABLE added (id int PRIMARY KEY, n int)"""
+    )
+    # This insert precedes the table's publication, and commits after its first read.
+    with postgres.commit_late("INSERT INTO added VALUES (1, 1)"):
+        assert run_all(cli)[1] == {"added"}
+    assert_equal(postgres, "events", "events")
+
+    postgres.execute("TRUNCATE day1; INSERT INTO events VALUES (7, 3, 0)")
+    assert run_all(cli)[1] == {"added", "events"}
+    assert read_rows("added") == [(1, 1)]
+    assert read_rows("events") == [(1, 2, 0), (7, 3, 0)]
+
+    postgres.execute(
+        """ALTER TABLE added DROP CONSTRAINT added_pkey; DELETE FROM events WHERE id = 1;
+        SELECT pg_drop_replication_slot('lakelog')"""
+    )
+    summary, reads = run_all(cli)
+    assert any("was lost or dropped" in warning for warning in summary["databases"][0]["warnings"])
+    assert read_rows("events") == [(7, 3, 0)]
+    assert postgres.execute("UPDATE added SET n = 2 RETURNING n") == "2\n"
+
+
+@pytest.mark.long
+def test_slot_advances_past_quiet_and_failing_topics(spark, postgres, cli, here, monkeypatch):
+    postgres.execute("CREATE TABLE items (id int PRIMARY KEY, body text); CREATE TABLE noise (body text)")
+    Path("lakelog.toml").write_text(
+        f"""root = "./lake"
+        [databases.shop]
+        jdbc = "{postgres.url}"
+        user = "cdc"
+        slot = "lakelog"
+        include = ["items"]
+        tables.items = {{where = "body != 'hidden'", settings = {{"max.message.bytes" = 100}}}}"""
+    )
+    run_all(cli)
+    items = Lake(spark, "./lake").topic("items")
+
+    # Several chunks, and then a crash that moves the slot back.
+    with monkeypatch.context() as patch:
+        patch.setattr(slot_feed, "CHUNK_MESSAGES", 6)
+        postgres.execute(
+            """INSERT INTO items VALUES (1, 'a'), (2, 'b'), (3, 'hidden'), (4, 'd');
+            UPDATE items SET body = 'hidden' WHERE id = 2"""
+        )
+        assert list_appended(run_all(cli)[0]) == {"items": 4}
+    assert read_rows("items") == [(1, "a"), (4, "d")]
+    postgres.crash()
+    postgres.execute("INSERT INTO noise SELECT repeat('x', 1000) FROM generate_series(1, 20000)")
+    end = int(postgres.execute("SELECT pg_current_wal_flush_lsn() - '0/0'"))
+    assert list_appended(run_all(cli)[0]) == {}
+    assert read_slot(postgres, "confirmed_flush_lsn") >= end
+
+    postgres.execute("DELETE FROM items WHERE id = 4; INSERT INTO items VALUES (5, repeat('x', 200))")
+    held = read_slot(postgres, "confirmed_flush_lsn")
+    run_all(cli, 2)
+    assert read_slot(postgres, "confirmed_flush_lsn") == held
+    monkeypatch.setattr(slot_feed, "HOLD_MS", 0)
+    run_all(cli, 2)
+    assert read_slot(postgres, "confirmed_flush_lsn") > held
+    items.configure({"max.message.bytes": 1000})
+    assert run_all(cli)[1] == {"items"}
+    assert read_rows("items") == [(1, "a"), (5, "x" * 200)]
