@@ -25,12 +25,12 @@ def start_stock_session():
     return SparkSession.builder.config(map=settings | {"spark.sql.session.timeZone": "UTC"}).getOrCreate()
 
 
-def upsert_with_spark(spark, file: str, table: str) -> None:
+def upsert_with_spark(spark, file: str, table: str, *, is_first: bool = False) -> None:
     """Read a file, keep the newest row of each key, and MERGE it."""
     rows = spark.read.csv(file, SCHEMA, header=True) if file.endswith(".csv") else spark.read.parquet(file)
     rank = "row_number() OVER (PARTITION BY id ORDER BY updated_at DESC) AS rank"
     newest = rows.selectExpr("*", rank).filter("rank = 1").drop("rank")
-    if not Path(table).exists():
+    if is_first or not ("://" in table or Path(table).exists()):
         newest.write.format("delta").save(table)
         return
     newest.createOrReplaceTempView("changes")
@@ -87,6 +87,11 @@ def run(kind: str, arguments: list[str]) -> int:
         return 0
     from lakelog import local_session
 
+    if kind in ("s3", "s3-first"):
+        # Java is tuned as for lakelog, but Delta has its default LogStore.
+        config = {"spark.delta.logStore.class": "io.delta.storage.S3SingleDriverLogStore"}
+        upsert_with_spark(local_session(brief=True, s3=True, config=config), *pairs[0], is_first=kind == "s3-first")
+        return 0
     spark = start_stock_session() if kind == "stock" else local_session(brief=kind == "brief")
     for pair in pairs:
         upsert_with_spark(spark, *pair)

@@ -17,6 +17,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.cluster.servers import Store
+
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
@@ -58,8 +60,21 @@ CONNECT = os.environ.get("LAKELOG_TEST_SESSION") == "connect"
 TIME_LIMITS = {"soak": 6 * 3600, "long": 3600}
 
 
+def confine_cloud_clients(config: pytest.Config) -> None:
+    """Hide the machine's cloud credentials, and point S3 clients at a port of ours that refuses connections."""
+    refusing = socket.socket()
+    refusing.bind(("127.0.0.1", 0))
+    config.add_cleanup(refusing.close)
+    for name in [name for name in os.environ if name.startswith(("AWS_", "AZURE_", "GOOGLE_"))]:
+        del os.environ[name]
+    os.environ |= Store(f"http://127.0.0.1:{refusing.getsockname()[1]}").environment
+    os.environ |= dict.fromkeys(("AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "CLOUDSDK_CONFIG"), os.devnull)
+    os.environ["NO_GCE_CHECK"] = "true"
+
+
 def pytest_configure(config: pytest.Config) -> None:
     """Hide Java from ``-m fast``, so that a test which needs it without saying so fails at once."""
+    confine_cloud_clients(config)
     if config.option.markexpr == "fast":
         os.environ["JAVA_HOME"] = "/mark-this-test-with-pytest.mark.java"
 

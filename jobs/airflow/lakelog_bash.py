@@ -15,8 +15,6 @@ from airflow.sdk import DAG
 
 START = datetime(2026, 1, 1, tzinfo=timezone.utc)
 COMMON: dict[str, Any] = {
-    # One writer at a time, which S3 requires. Create the pool first: airflow pools set lakelog 1 "lake writers"
-    "pool": "lakelog",
     "retries": 2,
     "retry_delay": timedelta(minutes=1),
     "retry_exponential_backoff": True,

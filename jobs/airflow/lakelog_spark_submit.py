@@ -3,7 +3,7 @@
 Copy this file to the DAGs folder. The connection spark_default selects the cluster. The worker needs
 apache-airflow-providers-apache-spark, spark-submit, and /opt/lakelog with jobs/, spark-defaults.conf and lakelog.zip
 (the renamed wheel, because executors do not accept .whl in --py-files). The topics and their sources
-are in /etc/lakelog/lakelog.toml.
+are in /etc/lakelog/lakelog.toml. For a lake on S3, enable the LogStore in spark-defaults.conf.
 
 PyArrow lists files on hdfs:// and needs libhdfs on the worker. Set HADOOP_HOME, and set CLASSPATH from
 `hadoop classpath --glob`.
@@ -20,8 +20,6 @@ from airflow.sdk import DAG
 
 START = datetime(2026, 1, 1, tzinfo=timezone.utc)
 COMMON: dict[str, Any] = {
-    # One writer at a time, which S3 requires. Create the pool first: airflow pools set lakelog 1 "lake writers"
-    "pool": "lakelog",
     "retries": 2,
     "retry_delay": timedelta(minutes=1),
     "retry_exponential_backoff": True,

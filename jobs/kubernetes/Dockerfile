@@ -1,4 +1,4 @@
-# Image for cronjobs.yaml, with Python, Java and the Delta jars. Build from the repository root:
+# Image for cronjobs.yaml, with Python, Java and the jars for Delta and S3. Build from the repository root:
 #   docker build -f jobs/kubernetes/Dockerfile -t registry.example.com/lakelog:0.2.0 .
 FROM python:3.12-slim-bookworm
 RUN apt-get update \
@@ -11,5 +11,5 @@ RUN pip install --no-cache-dir "./src[local,quality]" && cp -r src/jobs jobs && 
 RUN useradd --uid 1000 --create-home lakelog
 # Download the jars and build the class archive now, so that jobs start faster and need no internet access.
 ENV LAKELOG_CACHE=/opt/lakelog/cache
-RUN lakelog doctor --spark && chown -R lakelog: cache
+RUN lakelog doctor --spark && python -c "import lakelog; lakelog.local_session(s3=True)" && chown -R lakelog: cache
 USER 1000:1000

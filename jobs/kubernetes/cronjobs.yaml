@@ -1,8 +1,7 @@
 # CronJobs for `run` and `maintain`, each running Spark in a single pod: kubectl apply -f cronjobs.yaml
 #
-# The lake's volume is mounted on one node (ReadWriteOnce), so that file locks work across pods. flock runs one job at a
-# time, and its wait counts toward activeDeadlineSeconds. For a lake on an object store, set the root in the ConfigMap.
-# On S3, keep a small volume for that lock. On abfss:// or gs://, you can remove both.
+# The lake's volume is mounted on one node (ReadWriteOnce), so that file locks work across pods.
+# For a lake on an object store, set the root in the ConfigMap and remove the volume.
 # A failed pod is retried twice, unless its exit code is a permanent error (podFailurePolicy, Kubernetes 1.31).
 # alerts.yaml reports failures. Build the image from Dockerfile.
 apiVersion: v1
@@ -70,7 +69,7 @@ spec:
             - name: lakelog
               image: registry.example.com/lakelog:0.2.0
               workingDir: /opt/lakelog
-              command: [flock, -F, /data, python, jobs/run.py]
+              command: [python, jobs/run.py]
               args: [--all]
               env:
                 - name: LAKELOG_CONFIG
@@ -130,7 +129,7 @@ spec:
             - name: lakelog
               image: registry.example.com/lakelog:0.2.0
               workingDir: /opt/lakelog
-              command: [flock, -F, /data, python, jobs/maintain.py]
+              command: [python, jobs/maintain.py]
               args: [--all]
               env:
                 - name: LAKELOG_CONFIG

@@ -31,7 +31,7 @@ spec:
         - name: lakelog
           image: registry.example.com/lakelog:0.2.0
           workingDir: /opt/lakelog
-          command: [flock, -F, /data, python, jobs/restore.py]
+          command: [python, jobs/restore.py]
           args: [--topic, orders, --to, before-migration, --dry-run]
           env:
             - name: LAKELOG_CONFIG

@@ -1,8 +1,8 @@
 # `run` and `maintain` with the Kubeflow Spark operator: kubectl apply -f scheduledsparkapplication.yaml
 #
 # Use this for topics that are too large for one pod. Put the lake on storage that the driver and executors share
-# (abfss://, gs:// or hdfs://), and add its connector to Dockerfile.spark. The operator has no lock across applications,
-# so on s3a:// configure a multi-writer LogStore (see docs/guides/clusters.md), or use cronjobs.yaml.
+# (s3a://, abfss://, gs:// or hdfs://), and add its connector to Dockerfile.spark. On s3a://, also add lakelog's LogStore
+# (see docs/guides/clusters.md), without which jobs that overlap can lose commits.
 # The driver reads lakelog.toml from the ConfigMap lakelog.
 apiVersion: sparkoperator.k8s.io/v1beta2
 kind: ScheduledSparkApplication

@@ -25,6 +25,7 @@ from lakelog.model.retry import attempts
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality.suite_loader import load_gate_suite
 from lakelog.storage import commit_file, table_properties
+from lakelog.storage.deltars.stores import explain_uncoordinated
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.deltars.writing import find_unsupported_feature
 from lakelog.storage.lock import get_lock_path, is_locked, table_lock
@@ -70,7 +71,8 @@ class NativeWriter:
         ``check`` can reject the configuration that they would be committed under. ``file`` is where they came from.
         """
         context, now = self._context, self._context.clock()
-        if get_lock_path(None, context.bronze) is None:
+        is_local = get_lock_path(None, context.bronze) is not None
+        if not is_local and explain_uncoordinated(context.root):
             raise build_needs_spark_error(
                 "Appending to an object store, where this writer and Spark cannot exclude each other,", context.root
             )
@@ -83,7 +85,7 @@ class NativeWriter:
         batch = stage_input(log, records, now, listed=options.problems)
         for attempt in attempts(log.table, bronze.ATTEMPTS):
             with table_lock(None, log.table), self.current_view() as view:
-                if not is_locked(log.table):
+                if is_local and not is_locked(log.table):
                     raise build_needs_spark_error("Appending on a file system without locks", log.root)
                 if view.log.uuid != log.uuid:
                     raise TopicNotFound(f"{log.table}: the topic was deleted during the append. Nothing was written.")

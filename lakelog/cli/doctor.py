@@ -7,6 +7,7 @@ import importlib.util
 import shutil
 import sys
 import tempfile
+import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from importlib import metadata
 from pathlib import Path
@@ -20,9 +21,17 @@ from lakelog.job.settings import Settings
 from lakelog.model.checks import Check, build_report, list_failed
 from lakelog.model.names import get_scheme
 from lakelog.model.text import format_count, format_size
-from lakelog.storage import class_archive, prerequisites
-from lakelog.storage.object_store import S3_SCHEMES, describe_concurrency_risk, get_log_store
-from lakelog.storage.session import can_archive_classes, has_launcher, is_running
+from lakelog.storage import class_archive, log_store, object_store, prerequisites
+from lakelog.storage.deltars import stores
+from lakelog.storage.location import is_connect_session
+from lakelog.storage.object_store import LOG_STORE_PREFIXES, S3_SCHEMES
+from lakelog.storage.session import (
+    can_archive_classes,
+    get_launcher_session,
+    has_launcher,
+    is_running,
+    read_store_settings,
+)
 from lakelog.storage.stopping import stop_session
 from lakelog.storage.versions import TESTED_VERSIONS, require_supported_spark
 
@@ -206,9 +215,7 @@ def check_lake(settings: Settings) -> Iterator[Check]:
         return
     root = settings.root
     if get_scheme(root) in S3_SCHEMES:
-        warning, _, fix = describe_concurrency_risk(root, settings.spark.get).partition(". ")
-        store = f"{get_scheme(root)}:// with {get_log_store(root, settings.spark.get)}"
-        yield Check("two writers", "warn", warning, fix) if warning else Check("two writers", "ok", store)
+        yield from check_s3_writers(settings)
     error = lake_root.find_root_error(settings)
     if error is not None:
         yield _to_failed_check("root", error)
@@ -216,6 +223,8 @@ def check_lake(settings: Settings) -> Iterator[Check]:
     folder = settings.get_local_directory()
     if folder is None:
         yield Check("root", "ok", f"{root} (not opened; check it with `lakelog topic list`)")
+        if stores.is_object_store(root) and not has_launcher():
+            yield check_native_access(settings)
         return
     if lake_root.is_lake(folder):
         yield Check("root", "ok", f"{root} is a lake")
@@ -230,6 +239,60 @@ def check_lake(settings: Settings) -> Iterator[Check]:
     if reason:
         yield Check("writable", "fail", reason.removesuffix(f". {lake_root.NOT_WRITABLE}"), lake_root.NOT_WRITABLE)
     yield check_disk(folder)
+
+
+def check_s3_writers(settings: Settings) -> Iterator[Check]:
+    """Check that several processes may write to a lake on S3, and show how other sessions get the same LogStore."""
+    root = settings.lake_root()
+    conf = _read_launcher_conf() if has_launcher() else settings.build_store_settings()
+    scheme, store = get_scheme(root), object_store.get_log_store(root, conf.get)
+    risk = object_store.describe_concurrency_risk(root, conf.get)
+    if store == log_store.LOG_STORE:
+        problem = object_store.explain_unconditional_spark(root, conf) or _probe_store(settings)
+        risk = object_store.describe_unconditional_commits(root, problem) if problem else ""
+    warning, _, fix = risk.partition(". ")
+    yield (
+        Check("two writers", "warn", warning, fix) if risk else Check("two writers", "ok", f"{scheme}:// with {store}")
+    )
+    if store == log_store.LOG_STORE and not has_launcher():
+        yield check_log_store(scheme)
+
+
+def _read_launcher_conf() -> dict[str, str]:
+    spark = get_launcher_session()
+    return {} if spark is None or is_connect_session(spark) else read_store_settings(spark, LOG_STORE_PREFIXES)
+
+
+def _probe_store(settings: Settings) -> str:
+    """Return the store's problem with conditional puts, if delta-rs can reach it. Otherwise the first commit warns."""
+    root, name = settings.lake_root(), f"_doctor-{uuid.uuid4().hex}"
+    if has_launcher() or not settings.connect_store():
+        return ""
+    problem = stores.explain_unconditional(root, name)
+    with contextlib.suppress(Exception):  # without write access, there is nothing to delete
+        stores.connect(None, root).delete(f"{stores.get_key(root)}/{name}".lstrip("/"))
+    return problem
+
+
+def check_log_store(scheme: str) -> Check:
+    """Name the jar and the setting that give lakelog's LogStore to sessions that it does not start."""
+    try:
+        delta_jars = prerequisites.list_cached_jars(prerequisites.get_delta_jar_dir())
+        if not delta_jars:
+            return Check("log store", "ok", "not built yet: run `lakelog doctor --spark`, and then this check again")
+        jar = log_store.build_jar(delta_jars)
+    except NotReady as error:
+        return _to_failed_check("log store", error)
+    setting = f"spark.delta.logStore.{scheme}.impl={log_store.LOG_STORE}"
+    return Check("log store", "ok", f"other Spark sessions that write here need --jars {jar} --conf {setting}")
+
+
+def check_native_access(settings: Settings) -> Check:
+    """Check whether idle runs and read-only commands can do without Java on an object store."""
+    if settings.connect_store():
+        return Check("native access", "ok", "delta-rs reaches the store")
+    reason = stores.explain_unreachable(settings.lake_root()) or f"{stores.READER_VARIABLE} is spark"
+    return Check("native access", "warn", f"every command starts Java: {reason}", "See the guide to clusters and S3.")
 
 
 def check_topics(settings: Settings) -> Iterator[Check]:

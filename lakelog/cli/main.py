@@ -194,7 +194,7 @@ def main(argv: Sequence[str] | None = None, signals: Signals | None = None) -> i
     code = 0
     try:
         with _ignore_broken_pipe(), warnings.catch_warnings(), signals.handle_signals(), translate_crashes():
-            warnings.simplefilter("ignore")
+            _show_only_commit_warnings()
             code = int(
                 typer.main.get_command(app).main(
                     args=arguments, prog_name="lakelog", standalone_mode=False, obj=signals
@@ -215,6 +215,13 @@ def main(argv: Sequence[str] | None = None, signals: Signals | None = None) -> i
     with _ignore_broken_pipe():
         output.print_failure(failed, as_json="--json" in flags)
     return failed.exit_code
+
+
+def _show_only_commit_warnings() -> None:
+    """Hide Python's warnings, except that a store turned out to have no conditional puts."""
+    warnings.simplefilter("ignore")
+    warnings.filterwarnings("always", message=".* does not support concurrent writers here")
+    warnings.showwarning = lambda message, *details, **more: output.print_message(f"Warning: {message}")
 
 
 def _open_streams() -> None:

@@ -84,7 +84,7 @@ def append(
     format = inputs.pop("format", None)
     require_files(files, format, messages="decode" in inputs)
     with write_problems(problems, topic) as listed:
-        lake = call.lake([topic], writing=True)
+        lake = call.lake([topic], files=files, writing=True)
         target = lake.topic(topic)
         activity = f"{topic}: appending {format_count(len(files), 'file')}"
         with resolve_files(files, format) as paths, show_progress(activity, lake.spark) as on_progress:
@@ -133,7 +133,7 @@ def sync(
     format = inputs.pop("format", "ndjson" if files == ["-"] else None)
     call.require_stdin_available(files)
     require_files(files, format)
-    lake = call.lake([topic], writing=True)
+    lake = call.lake([topic], files=files, writing=True)
     with resolve_files(files, format) as paths, show_progress(f"{topic}: comparing the dump", lake.spark):
         result = lake.topic(topic).sync(paths, confirm=confirm, dry_run=dry_run, format=format, **inputs)
     call.print_result(result, output.print_synced)

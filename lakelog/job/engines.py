@@ -8,6 +8,7 @@ from collections.abc import Callable
 from lakelog.api.lake import Lake
 from lakelog.api.lake_table import LakeTable
 from lakelog.errors import LakelogError
+from lakelog.storage.deltars.stores import explain_uncoordinated, is_object_store
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.deltars.writing import find_unsupported_feature, supports_commits
 from lakelog.storage.local_tables import can_skip_spark
@@ -35,8 +36,8 @@ class Engines:
     @classmethod
     def of(cls, lake: Lake) -> Engines:
         """Use a lake that is already open."""
-        is_local = can_skip_spark(lake.spark if lake.has_session else None, LakeTable(None, lake.root).table)
-        engines = cls(open_native(lake.root, lake.clock) if is_local else None, lambda: lake)
+        is_reached = can_skip_spark(lake.spark if lake.has_session else None, LakeTable(None, lake.root).table)
+        engines = cls(open_native(lake.root, lake.clock) if is_reached else None, lambda: lake)
         engines.start_spark()
         return engines
 
@@ -76,7 +77,7 @@ class Engines:
 
 
 def open_native(root: str, clock: Callable[[], int]) -> Lake | None:
-    """Open a local lake without a session. Return None unless leases and run records can be written that way."""
+    """Open a lake without a session. Return None unless leases and run records can be written that way."""
     ref = LakeTable(None, root).table
     if not can_skip_spark(None, ref):
         return None
@@ -84,6 +85,8 @@ def open_native(root: str, clock: Callable[[], int]) -> Lake | None:
         table = Table(ref)
         if FORMAT not in table.properties or find_unsupported_feature(table):
             return None
+        if is_object_store(root):
+            return None if explain_uncoordinated(root) else Lake(None, root, clock=clock)
         with table_lock(None, ref):
             return Lake(None, root, clock=clock) if is_locked(ref) and supports_commits(ref) else None
     except LakelogError:

@@ -133,7 +133,7 @@ def acquire_free(lake: Lake, run_ids: Mapping[str, str], *, lease_ms: int = LEAS
     """Acquire the leases of those topics that no other run holds. Return each topic's lease, whoever holds it.
 
     Args:
-        lake: The lake. Without a session, it must be on a local disk.
+        lake: The lake. Without a session, it must come from `engines.open_native`.
         run_ids: The id of the acquiring run, by topic.
         lease_ms: The duration of the leases.
 

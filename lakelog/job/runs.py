@@ -16,7 +16,7 @@ from urllib.parse import unquote
 
 from lakelog.api.lake_table import RUNS_SCHEMA
 from lakelog.errors import Conflict, NotReady
-from lakelog.model.names import TableRef, quote_literal, to_local_path
+from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Run
 from lakelog.model.retry import retry_on_conflict
@@ -87,7 +87,7 @@ def append(spark: SparkSession | None, table: TableRef, rows: Sequence[tuple[Any
     def write() -> None:
         with table_lock(None, table):
             opened = native_table.Table(table)
-            if to_local_path(table.path or "") is None or not _can_commit(opened):
+            if not _can_commit(opened):
                 native_table.append(table, to_arrow(*rows))
             elif not append_after(opened, rows):
                 raise Conflict(f"{table}: another writer committed at the same time.")
@@ -100,7 +100,7 @@ def _can_commit(table: native_table.Table) -> bool:
 
 
 def append_after(table: native_table.Table, rows: Sequence[tuple[Any, ...]]) -> bool:
-    """Commit rows as the next version of a local, locked table. Return False if that version exists."""
+    """Commit rows as the next version, under the lock of a local table. Return False if that version exists."""
     return writing.commit_files(table.ref, table.version + 1, [_build_file(to_arrow(*rows))], None)
 
 
@@ -172,9 +172,7 @@ def _compact_with_delta_rs(ref: TableRef, find_expiry: Callable[[], Expiry]) -> 
         ]
         parts = []
         for path in paths:
-            with parquet.ParquetFile(
-                writing.get_directory(ref) / unquote(path), coerce_int96_timestamp_unit="us"
-            ) as file:
+            with parquet.ParquetFile(writing.get_file(ref, unquote(path)), coerce_int96_timestamp_unit="us") as file:
                 parts.append(file.read().cast(schema))
         rows = pyarrow.concat_tables(parts)
         is_run, is_kept = compute.field("verb") == ROW_TYPE, compute.field("run_id").isin(["", *expiry.kept])

@@ -50,13 +50,14 @@ from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError
 from lakelog.ingest.messages.credentials import REFERENCE
 from lakelog.model.config import SETTINGS, did_you_mean
 from lakelog.model.declarations import TopicDeclaration
-from lakelog.model.names import resolve_root, to_local_path
+from lakelog.model.names import get_scheme, resolve_root, to_local_path
 from lakelog.model.ordering import add_order_by
 from lakelog.model.toml_tables import flatten_table, validate_table
 from lakelog.sources.configured import Lookup, Source, parse_source, parse_sources
 from lakelog.sources.databases.config import Database, parse_database
 from lakelog.sources.jdbc.source import JdbcSource
-from lakelog.storage.session import get_launcher_session, local_session
+from lakelog.storage.prerequisites import FETCHED_SCHEMES
+from lakelog.storage.session import build_s3_defaults, get_launcher_session, local_session
 
 if sys.version_info >= (3, 11):
     import tomllib
@@ -98,6 +99,7 @@ class Settings:
         defaults: The topic settings for every topic in the file.
         compared: The database table that a declared topic is compared with.
         webhook: The reference to the URL that receives alerts, such as ``env:NAME``.
+        s3: Whether the session needs the S3 connector for its input.
     """
 
     root: str | None = None
@@ -113,6 +115,7 @@ class Settings:
     defaults: Mapping[str, Any] = field(default_factory=dict)
     compared: Mapping[str, JdbcSource] = field(default_factory=dict)
     webhook: str | None = None
+    s3: bool = False
 
     def lake_root(self) -> str:
         """Return the lake root. Raises `InvalidRequest` if it is not set."""
@@ -136,7 +139,25 @@ class Settings:
 
     def with_sources(self, sources: Sequence[Source]) -> Settings:
         """Return settings for a session that can read the given sources."""
-        return replace(self, kafka=self.kafka or any("kafka" in source.CONNECTORS for source in sources))
+        kafka = self.kafka or any("kafka" in source.CONNECTORS for source in sources)
+        return replace(self, kafka=kafka).with_locations([str(source) for source in sources])
+
+    def with_locations(self, locations: Sequence[str]) -> Settings:
+        """Return settings for a session that can open the given paths or URIs."""
+        return replace(self, s3=self.s3 or any(get_scheme(location) in FETCHED_SCHEMES for location in locations))
+
+    def build_store_settings(self) -> dict[str, str]:
+        """Return the Spark settings together with those that a local session adds for S3."""
+        return {**build_s3_defaults(self.spark), **self.spark}
+
+    def connect_store(self) -> bool:
+        """Give delta-rs the access that a local session would have. Return whether it reaches the root's store."""
+        from lakelog.storage.deltars import stores
+        from lakelog.storage.object_store import explain_foreign_commits
+
+        root, settings = self.lake_root(), self.build_store_settings()
+        stores.use_settings(settings, s3_writer=explain_foreign_commits(root, settings.get))
+        return os.environ.get(stores.READER_VARIABLE) != "spark" and stores.connect(None, root) is not None
 
     def list_streams(self) -> list[Source]:
         """List the Kafka topics and directories of the databases."""
@@ -193,7 +214,12 @@ class Settings:
     def open_session(self) -> SparkSession:
         """Return the Databricks, spark-submit or active session, or start a local one with these settings."""
         return get_launcher_session() or local_session(
-            master=self.master, memory=self.memory, config=self.spark, kafka=self.kafka, brief=self.brief
+            master=self.master,
+            memory=self.memory,
+            config=self.spark,
+            kafka=self.kafka,
+            s3=self.with_locations([self.root or ""]).s3,
+            brief=self.brief,
         )
 
     def open_lake(self) -> Lake:

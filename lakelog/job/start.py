@@ -277,13 +277,12 @@ def add_databases(summary: RunSummary, plans: Sequence[DatabasePlan], caller: Ca
 def _open_engines(
     settings: Settings, sources: Mapping[str, Sequence[Source]], caller: Caller, *, is_repeated: bool
 ) -> Engines:
-    """Open the lake without Spark if this process has no session yet and the lake is local, and otherwise on Spark."""
+    """Open the lake without Spark if this process has no session yet and delta-rs can serve, and otherwise on Spark."""
     settings = settings.with_sources([source for listed in sources.values() for source in listed])
     settings = settings.with_sources(settings.list_streams())
     has_spark = has_launcher() or ("pyspark" in sys.modules and is_running())
-    native = (
-        None if has_spark or settings.get_local_directory() is None else open_native(settings.lake_root(), system_clock)
-    )
+    is_reachable = not has_spark and (settings.connect_store() or settings.get_local_directory() is not None)
+    native = open_native(settings.lake_root(), system_clock) if is_reachable else None
     if native is None:
         return Engines.of(caller.open_lake(settings))
     # The shell keeps its session for later commands.

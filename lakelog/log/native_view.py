@@ -142,7 +142,7 @@ class LogView:
     def _read_file(self, path: str, columns: list[str]) -> pyarrow.Table:
         from pyarrow import parquet
 
-        location = writing.get_directory(self.log.table) / unquote(path)
+        location = writing.get_file(self.log.table, unquote(path))
         with parquet.ParquetFile(location, coerce_int96_timestamp_unit="us") as file:
             return file.read(columns, use_threads=False)
 

@@ -22,9 +22,9 @@ from lakelog.model.results import PublishedStatus
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import target
 from lakelog.storage import commit_cache
+from lakelog.storage.commit_file import is_absent
 from lakelog.storage.commits import get_commit_tag
 from lakelog.storage.errors import get_condition
-from lakelog.storage.location import is_absent
 from lakelog.storage.reader import open_table
 
 OPERATION = "publish"

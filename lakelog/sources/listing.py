@@ -204,4 +204,6 @@ def is_unchanged(file: File) -> bool:
 
     system, path = open_filesystem(file.path)
     info = system.get_file_info(path)
-    return info.type == fs.FileType.File and (int(info.size), int(info.mtime_ns or 0)) == (file.size, file.modified)
+    # MinIO lists times in milliseconds, but the header of a single object has whole seconds.
+    times = (file.modified,) if to_local_path(file.path) else (file.modified, file.modified // 10**9 * 10**9)
+    return info.type == fs.FileType.File and int(info.size) == file.size and int(info.mtime_ns or 0) in times

@@ -1,4 +1,4 @@
-"""Append a small Parquet file to a local lake without a Spark job, whose planning would cost more than the data."""
+"""Append a small Parquet file without a Spark job, whose planning would cost more than the data."""
 
 from __future__ import annotations
 
@@ -16,12 +16,15 @@ from lakelog.log.append import AppendOptions
 from lakelog.log.ledger import SourceToken
 from lakelog.model.records import Types
 from lakelog.model.results import Appended
+from lakelog.storage.deltars.stores import connect, describe_store_error, get_key, is_object_store
 from lakelog.storage.deltars.table import read_properties
 from lakelog.storage.local_tables import can_skip_spark
 from lakelog.storage.location import resolve_local_path
 from lakelog.storage.session import get_conf
 
 if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
     from lakelog.api.topic import Topic
 
 # The Arrow types that pyarrow and Spark read alike. Others, such as durations and nested types, are left to Spark.
@@ -52,7 +55,8 @@ READER_DEFAULTS = {
 def append_parquet(topic: Topic, records: Any, token: SourceToken, epoch: int) -> Appended | None:
     """Append one Parquet file as it is. Return None for other input, or if Spark has to append it or report on it."""
     spark, (location, *others) = topic.log.spark, list_paths(records) or [""]
-    path = resolve_local_path(spark, location) if location.endswith(".parquet") and not others else None
+    is_single = location.endswith(".parquet") and not others
+    path = (resolve_local_path(spark, location) or _locate_object(spark, location)) if is_single else None
     # A directory named like year=2026 adds a column.
     if path is None or "=" in path or token.compared or not can_skip_spark(spark, topic.bronze):
         return None
@@ -62,7 +66,7 @@ def append_parquet(topic: Topic, records: Any, token: SourceToken, epoch: int) -
     from pyarrow import parquet
 
     try:
-        with parquet.ParquetFile(path) as file:
+        with parquet.ParquetFile(_download(path) if is_object_store(path) else path) as file:
             if not _is_plain(file, topic.types):
                 return None
             rows = file.read(use_threads=False)
@@ -77,6 +81,24 @@ def append_parquet(topic: Topic, records: Any, token: SourceToken, epoch: int) -
         # The token makes a second attempt safe, even if the outcome of this one is unknown.
         logging.getLogger("lakelog").debug("%s: appending %s through Spark: %s", topic.name, location, error)
         return None
+
+
+def _locate_object(spark: SparkSession | None, location: str) -> str | None:
+    return location if connect(spark, location) is not None else None
+
+
+def _download(location: str) -> Any:
+    """Read an object into memory with one request. Raises `OSError` if that fails or it is too large."""
+    import pyarrow
+    from obstore.exceptions import BaseError
+
+    try:
+        response = connect(None, location).get(get_key(location))
+        if response.meta["size"] > MAX_BYTES:
+            raise OSError(f"{location} is too large")
+        return pyarrow.BufferReader(bytes(response.bytes()))
+    except BaseError as error:
+        raise OSError(describe_store_error(error)) from error
 
 
 def _is_plain(file: Any, types: Types) -> bool:

@@ -1,10 +1,15 @@
-"""Read commit files in a local ``_delta_log`` directly, to detect table changes without a Spark job."""
+"""Read the commit files in a ``_delta_log`` directly, to detect table changes without a Spark job.
+
+This works on a local disk, and in an object store that delta-rs can reach. Other tables count as remote. In an object
+store, finding out whether a commit is the latest costs one listing, and each commit file is read once.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import datetime
 import json
+import logging
 import os
 import re
 from collections.abc import Iterable, Mapping
@@ -12,6 +17,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.model.names import TableRef
+from lakelog.storage.deltars import mirror
+from lakelog.storage.deltars.stores import READER_VARIABLE
 from lakelog.storage.location import resolve_local_path
 
 if TYPE_CHECKING:
@@ -46,7 +53,7 @@ class CommitFile:
 
 
 def find_latest(spark: SparkSession | None, table: TableRef) -> CommitFile | None:
-    """Find the latest commit of a table on a local or mounted disk.
+    """Find the latest commit of a table.
 
     Returns:
         None if the table is remote or has no commit. The caller must then ask Delta.
@@ -55,7 +62,8 @@ def find_latest(spark: SparkSession | None, table: TableRef) -> CommitFile | Non
     """
     folder = _get_log_directory(spark, table)
     if folder is None:
-        return None
+        listed = _find_mirror(spark, table)
+        return None if listed is None or listed.version is None else _get_listed(listed, listed.version)
     try:
         name = max(filter(COMMIT_FILE_NAME.fullmatch, os.listdir(folder)), default=None)
     except OSError:
@@ -67,7 +75,8 @@ def get_if_latest(spark: SparkSession | None, table: TableRef, version: int) -> 
     """Return the commit file of ``version`` if it is the latest, otherwise None. Cost: two stat calls."""
     folder = _get_log_directory(spark, table)
     if folder is None:
-        return None
+        latest = find_latest(spark, table)
+        return latest if latest is not None and latest.version == version else None
     if os.path.exists(os.path.join(folder, f"{version + 1:020}.json")):
         return None
     return _stat_commit(folder, version)
@@ -80,13 +89,18 @@ def is_current(spark: SparkSession | None, table: TableRef, seen: CommitFile | N
 
 def is_unchanged(spark: SparkSession | None, table: TableRef, seen: CommitFile) -> bool:
     """Return whether a commit file is unchanged, so the table was not recreated. Cost: one stat call."""
+    # In an object store, only a new listing shows that.
+    _find_mirror(spark, table)
     return seen == find_commit(spark, table, seen.version)
 
 
 def find_commit(spark: SparkSession | None, table: TableRef, version: int) -> CommitFile | None:
     """Return the commit file of a version, or None if it is missing or remote. Cost: one stat call."""
     folder = _get_log_directory(spark, table)
-    return None if folder is None else _stat_commit(folder, version)
+    if folder is not None:
+        return _stat_commit(folder, version)
+    listed = _find_mirror(spark, table, version)
+    return None if listed is None else _get_listed(listed, version)
 
 
 def read_user_metadata(spark: SparkSession | None, table: TableRef, version: int) -> str | None:
@@ -99,17 +113,22 @@ def read_user_metadata(spark: SparkSession | None, table: TableRef, version: int
 def read_commit_info(spark: SparkSession | None, table: TableRef, version: int) -> dict[str, Any] | None:
     """Read a commit's ``commitInfo``. Return None if the commit does not exist or is remote."""
     folder = _get_log_directory(spark, table)
-    return None if folder is None else _read_commit_info(folder, version)
+    if folder is not None:
+        return _read_commit_info(folder, version)
+    listed = _find_mirror(spark, table, version)
+    with contextlib.suppress(Exception):  # as in `_find_mirror`
+        return None if listed is None else parse_commit_info(listed.read_commit(version).splitlines())
+    return None
 
 
 def read_latest_commit(spark: SparkSession | None, table: TableRef) -> Row | None:
-    """Build the DESCRIBE HISTORY row of the latest commit from its local file, or return None if impossible."""
+    """Build the DESCRIBE HISTORY row of the latest commit from its file, or return None if impossible."""
     from pyspark.sql import Row
 
-    folder, file = _get_log_directory(spark, table), find_latest(spark, table)
-    if folder is None or file is None:
+    file = find_latest(spark, table)
+    if file is None:
         return None
-    info = _read_commit_info(folder, file.version)
+    info = read_commit_info(spark, table, file.version)
     # With in-commit timestamps, the history does not use the file's modification time.
     if info is None or not isinstance(info.get("operation"), str) or "inCommitTimestamp" in info:
         return None
@@ -119,10 +138,39 @@ def read_latest_commit(spark: SparkSession | None, table: TableRef) -> Row | Non
     return Row(version=file.version, timestamp=time, **fields, operationParameters=get_operation_parameters(info))
 
 
+def is_absent(spark: SparkSession | None, table: TableRef) -> bool:
+    """Return whether a table certainly does not exist. An unreadable path does not count."""
+    path = None if table.path is None else resolve_local_path(spark, table.path)
+    if path is None:
+        listed = _find_mirror(spark, table, mirror.ANY_VERSION)
+        return listed is not None and listed.is_empty
+    try:
+        os.stat(path)
+    except OSError as error:
+        return isinstance(error, FileNotFoundError)
+    return False
+
+
 def is_table_missing(spark: SparkSession | None, table: TableRef) -> bool:
     """Return whether a local table's ``_delta_log`` is missing. Always False for remote tables."""
     folder = _get_log_directory(spark, table)
     return folder is not None and not os.path.isdir(folder)
+
+
+def _find_mirror(spark: SparkSession | None, table: TableRef, version: int | None = None) -> mirror.Mirror | None:
+    if spark is not None and os.environ.get(READER_VARIABLE) == "spark":
+        return None
+    try:
+        return mirror.find(spark, table, version)
+    except Exception as error:
+        # The caller asks Delta, which reports what is wrong with the store.
+        logging.getLogger("lakelog").debug("%s: cannot list its Delta log: %s", table, error)
+        return None
+
+
+def _get_listed(listed: mirror.Mirror, version: int) -> CommitFile | None:
+    file = listed.commits.get(version)
+    return None if file is None else CommitFile(version, hash(file.tag), file.octets, file.modified_ms * 1_000_000)
 
 
 def _stat_commit(folder: str, version: int) -> CommitFile | None:

@@ -8,15 +8,18 @@ import re
 import shutil
 import uuid
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from lakelog.errors import InvalidRequest
-from lakelog.model.names import quote_identifier, quote_literal, to_local_path
+from lakelog.model.names import TableRef, get_scheme, quote_identifier, quote_literal, to_local_path
 from lakelog.model.spark_functions import F
+from lakelog.storage.deltars.stores import get_storage_options
 from lakelog.storage.errors import get_condition
 from lakelog.storage.location import qualify_location, resolve_local_path
 from lakelog.storage.session import get_conf
+from lakelog.storage.store_settings import DEFAULT_REGION, S3_SCHEMES, get_bucket
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -44,16 +47,35 @@ def resolve_client_location(spark: SparkSession, location: str) -> str:
 
 
 def open_filesystem(location: str) -> tuple[Any, str]:
-    """Resolve a path or URI to a pyarrow file system and path, using credentials from the environment."""
+    """Resolve a path or URI to a pyarrow file system and path, with the same access to S3 as delta-rs has."""
     from pyarrow import fs
 
     try:
         path = to_volume_path(location) or to_local_path(location)
         if path is not None:
             return fs.LocalFileSystem(), path
+        if get_scheme(location) in S3_SCHEMES and "?" not in _to_uri(location):
+            options = get_storage_options(TableRef(path=location))
+            return _open_s3(get_bucket(location), **options), location.partition("://")[2].rstrip("/")
         return fs.FileSystem.from_uri(_to_uri(location))  # type: ignore[no-any-return]
     except Exception as error:
         raise InvalidRequest(f"{location}: pyarrow cannot open this file system: {error}") from error
+
+
+@lru_cache(maxsize=16)
+def _open_s3(bucket: str, **options: str) -> Any:
+    from pyarrow import fs
+
+    endpoint = options.get("aws_endpoint")
+    return fs.S3FileSystem(
+        access_key=options.get("aws_access_key_id"),
+        secret_key=options.get("aws_secret_access_key"),
+        session_token=options.get("aws_session_token"),
+        anonymous="aws_skip_signature" in options,
+        # A source's bucket may be in another region than the lake's.
+        region=options.get("aws_region", DEFAULT_REGION) if endpoint else fs.resolve_s3_region(bucket),
+        endpoint_override=endpoint,
+    )
 
 
 def _to_uri(location: str) -> str:

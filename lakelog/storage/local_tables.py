@@ -1,4 +1,4 @@
-"""Read the Delta log of a local table with delta-rs, even though Spark is running.
+"""Read the Delta log of a table with delta-rs, even though Spark is running.
 
 Before Spark's Delta connector reads a row, it runs several jobs to replay the log and to choose the files. For a small
 read, they cost more than the data.
@@ -14,14 +14,14 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, TypeVar
 
 from lakelog.model.names import TableRef, to_local_path
-from lakelog.storage.deltars.stores import explain_unreadable
+from lakelog.storage.deltars.stores import READER_VARIABLE as READER_VARIABLE
+from lakelog.storage.deltars.stores import connect, explain_unreadable, is_object_store
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.location import resolve_local_path
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
-READER_VARIABLE = "LAKELOG_METADATA_READER"
 # For more paths than this, Spark starts a job to list them.
 MAX_SCANNED_FILES = 32
 # Reader features under which the rows of a table are exactly those of its Parquet files.
@@ -31,9 +31,11 @@ T = TypeVar("T")
 
 
 def can_skip_spark(spark: SparkSession | None, table: TableRef) -> bool:
-    """Return whether delta-rs may stand in for Spark: the table is on a local disk, and that is not turned off."""
+    """Return whether delta-rs may stand in for Spark: it reaches the same table, and that is not turned off."""
     if os.environ.get(READER_VARIABLE) == "spark" or table.path is None:
         return False
+    if is_object_store(table.path):
+        return connect(spark, table.path) is not None
     return resolve_local_path(spark, table.path) is not None and not explain_unreadable(table.path)
 
 
@@ -69,10 +71,11 @@ def scan_files(
 def _scan(spark: SparkSession, table: Table, choose: Callable[[Table], Iterable[bool]] | None) -> DataFrame | None:
     from pyspark.sql.types import StructType
 
-    protocol, root, columns = table.protocol, to_local_path(table.ref.path or ""), table.partition_columns
+    protocol, local, columns = table.protocol, to_local_path(table.ref.path or ""), table.partition_columns
+    root = f"file:{local}" if local else table.ref.path or ""
     # Reader version 2 stands for column mapping.
     is_plain = protocol.min_reader_version != 2 and PLAIN_FEATURES.issuperset(protocol.reader_features or ())
-    if not is_plain or root is None or GLOB_CHARACTERS.search(root):
+    if not is_plain or GLOB_CHARACTERS.search(root):
         return None
     files = table.list_file_fields("path", "size_bytes", *(f"partition.{name}" for name in columns))
     if choose is not None:
@@ -82,8 +85,10 @@ def _scan(spark: SparkSession, table: Table, choose: Callable[[Table], Iterable[
     for path, size, *values in files:
         # Spark takes the partition values from the path, and skips an empty file.
         folder = "".join(f"{name}={value}/" for name, value in zip(columns, values, strict=True))
-        if not re.fullmatch(rf"{re.escape(folder)}part-[\w.-]+", path) or os.stat(f"{root}/{path}").st_size != size:
+        if not re.fullmatch(rf"{re.escape(folder)}part-[\w.-]+", path):
+            return None
+        if local and os.stat(f"{local}/{path}").st_size != size:
             return None
     schema = StructType.fromJson(json.loads(table.schema_json))
-    reader = spark.read.schema(schema).option("basePath", f"file:{root}")
-    return reader.parquet(*(f"file:{root}/{path}" for path, *_ in files)).select(*schema.names)
+    reader = spark.read.schema(schema).option("basePath", root)
+    return reader.parquet(*(f"{root}/{path}" for path, *_ in files)).select(*schema.names)

@@ -12,7 +12,7 @@ import uuid
 import weakref
 from typing import TYPE_CHECKING
 
-from lakelog.model.names import TableRef, to_local_path
+from lakelog.model.names import to_local_path
 from lakelog.storage.errors import get_condition
 
 if TYPE_CHECKING:
@@ -78,14 +78,3 @@ def _probe_default_filesystem(spark: SparkSession) -> str:
         if match and get_condition(error).startswith("PATH_NOT_FOUND"):
             return re.sub(r"^file:/*$", "file:", match[1])
     return ""
-
-
-def is_absent(spark: SparkSession | None, table: TableRef) -> bool:
-    """Return whether a local table certainly does not exist. An unreadable path does not count."""
-    path = None if table.path is None else resolve_local_path(spark, table.path)
-    try:
-        if path is not None:
-            os.stat(path)
-    except OSError as error:
-        return isinstance(error, FileNotFoundError)
-    return False

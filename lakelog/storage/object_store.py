@@ -3,10 +3,9 @@
 A Delta commit must never overwrite another commit's file. Azure, Google Cloud Storage and HDFS guarantee that. On S3,
 Delta's default LogStore checks and then writes, so one of two concurrent commits can be silently lost.
 
-S3 supports conditional PUTs (``If-None-Match: *``) and delta-rs uses them, but no LogStore in Delta 4.4.0 does. Only
-the DynamoDB LogStore is safe. LogStores meant for other storage systems do not help. For example, Hadoop's S3 connector
-(3.4.2) turns the GCS LogStore's create-if-absent into a check and a plain PUT, or just a PUT with
-``fs.s3a.create.performance``. In a test with two drivers, that lost a commit.
+lakelog's LogStore (ConditionalLogStore.java) and delta-rs commit with conditional puts instead, and Delta's DynamoDB
+LogStore is safe too. LogStores meant for other storage systems do not help: Hadoop's S3 connector turns their
+create-if-absent into a check and a plain put.
 """
 
 from __future__ import annotations
@@ -20,30 +19,33 @@ from typing import TYPE_CHECKING
 
 from lakelog.model.names import TableRef, get_scheme, quote_schema
 from lakelog.storage.location import is_connect_session
-from lakelog.storage.session import get_conf
+from lakelog.storage.log_store import LOG_STORE
+from lakelog.storage.prerequisites import get_hadoop_version
+from lakelog.storage.session import HADOOP_VERSION, get_conf
+from lakelog.storage.store_settings import HADOOP, get_bucket
+from lakelog.storage.store_settings import S3_SCHEMES as S3_SCHEMES
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-S3_SCHEMES = ("s3", "s3a", "s3n")
+LOG_STORE_PREFIXES = ("spark.delta.logStore.", "delta.logStore.")
+CONDITIONAL_CREATE = "fs.s3a.create.conditional.enabled"
+# After a commit without a condition, lakelog's LogStore puts the reason in this setting, followed by the bucket.
+REPORT_PREFIX = "spark.lakelog.s3.unconditional."
 # Delta's LogStores that rely on check-then-write or rename, neither of which is atomic on S3.
 UNSAFE_LOG_STORES = re.compile(
     r"(io\.delta\.storage|org\.apache\.spark\.sql\.delta\.storage)"
     r"\.(S3SingleDriver|GCS|HDFS|Azure|Local|Cloud|Delegating)LogStore$"
 )
 REMEDY = (
-    "Let only one process write at a time, or configure a multi-writer LogStore such as Delta's DynamoDB LogStore"
-    " before Spark starts: spark.delta.logStore.{scheme}.impl=io.delta.storage.S3DynamoDBLogStore, with the packages"
+    "Let only one process write at a time, or start Spark with lakelog's LogStore:"
+    f" spark.delta.logStore.{{scheme}}.impl={LOG_STORE}, with the jar that `lakelog doctor` names."
+)
+DYNAMODB_REMEDY = (
+    "Let only one process write at a time, or configure Delta's DynamoDB LogStore before Spark starts:"
+    " spark.delta.logStore.{scheme}.impl=io.delta.storage.S3DynamoDBLogStore, with the packages"
     " io.delta:delta-storage-s3-dynamodb and com.amazonaws:aws-java-sdk-dynamodb."
 )
-# Hadoop S3 settings and their delta-rs equivalents.
-DELTA_RS_OPTIONS = {
-    "fs.s3a.endpoint": "aws_endpoint",
-    "fs.s3a.endpoint.region": "aws_region",
-    "fs.s3a.access.key": "aws_access_key_id",
-    "fs.s3a.secret.key": "aws_secret_access_key",
-    "fs.s3a.session.token": "aws_session_token",
-}
 _warned: set[str] = set()
 _schema_locations: dict[str, str] = {}
 
@@ -71,11 +73,18 @@ def describe_concurrency_risk(
     )
 
 
+def describe_unconditional_commits(root: str, problem: str) -> str:
+    """Describe the risk of lost commits where lakelog's LogStore cannot use conditional puts, and its fix."""
+    scheme = get_scheme(root)
+    return (
+        f"{scheme}:// does not support concurrent writers here, because {problem}: commits can be lost."
+        f" {DYNAMODB_REMEDY.format(scheme=scheme)}"
+    )
+
+
 def get_log_store(root: str, get_setting: Callable[[str], str | None]) -> str:
     """Return the LogStore class configured for the root's scheme, or an empty string."""
-    names = [
-        f"{prefix}delta.logStore.{key}" for key in (f"{get_scheme(root)}.impl", "class") for prefix in ("spark.", "")
-    ]
+    names = [prefix + key for key in (f"{get_scheme(root)}.impl", "class") for prefix in LOG_STORE_PREFIXES]
     return next(filter(None, map(get_setting, names)), "")
 
 
@@ -99,25 +108,48 @@ def explain_spark_only_writes(spark: SparkSession, root: str) -> str:
     """
     if get_scheme(root) not in S3_SCHEMES:
         return ""
-    if os.environ.get("DATABRICKS_RUNTIME_VERSION") or ".connect." in type(spark).__module__:
+    if is_connect_session(spark):
         return "lakelog cannot determine how a remote session commits to S3"
-    store = get_log_store(root, lambda name: get_startup_conf(spark, name))
-    return (
-        f"{store.rpartition('.')[2]} does not coordinate with delta-rs commits to S3"
-        if _supports_concurrent_writers(store)
-        else ""
-    )
+    return explain_foreign_commits(root, lambda name: get_startup_conf(spark, name))
+
+
+def explain_foreign_commits(root: str, get_setting: Callable[[str], str | None]) -> str:
+    """Explain why the files in an object store may not show all commits, or return an empty string if they do."""
+    if os.environ.get("DATABRICKS_RUNTIME_VERSION"):
+        return "Databricks coordinates the commits"
+    store = get_log_store(root, get_setting)
+    if store == LOG_STORE or not _supports_concurrent_writers(store):
+        return ""
+    return f"{store.rpartition('.')[2]} does not coordinate with delta-rs commits to S3"
+
+
+def explain_unconditional_spark(root: str, settings: Mapping[str, str]) -> str:
+    """Explain why Spark with these settings could overwrite a commit on S3, or return an empty string."""
+    if get_scheme(root) not in S3_SCHEMES:
+        return ""
+    if get_log_store(root, settings.get) != LOG_STORE:
+        return "Spark does not use lakelog's LogStore"
+    version = settings.get(HADOOP_VERSION) or get_hadoop_version()
+    if tuple(map(int, re.findall(r"\d+", version))) < (3, 4, 2):
+        return f"Hadoop {version} sends no conditional puts (3.4.2 does)"
+    is_off = settings.get(f"{HADOOP}{CONDITIONAL_CREATE}", "").lower() == "false"
+    return f"{CONDITIONAL_CREATE} is false" if is_off else ""
 
 
 def warn_if_single_writer(spark: SparkSession, table: TableRef) -> None:
-    """Warn once per bucket if concurrent writers could lose commits. Runs no Spark job."""
+    """Warn once per bucket if concurrent writers could lose commits. Runs no Spark job.
+
+    Call this before and after a commit: lakelog's LogStore finds out with its first commit what a store supports.
+    """
     path = table.path or _locate_schema(spark, ".".join(table.name[:-1]))
     bucket = "/".join(path.split("/")[:3])
     if get_scheme(path) not in S3_SCHEMES or bucket in _warned:
         return
-    _warned.add(bucket)
     risk = describe_concurrency_risk(path, lambda name: get_startup_conf(spark, name))
+    if problem := get_conf(spark, REPORT_PREFIX + get_bucket(path)):
+        risk = describe_unconditional_commits(path, problem)
     if risk:
+        _warned.add(bucket)
         warnings.warn(f"{bucket}: {risk}", stacklevel=2)
 
 
@@ -130,22 +162,3 @@ def _locate_schema(spark: SparkSession, schema: str) -> str:
             rows = spark.sql(f"DESCRIBE SCHEMA {quote_schema(schema)}").collect()
             _schema_locations[schema] = next((row[1] or "" for row in rows if row[0] == "Location"), "")
     return _schema_locations[schema]
-
-
-def build_storage_options(settings: Mapping[str, str]) -> dict[str, str]:
-    """Convert Spark's S3 settings to delta-rs storage options. ``AWS_…`` variables supply the rest."""
-    hadoop = {
-        name.removeprefix("spark.hadoop."): value
-        for name, value in settings.items()
-        if name.startswith("spark.hadoop.fs.s3a.")
-    }
-    options = {DELTA_RS_OPTIONS[name]: value for name, value in hadoop.items() if name in DELTA_RS_OPTIONS and value}
-    endpoint = options.get("aws_endpoint", "")
-    if endpoint and "://" not in endpoint:
-        plain = hadoop.get("fs.s3a.connection.ssl.enabled", "true").lower() == "false"
-        endpoint = options["aws_endpoint"] = f"{'http' if plain else 'https'}://{endpoint}"
-    if endpoint.startswith("http://"):
-        options["aws_allow_http"] = "true"
-    if hadoop.get("fs.s3a.path.style.access", "").lower() == "false":
-        options["aws_virtual_hosted_style_request"] = "true"
-    return options

@@ -21,6 +21,11 @@ from lakelog.storage.versions import build_delta_coordinates, require_supported_
 
 JAVA_MAJORS = (17, 21)
 KAFKA_JAR = "org.apache.spark:spark-sql-kafka-0-10_2.13:{version}"
+# The AWS SDK release that each Hadoop release was built with. A later Hadoop gets the last one.
+AWS_SDK_VERSIONS = {"3.4.1": "2.24.6", "3.4.2": "2.29.52"}
+# hadoop-aws depends on a 640 MB bundle of all AWS services. It needs only these, and the rest serve credentials.
+AWS_SDK_BUNDLE = "software.amazon.awssdk:bundle"
+AWS_SDK_MODULES = ("s3", "s3-transfer-manager", "apache-client", "netty-nio-client", "kms", "sts", "sso", "ssooidc")
 # Use only Maven Central and the local Maven cache. Spark's default also queries a second remote repository.
 # The cache comes last, because Maven often stores a POM without its jar, and Ivy then looks no further.
 IVY_SETTINGS = """<ivysettings>
@@ -36,11 +41,14 @@ IVY_SETTINGS = """<ivysettings>
 """
 # Connector artifacts for file systems that Spark does not bundle. `describe_missing_connector` adds the version.
 CONNECTORS = {
+    "s3": "org.apache.hadoop:hadoop-aws",
     "s3a": "org.apache.hadoop:hadoop-aws",
     "abfs": "org.apache.hadoop:hadoop-azure",
     "abfss": "org.apache.hadoop:hadoop-azure",
     "gs": "com.google.cloud.bigdataoss:gcs-connector",
 }
+# lakelog fetches the connector for these itself.
+FETCHED_SCHEMES = ("s3", "s3a")
 # Environment variables through which another Spark installation would affect our JVM.
 SPARK_ENV_VARIABLES = (
     "PYSPARK_SUBMIT_ARGS",
@@ -116,38 +124,36 @@ def check_extras() -> tuple[str, str]:
     return versions
 
 
+def has_connector(scheme: str, settings: Mapping[str, str]) -> bool:
+    """Return whether PySpark or the user's Spark settings supply the connector for one of the `CONNECTORS`."""
+    configured_jars = " ".join(
+        text for name, text in settings.items() if name.startswith(("spark.jars", "spark.driver.extraClassPath"))
+    )
+    artifact, folder = CONNECTORS[scheme].partition(":")[2], get_spark_jar_dir()
+    return artifact in configured_jars or (folder is not None and any(folder.glob(f"{artifact}*.jar")))
+
+
 def describe_missing_connector(scheme: str, settings: Mapping[str, str]) -> str:
     """Explain how to add the connector for a file system. Return an empty string if none is known to be missing.
 
     Args:
-        scheme: The URI scheme, such as ``s3a``.
+        scheme: The URI scheme, such as ``abfss``.
         settings: The user's Spark settings, which may already supply the connector.
     """
-    configured_jars = " ".join(
-        text for name, text in settings.items() if name.startswith(("spark.jars", "spark.driver.extraClassPath"))
-    )
-    spec = importlib.util.find_spec("pyspark")
-    if spec is None or scheme not in ("s3", *CONNECTORS):
+    if get_spark_jar_dir() is None or scheme not in CONNECTORS:
         return ""
-    if scheme == "s3":
+    if has_connector(scheme, settings) or f"spark.hadoop.fs.{scheme}.impl" in settings:
+        return ""
+    version = get_hadoop_version() if CONNECTORS[scheme].startswith("org.apache.hadoop") else "hadoop3-2.2.28"
+    package = f"{CONNECTORS[scheme]}:{version}"
+    if scheme in FETCHED_SCHEMES:
         return (
-            ""
-            if "spark.hadoop.fs.s3.impl" in settings
-            else "Spark calls this file system s3a: write s3a:// in place of s3://."
+            f"This Spark session has no connector for {scheme}://. Start it with local_session(s3=True), or with"
+            f" spark.jars.packages={package} and s3a:// paths. In lakelog.toml, any fs.s3a setting adds it."
         )
-    group, artifact = CONNECTORS[scheme].split(":")
-    jars = Path((spec.submodule_search_locations or [""])[0], "jars")
-    if (
-        artifact in configured_jars
-        or any(jars.glob(f"{artifact}*.jar"))
-        or f"spark.hadoop.fs.{scheme}.impl" in settings
-    ):
-        return ""
-    hadoop = next((jar.stem.rpartition("-")[2] for jar in jars.glob("hadoop-client-api-*.jar")), "VERSION")
-    version = hadoop if group == "org.apache.hadoop" else "hadoop3-2.2.28"
     return (
         f"Spark has no connector for {scheme}://. Add this to lakelog.toml, under [session.config]:"
-        f' "spark.jars.packages" = "{group}:{artifact}:{version}".'
+        f' "spark.jars.packages" = "{package}".'
     )
 
 
@@ -196,6 +202,28 @@ def fetch_kafka_jars(say: Callable[[str], None]) -> list[Path]:
     older = [f"{minor}.{number}" for number in range(int(patch) - 1, -1, -1)] if patch.isdigit() else []
     candidates = [KAFKA_JAR.format(version=release) for release in [version, *older]]
     return _fetch_jars(get_kafka_jar_dir(), candidates, f"the Kafka jars for Spark {version}", "60 MB", say)
+
+
+def get_spark_jar_dir() -> Path | None:
+    """Return the directory of PySpark's own jars without importing it, or None if it is not installed."""
+    spec = importlib.util.find_spec("pyspark")
+    return None if spec is None else Path((spec.submodule_search_locations or [""])[0], "jars")
+
+
+def get_hadoop_version() -> str:
+    """Return the version of the Hadoop client in PySpark, which its connectors must match."""
+    folder = get_spark_jar_dir()
+    jars = folder.glob("hadoop-client-api-*.jar") if folder else ()
+    return next((jar.stem.rpartition("-")[2] for jar in jars), "VERSION")
+
+
+def fetch_s3_jars(say: Callable[[str], None]) -> list[Path]:
+    """Return Hadoop's S3 connector and the parts of the AWS SDK that it uses, downloaded like `fetch_delta_jars`."""
+    hadoop = get_hadoop_version()
+    sdk = AWS_SDK_VERSIONS.get(hadoop, [*AWS_SDK_VERSIONS.values()][-1])
+    packages = [f"{CONNECTORS['s3a']}:{hadoop}", *(f"software.amazon.awssdk:{name}:{sdk}" for name in AWS_SDK_MODULES)]
+    folder = get_cache_dir() / "jars" / f"hadoop-{hadoop}-s3"
+    return _fetch_jars(folder, [",".join(packages)], f"the S3 jars for Hadoop {hadoop}", "20 MB", say)
 
 
 def fetch_driver_jars(coordinates: str, say: Callable[[str], None]) -> list[Path]:
@@ -273,6 +301,8 @@ def _resolve(coordinates: str, work: Path) -> list[Path]:
         "local[1]",
         "--packages",
         coordinates,
+        "--exclude-packages",
+        AWS_SDK_BUNDLE,
         "--conf",
         f"spark.jars.ivy={work / 'ivy'}",
         "--conf",

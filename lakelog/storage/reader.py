@@ -20,9 +20,9 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from lakelog.errors import NotFound
 from lakelog.model.names import TableRef, quote_literal
 from lakelog.storage import commit_cache, commit_file, history, table_properties, tables
+from lakelog.storage.commit_file import is_absent
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.local_tables import can_skip_spark, pass_to_spark
-from lakelog.storage.location import is_absent
 from lakelog.storage.statement import disable_codegen
 
 if TYPE_CHECKING:

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import NotReady
-from lakelog.storage import prerequisites
+from lakelog.storage import log_store, prerequisites
 from lakelog.storage.class_archive import exclude_bundled_jars, locate_archive
 from lakelog.storage.prerequisites import (
     SPARK_ENV_VARIABLES,
@@ -25,8 +25,10 @@ from lakelog.storage.prerequisites import (
     check_java,
     fetch_delta_jars,
     fetch_kafka_jars,
+    fetch_s3_jars,
     get_cache_dir,
 )
+from lakelog.storage.store_settings import DEFAULT_REGION, HADOOP, HADOOP_PREFIXES, S3_SCHEMES, build_s3_conf
 from lakelog.storage.versions import require_supported_spark
 
 if TYPE_CHECKING:
@@ -63,6 +65,8 @@ appender.console.layout.pattern = %d{HH:mm:ss} %p %c{1}: %m%n
 LOOPBACK = {"spark.driver.host": "127.0.0.1", "spark.driver.bindAddress": "127.0.0.1"}
 # Set if the launcher has configured Spark: Databricks (including serverless) or spark-submit.
 LAUNCHER_VARIABLES = ("DATABRICKS_RUNTIME_VERSION", "PYSPARK_GATEWAY_PORT")
+# The name under which `read_store_settings` returns it.
+HADOOP_VERSION = "hadoop.version"
 # Rotate spark.log when it exceeds this many bytes.
 MAX_LOG_BYTES = 16 * 1024 * 1024
 # Prefixes of the lines in which Java reports a startup failure.
@@ -101,11 +105,17 @@ def _redirect_output(log: Path) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _use_launch_environment() -> Iterator[None]:
-    """Set up the environment for Spark's launch scripts, hiding the settings of other Spark installations."""
+def _use_launch_environment(last_jars: Sequence[Path] = ()) -> Iterator[None]:
+    """Set up the environment for Spark's launch scripts, hiding the settings of other Spark installations.
+
+    ``last_jars`` follow Spark's own on the class path, where they leave the class archive valid.
+    """
     import pyspark
 
-    saved = {name: os.environ.pop(name, None) for name in (*SPARK_ENV_VARIABLES, "SPARK_LAUNCHER_OPTS")}
+    names = (*SPARK_ENV_VARIABLES, "SPARK_LAUNCHER_OPTS", "SPARK_DIST_CLASSPATH")
+    saved = {name: os.environ.pop(name, None) for name in names}
+    if class_path := os.pathsep.join(filter(None, [saved["SPARK_DIST_CLASSPATH"], *map(str, last_jars)])):
+        os.environ["SPARK_DIST_CLASSPATH"] = class_path
     # Setting SPARK_HOME saves starting Python to find it. The short-lived launcher JVM needs no optimizing compiler.
     os.environ |= {
         "SPARK_HOME": str(Path(pyspark.__file__).parent),
@@ -189,6 +199,7 @@ def local_session(
     memory: str = "4g",
     config: Mapping[str, str] | None = None,
     kafka: bool = False,
+    s3: bool = False,
     brief: bool = False,
     say: Callable[[str], None] = _print_to_stderr,
 ) -> SparkSession:
@@ -203,6 +214,8 @@ def local_session(
         memory: The driver's heap size (``spark.driver.memory``). In local mode the driver does all the work.
         config: Additional Spark settings. They override lakelog's, except that ``spark.api.mode`` is always classic.
         kafka: Include Spark's Kafka connector. Has no effect on a session that is already running.
+        s3: Include the connector for ``s3://`` and ``s3a://``, and a LogStore that lets several processes write there.
+            A ``config`` with ``fs.s3a`` settings or the hadoop-aws package implies it.
         brief: Tune Java for a process that handles little data and then ends. It takes less CPU to warm up, and
             runs large jobs several times more slowly.
         say: Called with a one-line message when jars are downloaded, which happens only on first use.
@@ -225,7 +238,11 @@ def local_session(
     if running is not None:
         return running
     check_java()
+    config = config or {}
+    s3 = s3 or any("fs.s3a." in name or "hadoop-aws" in str(value) for name, value in config.items())
     jars = [*fetch_delta_jars(say), *(fetch_kafka_jars(say) if kafka else [])]
+    s3_jars = _prepare_s3_jars(config, say) if s3 else []
+    first_jars, last_jars = (jars, s3_jars) if can_archive_classes(master, config) else ([*jars, *s3_jars], [])
 
     for name in prerequisites.CONNECT_MODE_VARIABLES:
         os.environ.pop(name, None)
@@ -236,7 +253,8 @@ def local_session(
     cores, tuning = os.cpu_count() or 2, BRIEF_JAVA_OPTIONS if brief else JAVA_OPTIONS
     settings = {
         **DELTA_CONF,
-        **_build_class_path_conf(jars, master, config or {}, f"-Dlog4j2.configurationFile={log4j.as_uri()} {tuning}"),
+        **_build_class_path_conf(first_jars, master, config, f"-Dlog4j2.configurationFile={log4j.as_uri()} {tuning}"),
+        **(build_s3_defaults(config) if s3 else {}),
         "spark.driver.memory": memory,
         **(LOOPBACK if _is_single_jvm(master) else {}),
         "spark.ui.enabled": "false",
@@ -253,7 +271,7 @@ def local_session(
         "spark.python.sql.dataFrameDebugging.enabled": "false",
         # Also redact the credentials in Kafka source options.
         "spark.redaction.regex": "(?i)secret|password|token|access[.]?key|credential|jaas",
-        **{name: value for name, value in (config or {}).items() if name != "spark.jars"},
+        **{name: value for name, value in config.items() if name != "spark.jars"},
         "spark.api.mode": "classic",  # overrides the environment and installed packages
     }
     if settings["spark.sql.catalogImplementation"] == "in-memory":
@@ -264,7 +282,7 @@ def local_session(
     log_path = _rotate_log(folder)
     log_offset = log_path.stat().st_size if log_path.exists() else 0
     try:
-        with _redirect_output(log_path), _use_launch_environment():
+        with _redirect_output(log_path), _use_launch_environment(last_jars):
             builder = SparkSession.builder.appName(app).master(master)
             for name, value in settings.items():
                 builder = builder.config(name, value)
@@ -274,6 +292,42 @@ def local_session(
             f"Spark did not start: {_describe_startup_failure(error, log_path, log_offset)} See {log_path} and"
             " `lakelog doctor`."
         ) from error
+
+
+def _prepare_s3_jars(config: Mapping[str, str], say: Callable[[str], None]) -> list[Path]:
+    """Return the jars of the S3 connector and the LogStore, except where the settings name others."""
+    connector = [] if prerequisites.has_connector("s3a", config) else exclude_bundled_jars(fetch_s3_jars(say))
+    is_used = log_store.LOG_STORE in {**build_s3_defaults(config), **config}.values()
+    return [*connector, *([log_store.build_jar(fetch_delta_jars(say))] if is_used else [])]
+
+
+def build_s3_defaults(config: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings that `local_session` adds for S3, which the user's ``config`` overrides."""
+    defaults = build_s3_conf()
+    endpoint = {**defaults, **config}.get(f"{HADOOP}fs.s3a.endpoint")
+    if endpoint and "amazonaws." not in endpoint:
+        # Without a region, the SDK asks the metadata service for one.
+        defaults.setdefault(f"{HADOOP}fs.s3a.endpoint.region", DEFAULT_REGION)
+    # Two writers that use different LogStores on one table are not safe, whichever scheme they write.
+    chosen = {name.partition("delta.logStore.")[2]: value for name, value in config.items()}
+    if "class" in chosen:
+        return defaults
+    store = next(filter(None, (chosen.get(f"{scheme}.impl") for scheme in S3_SCHEMES)), log_store.LOG_STORE)
+    if store == log_store.LOG_STORE and log_store.CHECKSUM_WRITER in log_store.list_classes():
+        defaults["spark.sql.streaming.checkpointFileManagerClass"] = log_store.CHECKSUM_WRITER
+    missing = [scheme for scheme in ("s3", "s3a") if f"{scheme}.impl" not in chosen]
+    return defaults | {f"spark.delta.logStore.{scheme}.impl": store for scheme in missing}
+
+
+def read_store_settings(spark: SparkSession, prefixes: tuple[str, ...]) -> dict[str, str]:
+    """Read a classic session's Hadoop settings for object stores, and its startup settings with these prefixes."""
+    hadoop = spark._jsparkSession.sessionState().newHadoopConf()
+    settings = {name: value for name, value in spark._sc.getConf().getAll() if name.startswith(prefixes)}
+    jvm: Any = spark._jvm
+    settings[HADOOP_VERSION] = jvm.org.apache.hadoop.util.VersionInfo.getVersion()
+    for prefix in HADOOP_PREFIXES:
+        settings |= {HADOOP + prefix + name: value for name, value in hadoop.getPropsWithPrefix(prefix).items()}
+    return settings
 
 
 class _CachedJavaClass:

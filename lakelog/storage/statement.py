@@ -65,6 +65,7 @@ def lock_for_commit(spark: SparkSession, table: TableRef, *, creating: bool = Fa
     warn_if_single_writer(spark, table)
     with table_lock(spark, table, creating=creating), commit_cache.track_write(table), use_writer_conf(spark):
         yield
+    warn_if_single_writer(spark, table)
 
 
 @contextlib.contextmanager

@@ -12,9 +12,9 @@ from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.text import choose_hint
 from lakelog.storage import commit_cache
 from lakelog.storage.catalog import join_split_values, split_long_values
+from lakelog.storage.commit_file import is_absent
 from lakelog.storage.errors import translate_errors
 from lakelog.storage.local_tables import try_read
-from lakelog.storage.location import is_absent
 from lakelog.storage.statement import lock_for_commit
 
 if TYPE_CHECKING:

@@ -128,7 +128,7 @@ ROOTS: list[Case] = [
     *[
         case
         for command in [*OPENING, CREATING]
-        for case in bad("NOT_READY", 2, (f"{command} --root s3a://bucket/lake", "hadoop-aws"))
+        for case in bad("NOT_READY", 2, (f"{command} --root abfss://c@a.invalid/lake", "hadoop-azure"))
     ],
     *[
         case

@@ -89,15 +89,15 @@ def test_missing_jars_only_warn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.parametrize("root", ["s3a://bucket/lake", "s3://bucket/lake"])
-def test_plain_s3_warns_about_two_writers(root: str) -> None:
-    scheme = root.partition(":")[0]
-    plain = {check.name: check for check in doctor.check_lake(Settings(root=root))}
-    store = {f"spark.delta.logStore.{scheme}.impl": "io.delta.storage.S3DynamoDBLogStore"}
-    configured = {check.name: check for check in doctor.check_lake(Settings(root=root, spark=store))}
+def test_s3_warns_about_two_writers_only_with_an_unsafe_log_store(root: str) -> None:
+    def check_with(store: str | None) -> doctor.Check:
+        spark = {f"spark.delta.logStore.{root.partition(':')[0]}.impl": f"io.delta.storage.{store}"} if store else {}
+        return next(doctor.check_lake(Settings(root=root, spark=spark)))
 
-    assert plain["two writers"].state == "warn"
-    assert "one process" in plain["two writers"].todo
-    assert configured["two writers"].state == "ok"
+    unsafe = check_with("S3SingleDriverLogStore")
+
+    assert (unsafe.name, unsafe.state, "one process" in unsafe.todo) == ("two writers", "warn", True)
+    assert (check_with(None).state, check_with("S3DynamoDBLogStore").state) == ("ok", "ok")
 
 
 def test_root_states(tmp_path: Path) -> None:

@@ -79,8 +79,6 @@ EARLY = [
     ("topic create x --root ./afile", 2, "afile is a file"),
     ("topic create x --root ./afile/inside", 2, "cannot write to"),
     ("topic create x --root /proc/lakelog", 2, "cannot write to /proc"),
-    ("topic create x --root s3a://bucket/lake", 2, '"spark.jars.packages" = "org.apache.hadoop:hadoop-aws:3.'),
-    ("topic create x --root s3://bucket/lake", 2, "write s3a:// in place of s3://"),
     ("status --root abfss://c@a.dfs.core.windows.net/lake", 2, "org.apache.hadoop:hadoop-azure:3."),
     ("status --root gs://bucket/lake", 2, "gcs-connector"),
     ("topic create x --root default", 2, "For a directory, use ./default. For a catalog, add this to lakelog.toml"),
@@ -175,7 +173,7 @@ def test_read_only_root_fails_early(call: str, read_only: Path) -> None:
     [
         ("afile", "is a file"),
         ("/proc/lakelog", "cannot write to"),
-        ("s3a://bucket/lake", "no connector"),
+        ("gs://bucket/lake", "no connector"),
         ("default", "no persistent catalog"),
     ],
 )
@@ -191,7 +189,8 @@ def test_configured_catalog_or_connector_passes() -> None:
     for named, settings in (
         ("default", {"spark.sql.catalogImplementation": "hive"}),
         ("main.sales", {"spark.sql.catalog.main": "io.unitycatalog.spark.UCSingleCatalog"}),
-        ("s3a://bucket/lake", {"spark.jars.packages": "org.apache.hadoop:hadoop-aws:3.4.2"}),
+        ("abfss://c@a.invalid/lake", {"spark.jars.packages": "org.apache.hadoop:hadoop-azure:3.4.2"}),
+        ("s3://bucket/lake", {}),
     ):
         assert [
             check.found for check in doctor.check_lake(Settings(root=named, spark=settings)) if check.state == "fail"

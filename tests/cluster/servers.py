@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -20,7 +21,6 @@ import pytest
 CACHE = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "lakelog-tests"
 # Releases before August 2026 mishandle concurrent conditional puts.
 VERSITYGW = "v1.8.0"
-HADOOP_AWS, AWS_BUNDLE = "org.apache.hadoop:hadoop-aws:3.4.2", "software.amazon.awssdk:bundle:2.29.52"
 MAVEN_PLUGIN = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1"
 POM = """<project>
   <modelVersion>4.0.0</modelVersion><groupId>lakelog</groupId><artifactId>tests</artifactId><version>0</version>
@@ -57,6 +57,17 @@ class Store:
             "attempts.maximum": "3",
         }
         return {f"spark.hadoop.fs.s3a.{name}": value for name, value in settings.items()}
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables that point every AWS client at this server, and at nothing else."""
+        return {
+            "AWS_ENDPOINT_URL": self.endpoint,
+            "AWS_REGION": REGION,
+            "AWS_ACCESS_KEY_ID": ACCESS,
+            "AWS_SECRET_ACCESS_KEY": SECRET,
+            "AWS_EC2_METADATA_DISABLED": "true",
+        }
 
     def client(self) -> Any:
         """Create a boto3 client for this server."""
@@ -134,6 +145,23 @@ def run_versitygw(folder: Path) -> Iterator[Store]:
 
 
 @contextlib.contextmanager
+def run_minio(folder: Path) -> Iterator[Store]:
+    """Run MinIO, from conda-forge's ``minio-server``. Skips the test if it is not on the PATH."""
+    program, port = shutil.which("minio"), find_free_port()
+    if program is None:
+        pytest.skip("MinIO is not installed")
+    command = [program, "server", "--quiet", "--address", f"127.0.0.1:{port}", "--certs-dir", str(folder / "certs")]
+    environment = {
+        "MINIO_ROOT_USER": ACCESS,
+        "MINIO_ROOT_PASSWORD": SECRET,
+        "MINIO_BROWSER": "off",
+        "MINIO_UPDATE": "off",
+    }
+    with run_server([*command, str(folder / "objects")], port, folder / "minio.log", environment):
+        yield _create_bucket(Store(f"http://127.0.0.1:{port}"))
+
+
+@contextlib.contextmanager
 def run_moto(folder: Path) -> Iterator[Store]:
     """Run moto's in-memory S3 mock."""
     port = find_free_port()
@@ -145,20 +173,6 @@ def run_moto(folder: Path) -> Iterator[Store]:
 def _create_bucket(store: Store) -> Store:
     store.client().create_bucket(Bucket=BUCKET)
     return store
-
-
-def fetch_s3_jars() -> list[Path]:
-    """Hadoop's S3 connector and the AWS SDK, fetched once (some 640 MB, with Maven)."""
-    folder = CACHE / "hadoop-aws-3.4.2"
-    wanted = [folder / "{1}-{2}.jar".format(*artifact.split(":")) for artifact in (HADOOP_AWS, AWS_BUNDLE)]
-    if not all(jar.exists() for jar in wanted):
-        folder.mkdir(parents=True, exist_ok=True)
-        for coordinates in (HADOOP_AWS, AWS_BUNDLE):
-            get = ["mvn", "-q", f"{MAVEN_PLUGIN}:get", f"-Dartifact={coordinates}", "-Dtransitive=false"]
-            subprocess.run(get, check=True, timeout=1100)
-            copy = ["mvn", "-q", f"{MAVEN_PLUGIN}:copy", f"-Dartifact={coordinates}", f"-DoutputDirectory={folder}"]
-            subprocess.run(copy, check=True, timeout=1100)
-    return wanted
 
 
 def fetch_jars(coordinates: str, *, transitive: bool = True) -> list[Path]:

@@ -1,7 +1,6 @@
 """A standalone Spark cluster on loopback, with the lake on a real S3 server.
 
-These are soak tests: they build the S3 server, download 640 MB of jars once, and start about six processes. The quick
-S3 tests are in test_native_s3.py.
+These are soak tests: they build the S3 server and start about six processes.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ import pytest
 from lakelog import Lake
 from lakelog.storage.deltars.stores import use_settings
 from lakelog.storage.session import LOOPBACK
-from tests.cluster.servers import BUCKET, Store, fetch_s3_jars, run_standalone_cluster, run_versitygw
+from tests.cluster.servers import BUCKET, Store, run_standalone_cluster, run_versitygw
 from tests.conftest import CliResult
 from tests.races.processes import race
 
@@ -39,9 +38,8 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
 
 
 def build_plan(store: Store, name: str, root: str, **what: Any) -> dict[str, Any]:
-    """Build a driver's plan. The jars are referenced as local files, so Spark does not copy them."""
-    jars = ",".join(f"local:{jar}" for jar in fetch_s3_jars())
-    config = {**SMALL, **LOOPBACK, **store.spark, "spark.jars": jars}
+    """Build a driver's plan."""
+    config = {**SMALL, **LOOPBACK, **store.spark}
     return {"name": name, "root": root, "master": "local[1]", "config": config, **what}
 
 
@@ -56,13 +54,10 @@ def test_end_to_end_on_cluster(
         registered = (tmp_path / "cluster" / "master.log").read_text(encoding="utf-8")
 
     assert registered.count("Registering worker") == 2
-    (warned,) = [line["warnings"] for line in outputs["path"] if "warnings" in line]
-    assert len(warned) == 1 and "does not support concurrent writers" in warned[0]
+    assert {"warnings": []} in outputs["path"]
     # The same lake without a JVM, the store's settings from lakelog.toml.
     settings = "\n".join(f'"{name}" = "{value}"' for name, value in store.spark.items())
-    (tmp_path / "lakelog.toml").write_text(
-        f'root = "{store.root}"\n[session.config]\n"spark.jars.packages" = "hadoop-aws"\n{settings}\n'
-    )
+    (tmp_path / "lakelog.toml").write_text(f'root = "{store.root}"\n[session.config]\n{settings}\n')
     monkeypatch.chdir(tmp_path)
     rows = cli("latest orders --engine native --format json --limit 100")
     assert rows.code == 0, rows.err
@@ -71,30 +66,15 @@ def test_end_to_end_on_cluster(
 
 
 def test_concurrent_drivers_on_s3(store: Store) -> None:
-    """Delta 4.4.0 has no LogStore that makes S3 reject a duplicate commit, so each driver warns.
-
-    Whether a commit is lost depends on timing. A loss must surface as `Damaged` in one of the drivers.
-    """
     root = f"s3a://{BUCKET}/two"
     race([build_plan(store, "maker", root, mode="create")], module="tests.cluster.driver")
     outputs = race(
         [build_plan(store, name, root, mode="append", count=8) for name in "ab"], module="tests.cluster.driver"
     )
 
-    warning_lists = [line["warnings"] for lines in outputs.values() for line in lines if "warnings" in line]
-    assert [len(warned) for warned in warning_lists] == [1, 1]
-    assert all("S3DynamoDBLogStore" in warned[0] for warned in warning_lists)
-    broken = [line for lines in outputs.values() for line in lines if "damaged" in line]
-    if broken:
-        return
+    lines = [line for output in outputs.values() for line in output]
+    assert [line["warnings"] for line in lines if "warnings" in line] == [[], []]
     use_settings(store.spark)
     offsets = sorted(row["offset"] for row in Lake(root).topic("orders").read().collect())
-    assert offsets == list(range(len(offsets)))
-    written = {
-        offset
-        for lines in outputs.values()
-        for line in lines
-        if "append" in line
-        for offset in range(*line["offsets"]["0"])
-    }
-    assert written == set(offsets), "every acknowledged append is in the log"
+    written = sorted(offset for line in lines if "append" in line for offset in range(*line["offsets"]["0"]))
+    assert offsets == written == list(range(2 * 8 * 3))

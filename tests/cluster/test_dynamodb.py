@@ -15,7 +15,7 @@ import pytest
 from lakelog import Lake
 from lakelog.storage.deltars.stores import use_settings
 from lakelog.storage.prerequisites import check_extras, fetch_delta_jars
-from tests.cluster.servers import ACCESS, REGION, SECRET, fetch_jars, fetch_s3_jars, run_moto
+from tests.cluster.servers import ACCESS, REGION, SECRET, fetch_jars, run_moto
 from tests.conftest import QUICK_SPARK
 from tests.races.processes import race
 
@@ -96,7 +96,6 @@ def test_racing_drivers_lose_no_commit(dynamodb: DynamoDB, tmp_path: Path, monke
         write_endpoint_jar(tmp_path / "endpoints.jar", dynamodb.server.server_port),
         *fetch_jars(f"io.delta:delta-storage-s3-dynamodb:{check_extras()[1]}", transitive=False),
         *fetch_jars("com.amazonaws:aws-java-sdk-dynamodb:1.12.797"),
-        *fetch_s3_jars(),
     ]
     fetch_delta_jars(print)
     confine_clients(monkeypatch, tmp_path / "hosts")

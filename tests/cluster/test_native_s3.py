@@ -1,6 +1,6 @@
 """Read a lake on S3 without a JVM, with settings from lakelog.toml or the environment.
 
-The lake is written locally and uploaded, because Spark needs 640 MB of jars for S3 (see test_cluster.py).
+The lake is written locally and uploaded, because the shared session has no S3 connector (see test_s3_run.py).
 """
 
 from __future__ import annotations
@@ -103,9 +103,9 @@ def test_read_s3_without_jvm(
     assert queried.out.split() == ["n", "4"], queried.err
     script = cli("shell", stdin=f"topic list --engine native\n{query};\n")
     assert (script.code, script.out.split()[0], script.out.split()[-1]) == (0, "orders", "4"), script.err
-    for engine in ("auto", "spark"):
-        refused = cli(f"status --engine {engine}")
-        assert (refused.code, "Spark has no connector for s3a://" in refused.err) == (2, True)
+    assert cli("status").code == 0
+    refused = cli("status --engine spark")
+    assert (refused.code, "session has no connector for s3a://" in refused.err) == (2, True)
 
     use_settings({})
     environment = {

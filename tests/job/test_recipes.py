@@ -36,7 +36,7 @@ def test_crontab() -> None:
         *when, user, command = line.split(" ", 6)
         assert CRON.fullmatch(" ".join(when)) and user == "lakelog"
         assert not re.search(r"(?<!\\)%", command), "cron ends the command at a %"
-        assert re.match(r"flock -n -E 0 \$LOCKS/[\w-]+ flock \$LAKE_LOCK timeout [1-4]h \$PYTHON ", command), (
+        assert re.match(r"flock -n -E 0 \$LOCKS/[\w-]+ timeout [1-4]h \$PYTHON ", command), (
             "each job needs a lock and a timeout"
         )
         assert re.search(r">>(\$LOGS/\w+\.log) 2>&1 \|\| tail -n 3 \1$", command), "prints only where it failed"
@@ -49,14 +49,17 @@ def test_crontab() -> None:
 
 
 @pytest.mark.skipif(shutil.which("flock") is None, reason="flock is not installed")
-def test_cron_jobs_never_overlap(tmp_path: Path) -> None:
+def test_cron_job_skips_itself_but_waits_for_no_other(tmp_path: Path) -> None:
     job = tmp_path / "job"
-    job.write_text("#!/bin/sh\necho start >>events; sleep 0.1; echo end >>events\n")
+    job.write_text("#!/bin/sh\necho start >>events; until [ -e go ]; do sleep 0.02; done; echo end >>events\n")
     job.chmod(0o700)
-    variables = {"PATH": "/usr/bin:/bin", "PYTHON": str(job), **dict.fromkeys(("LOCKS", "LAKE_LOCK", "LOGS"), ".")}
+    variables = {"PATH": "/usr/bin:/bin", "PYTHON": str(job), **dict.fromkeys(("LOCKS", "LOGS"), ".")}
     commands = re.findall(r" lakelog (flock .*)", (JOBS / "cron" / "lakelog.crontab").read_text(encoding="utf-8"))
-    subprocess.run(["sh", "-c", " & ".join([*commands, "wait"])], cwd=tmp_path, env=variables, check=True)
-    assert (tmp_path / "events").read_text().split() == ["start", "end"] * len(SCHEDULED)
+    started = f'until [ "$(wc -l <events)" = {len(commands)} ]; do sleep 0.02; done'
+    script = " & ".join([*commands, "; ".join([started, *commands, "touch go", "wait"])])
+    (tmp_path / "events").touch()
+    subprocess.run(["sh", "-c", script], cwd=tmp_path, env=variables, check=True, timeout=60)
+    assert (tmp_path / "events").read_text().split() == ["start"] * len(SCHEDULED) + ["end"] * len(SCHEDULED)
 
 
 # ---- systemd ----
@@ -87,7 +90,6 @@ def test_systemd_services_and_timers() -> None:
             continue
         assert service["OnFailure"] == ["lakelog-alert@%n.service"] and "WantedBy" not in service
         for command in service["ExecStart"]:
-            assert re.match(r"/usr/bin/flock -F (-w \d+ -E 75 )?/etc/lakelog ", command)
             invocations = parsed(command.replace("$$", "$").replace("%%", "%").replace("%i", "before-migration"))
             assert all(map(takes_all, invocations))
             verbs |= {call.verb for call in invocations}
@@ -155,7 +157,7 @@ def test_airflow_dags(file: str) -> None:
     tree = ast.parse((JOBS / "airflow" / file).read_text(encoding="utf-8"))
     assert ast.get_docstring(tree)
     defaults = common(tree)
-    assert ast.literal_eval(defaults["pool"]) == "lakelog"
+    assert "pool" not in defaults, "a pool would have to be created first"
     assert ALERT in ast.unparse(defaults["on_failure_callback"])
     assert "execution_timeout" in defaults
     for operator in operators(tree, "DAG"):
@@ -200,9 +202,6 @@ def check_job(spec: dict[str, Any]) -> list[Any]:
     assert 0 < spec["activeDeadlineSeconds"] <= 14_400
     mounted = {mount["name"] for mount in container["volumeMounts"]}
     assert mounted == {volume["name"] for volume in pod["volumes"]}
-    (claim,) = [volume["name"] for volume in pod["volumes"] if "persistentVolumeClaim" in volume]
-    (lock,) = [mount["mountPath"] for mount in container["volumeMounts"] if mount["name"] == claim]
-    assert container["command"][:3] == ["flock", "-F", lock]
     return parsed(shell(container))
 
 

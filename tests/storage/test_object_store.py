@@ -1,4 +1,4 @@
-"""Which LogStores support concurrent writers on S3, and how Spark settings map to delta-rs."""
+"""Which LogStores support concurrent writers on S3."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from lakelog.model.names import TableRef
 from lakelog.storage import object_store
-from lakelog.storage.object_store import build_storage_options, describe_concurrency_risk, warn_if_single_writer
+from lakelog.storage.object_store import describe_concurrency_risk, warn_if_single_writer
 from lakelog.storage.statement import override_conf
 
 if TYPE_CHECKING:
@@ -51,27 +51,6 @@ def test_unsafe_s3_bucket_warns_once(spark: SparkSession, monkeypatch: pytest.Mo
                 warn_if_single_writer(spark, TableRef.of(f"s3a://{bucket}/lake", "orders", table))
         warned += [str(warning.message).partition(" with")[0] for warning in caught]
     assert warned == ["s3a://one: s3a://", "s3a://two: s3a://"]
-
-
-def test_hadoop_settings_map_to_delta_rs_options() -> None:
-    hadoop = {
-        "endpoint": "127.0.0.1:9000",
-        "connection.ssl.enabled": "false",
-        "access.key": "a",
-        "secret.key": "b",
-        "path.style.access": "true",
-    }
-
-    assert build_storage_options({f"spark.hadoop.fs.s3a.{name}": value for name, value in hadoop.items()}) == {
-        "aws_endpoint": "http://127.0.0.1:9000",
-        "aws_allow_http": "true",
-        "aws_access_key_id": "a",
-        "aws_secret_access_key": "b",
-    }
-    assert build_storage_options({"spark.hadoop.fs.s3a.endpoint": "s3.example.com"}) == {
-        "aws_endpoint": "https://s3.example.com"
-    }
-    assert build_storage_options({"spark.sql.shuffle.partitions": "2"}) == {}
 
 
 @pytest.mark.classic("Spark Connect does not show the settings at startup")

@@ -109,15 +109,17 @@ class CommandContext:
         creating: bool = False,
         writing: bool = False,
         sources: Sequence[Source] = (),
+        files: Sequence[str] = (),
         brief: bool = False,
     ) -> Lake:
         """Open the lake on a Spark session. Checks that need no Spark run first, so that mistakes fail fast.
 
-        ``brief`` means that the command gives Spark little data.
+        The session can read ``sources`` and ``files``. ``brief`` means that the command gives Spark little data.
         """
         from lakelog.cli.console import root
 
-        settings = replace(self.settings().with_sources(sources), brief=brief and self.signals.ends_session)
+        settings = self.settings().with_sources(sources).with_locations(files)
+        settings = replace(settings, brief=brief and self.signals.ends_session)
         root.validate_lake(settings, topics, creating=creating, writing=writing)
         return self.start_spark(settings, writing=creating or writing)
 

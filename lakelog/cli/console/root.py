@@ -14,7 +14,7 @@ from lakelog.job.settings import Settings
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import check_root, get_scheme
 from lakelog.storage.deltars.stores import explain_unreadable
-from lakelog.storage.prerequisites import describe_missing_connector
+from lakelog.storage.prerequisites import FETCHED_SCHEMES, describe_missing_connector
 from lakelog.storage.session import has_launcher
 from lakelog.storage.table_properties import PREFIX
 
@@ -36,7 +36,7 @@ def find_root_error(settings: Settings, *, spark: bool = True) -> LakelogError |
     if "/" not in root:
         return _check_catalog_persistence(root, settings) if spark else None
     missing = describe_missing_connector(get_scheme(root), settings.spark) if spark else ""
-    if missing:
+    if missing and get_scheme(root) not in FETCHED_SCHEMES:
         return NotReady(f"{root}: {missing}")
     folder = settings.get_local_directory()
     if folder is not None and os.path.exists(folder) and not os.path.isdir(folder):
@@ -204,8 +204,8 @@ def validate_engine(engine: str) -> None:
 def choose_engine(settings: Settings, engine: str) -> str:
     """Resolve ``--engine`` to ``native`` or ``spark``.
 
-    ``auto`` chooses native only for a local directory, where both engines are sure to see the same data. On an object
-    store, delta-rs takes its credentials from the environment and Spark from its settings, and the two may differ.
+    ``auto`` chooses native where both engines are sure to see the same data: in a local directory, or in an object
+    store that delta-rs reaches with the settings that Spark would get.
 
     Raises:
         InvalidRequest: The engine or the root is invalid.
@@ -215,8 +215,9 @@ def choose_engine(settings: Settings, engine: str) -> str:
     check_root(settings.lake_root())
     if engine == "spark":
         return engine
-    if engine == "auto" and "/" in settings.lake_root() and (settings.get_local_directory() is None or has_launcher()):
-        return "spark"
+    if engine == "auto" and "/" in settings.lake_root():
+        if has_launcher() or (settings.get_local_directory() is None and not settings.connect_store()):
+            return "spark"
     reason = explain_spark_required(settings)
     if reason and engine == "native":
         raise NotReady(f"{settings.lake_root()} cannot be read without Spark: {reason}. Use --engine spark.")

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from lakelog.errors import Damaged, NotFound
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.storage.commit_file import parse_commit_info
+from lakelog.storage.deltars import mirror
 from lakelog.storage.deltars.stores import get_storage_options, get_table_uri
 
 # Number of commit files fetched from an object store in parallel.
@@ -60,10 +61,13 @@ def _read_remote_commits(ref: TableRef, versions: Sequence[int]) -> Iterator[Com
     from deltalake.fs import DeltaStorageHandler
     from pyarrow.fs import PyFileSystem
 
-    store = PyFileSystem(DeltaStorageHandler(get_table_uri(ref), get_storage_options(ref) or None))
+    listed = mirror.find(None, ref, versions[0])
+    store = listed or PyFileSystem(DeltaStorageHandler(get_table_uri(ref), get_storage_options(ref) or None))
 
     def read(version: int) -> Commit:
         try:
+            if isinstance(store, mirror.Mirror):
+                return _parse_commit(version, store.read_commit(version), None)
             with store.open_input_file(f"_delta_log/{version:020}.json") as file:
                 return _parse_commit(version, file.read(), None)
         except FileNotFoundError:

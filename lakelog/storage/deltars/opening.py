@@ -14,6 +14,7 @@ from lakelog.errors import UNSUPPORTED_FEATURE, Damaged, LakelogError, NotFound,
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.model.text import choose_hint
 from lakelog.storage.deltars import commits
+from lakelog.storage.deltars.mirror import Mirror
 from lakelog.storage.deltars.stores import find_path_problem, get_storage_options, get_table_uri
 from lakelog.storage.errors import build_damaged_file_error, build_unknown_version_error, build_vacuumed_version_error
 
@@ -87,6 +88,28 @@ def open_table(ref: TableRef, at: int | None) -> DeltaTable:
                     ref, "_last_checkpoint in its Delta log refers to a missing checkpoint."
                 ) from error
             raise
+
+
+def open_mirror(ref: TableRef, mirror: Mirror, at: int | None) -> DeltaTable | None:
+    """Open a version in the table's local copy. Return None if `open_table` has to open the table itself.
+
+    Raises:
+        NotFound: The table does not exist.
+    """
+    from deltalake import DeltaTable
+    from deltalake.exceptions import DeltaError
+
+    if mirror.is_empty:
+        raise NotFound(f"{ref}: there is no Delta table or file of that name.")
+    version = mirror.version if at is None else at
+    # A checkpoint may refer to sidecar files, or have been removed since the listing.
+    with contextlib.suppress(DeltaError, OSError):
+        return (
+            DeltaTable(mirror.folder, version=version)
+            if version is not None and mirror.fetch_version(version)
+            else None
+        )
+    return None
 
 
 def _list_delta_log(ref: TableRef) -> list[str]:
@@ -186,6 +209,8 @@ def _translate_error(error: Exception, ref: TableRef, at: int | None) -> Lakelog
         return Damaged(f"{ref}: the table does not have the expected columns ({first_line}). Restore it from a backup.")
     if first_line.startswith("SQL error"):
         return None
+    if type(error).__module__.startswith(("obstore", "pyo3_object_store")):
+        return NotReady(f"{ref} cannot be read: {first_line}. Check the store's endpoint, region and credentials.")
     if isinstance(error, PermissionError) or PERMISSION_DENIED.search(str(error)):
         file = FILE_NAME.search(str(error))
         prefix = f"{_to_relative_path(ref, file[0])}: " if file else ""

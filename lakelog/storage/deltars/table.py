@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 import os
 import re
@@ -18,14 +19,15 @@ from lakelog.model.delta_types import DeltaType
 from lakelog.model.json_values import EPOCH
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.storage.commit_file import get_operation_parameters
-from lakelog.storage.deltars import commits
+from lakelog.storage.deltars import commits, mirror
 from lakelog.storage.deltars.commits import Commit
 from lakelog.storage.deltars.dialect import translate
-from lakelog.storage.deltars.opening import open_table, translate_deltars_errors
+from lakelog.storage.deltars.opening import FILE_NAME, open_mirror, open_table, translate_deltars_errors
 from lakelog.storage.deltars.stores import explain_unreadable, get_table_uri
 
 if TYPE_CHECKING:
     import pyarrow
+    from deltalake import DeltaTable
 
 # Table properties for in-commit timestamps. The second is set only if they were enabled after version 0.
 IN_COMMIT_TIMESTAMPS, IN_COMMIT_TIMESTAMPS_VERSION = (
@@ -35,6 +37,8 @@ IN_COMMIT_TIMESTAMPS, IN_COMMIT_TIMESTAMPS_VERSION = (
 # Spark writes INT96 timestamps by default, for example in a manual OPTIMIZE. DataFusion would read them as
 # nanoseconds, which overflow silently before 1677 and after 2262.
 INT96_AS_MICROSECONDS = "SET datafusion.execution.parquet.coerce_int96 = 'us'"
+# A query on an object store copies at most this many data files, of at most this size. Others are read in place.
+MAX_COPIED_FILES, MAX_COPIED_BYTES = 64, 2 << 20
 
 
 class Table:
@@ -48,9 +52,18 @@ class Table:
     def __init__(self, ref: TableRef, at: int | None = None) -> None:
         self.ref = ref
         self.at = at
-        self._opened = open_table(ref, at)
+        with translate_deltars_errors(ref):
+            self._mirror = mirror.find(None, ref, at)
+            copy = None if self._mirror is None else open_mirror(ref, self._mirror, at)
+        self._is_copy = copy is not None
+        self._opened = open_table(ref, at) if copy is None else copy
         self.version = int(self._opened.version())
         commits.require_contiguous_commits(ref, self.version, at)
+
+    @cached_property
+    def _original(self) -> DeltaTable:
+        """The table where it is stored, with all its data files."""
+        return open_table(self.ref, self.version) if self._is_copy else self._opened
 
     @property
     def properties(self) -> dict[str, str]:
@@ -135,7 +148,7 @@ class Table:
         import pyarrow
 
         with translate_deltars_errors(self.ref, self.at):
-            vectors = pyarrow.table(self._opened.deletion_vectors())
+            vectors = pyarrow.table(self._original.deletion_vectors())
         uris, masks = vectors["filepath"].to_pylist(), vectors["selection_vector"]
         return {uri: mask.values for uri, mask in zip(uris, masks, strict=True)}
 
@@ -178,17 +191,35 @@ class Table:
             NotFound: A file of the requested past version has been removed (SNAPSHOT_NOT_FOUND).
             NotReady: The table uses a feature that delta-rs does not support.
         """
-        import pyarrow
-        from deltalake import QueryBuilder
-
         with translate_deltars_errors(self.ref, self.at):
-            builder = QueryBuilder()
-            builder.execute(INT96_AS_MICROSECONDS)
-            yield from pyarrow.RecordBatchReader.from_stream(builder.register("t", self._opened).execute(query))
+            yield from _run_query(self._original, query)
 
     def query_rows(self, query: str) -> list[dict[str, Any]]:
-        """Run a query with a small result and return its rows as dicts. See `batches`."""
-        return [row for batch in self.query_batches(query) for row in batch.to_pylist()]
+        """Run a query with a small result and return its rows as dicts. See `query_batches`."""
+        batches = self._query_copy(query)
+        return [
+            row for batch in (self.query_batches(query) if batches is None else batches) for row in batch.to_pylist()
+        ]
+
+    def _query_copy(self, query: str) -> list[pyarrow.RecordBatch] | None:
+        """Run a query on the local copy. Return None if it needs more than a few small files, or fails.
+
+        Only the query knows which files its filters rule out, so each file is copied when the query misses it.
+        """
+        if self._mirror is None or not self._is_copy:
+            return None
+        sizes = {unquote(path): size for path, size in self.list_file_fields("path", "size_bytes")}
+        small = {name.rpartition("/")[2]: name for name, size in sizes.items() if size <= MAX_COPIED_BYTES}
+        with contextlib.suppress(Exception):  # the query on the original reports it
+            if not self.partition_columns and len(small) <= MAX_COPIED_FILES:
+                self._mirror.fetch_all(small.values())
+            for _ in range(MAX_COPIED_FILES):
+                try:
+                    return list(_run_query(self._opened, query))
+                except Exception as error:
+                    missed = FILE_NAME.findall(str(error))[0]
+                    self._mirror.fetch(small.pop(missed.rpartition("/")[2]))
+        return None
 
     def select(self, query: str, **strings: str) -> list[dict[str, Any]]:
         """Run a metadata query. See `TableReader.select`."""
@@ -246,6 +277,15 @@ class Table:
         if stored.get(IN_COMMIT_TIMESTAMPS, "").lower() != "true":
             return sys.maxsize
         return int(stored.get(IN_COMMIT_TIMESTAMPS_VERSION, 0))
+
+
+def _run_query(table: DeltaTable, query: str) -> Iterator[pyarrow.RecordBatch]:
+    import pyarrow
+    from deltalake import QueryBuilder
+
+    builder = QueryBuilder()
+    builder.execute(INT96_AS_MICROSECONDS)
+    yield from pyarrow.RecordBatchReader.from_stream(builder.register("t", table).execute(query))
 
 
 def _check_data_file(folder: str, name: str, size: int) -> str:

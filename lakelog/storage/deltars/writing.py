@@ -1,4 +1,4 @@
-"""Add Parquet files to a Delta table on a local disk, without Spark.
+"""Add Parquet files to a Delta table without Spark. For object stores, see also uploading.py.
 
 A commit is one JSON file, published with a hard link, which is atomic and never replaces a file. It is written here
 because a delta-rs commit reloads the table's file list, at a cost that grows with the table. delta-rs writes the
@@ -20,8 +20,11 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import OUTCOME_UNKNOWN, Damaged, NotReady
 from lakelog.model.names import TableRef, to_local_path
+from lakelog.storage.deltars import mirror
 from lakelog.storage.deltars.checkpoints import write_checkpoint
+from lakelog.storage.deltars.stores import connect, is_object_store
 from lakelog.storage.deltars.table import Table
+from lakelog.storage.deltars.uploading import upload_commit
 
 if TYPE_CHECKING:
     import pyarrow
@@ -52,6 +55,11 @@ def get_directory(ref: TableRef) -> Path:
     return Path(path)
 
 
+def get_file(ref: TableRef, path: str) -> Path:
+    """Return one of a table's files. From an object store, it is copied first."""
+    return mirror.require(ref).fetch(path) if is_object_store(ref.path or "") else get_directory(ref) / path
+
+
 def find_unsupported_feature(table: Table) -> str | None:
     """Name a feature of the table that `commit_files` would violate, or return None."""
     protocol, properties = table.protocol, table.properties
@@ -69,6 +77,8 @@ def is_plain(table: Table) -> bool:
 
 def supports_commits(ref: TableRef) -> bool:
     """Return whether this process can publish a commit, which takes write access and hard links."""
+    if to_local_path(ref.path or "") is None:
+        return connect(None, ref.path or "") is not None
     probe = _get_commit_path(ref, 0).with_name(f".{uuid.uuid4()}.tmp")
     link = probe.with_suffix(".link.tmp")
     try:
@@ -83,7 +93,7 @@ def supports_commits(ref: TableRef) -> bool:
 
 def read_added_files(ref: TableRef, version: int) -> list[dict[str, Any]]:
     """Read the ``add`` actions of a commit that contain new data."""
-    lines = _get_commit_path(ref, version).read_bytes().splitlines()
+    lines = get_file(ref, mirror.get_commit_name(version)).read_bytes().splitlines()
     return [add for line in lines if (add := json.loads(line).get("add")) and add["dataChange"]]
 
 
@@ -98,34 +108,43 @@ def commit_files(
         NotReady: The file system rejected a write. Nothing was committed.
         Damaged: The commit may or may not have been stored (OUTCOME_UNKNOWN).
     """
-    directory, target, now = get_directory(ref), _get_commit_path(ref, version), time.time_ns() // 1_000_000
-    staged = target.with_name(f".{target.name}.{uuid.uuid4()}.tmp")
-    paths = [
-        Path(*(f"{name}={value}" for name, value in file.partition.items()), f"part-00000-{uuid.uuid4()}.zstd.parquet")
-        for file in files
+    now = time.time_ns() // 1_000_000
+    contents = {_name_file(file): _encode_file(file) for file in files}
+    adds = [
+        _build_add(path, len(content), file, now) for (path, content), file in zip(contents.items(), files, strict=True)
     ]
-    leftovers = [staged, *(directory / path for path in paths)]
+    info = {
+        "timestamp": now,
+        "operation": "WRITE",
+        "operationParameters": {"mode": "Overwrite" if removed else "Append", "partitionBy": "[]"},
+        "readVersion": version - 1,
+        "isolationLevel": "Serializable",
+        "isBlindAppend": False,
+        "operationMetrics": {
+            "numFiles": str(len(adds)),
+            "numOutputRows": str(sum(file.rows.num_rows for file in files)),
+            "numOutputBytes": str(sum(add["size"] for add in adds)),
+        },
+        "userMetadata": user_metadata,
+        "engineInfo": "lakelog",
+        "txnId": str(uuid.uuid4()),
+    }
+    actions = [{"commitInfo": info}, *({"add": add} for add in adds)]
+    actions += [{"remove": {"path": path, "deletionTimestamp": now, "dataChange": True}} for path in removed]
+    commit = "".join(_to_json(action) + "\n" for action in actions).encode()
+    if is_object_store(ref.path or ""):
+        return upload_commit(ref, version, contents, commit)
+    return _store_commit(ref, version, contents, commit)
+
+
+def _store_commit(ref: TableRef, version: int, contents: Mapping[str, bytes], commit: bytes) -> bool:
+    directory, target = get_directory(ref), _get_commit_path(ref, version)
+    staged = target.with_name(f".{target.name}.{uuid.uuid4()}.tmp")
+    leftovers = [staged, *(directory / path for path in contents)]
     try:
-        adds = [_write_data_file(directory, path, file, now) for path, file in zip(paths, files, strict=True)]
-        info = {
-            "timestamp": now,
-            "operation": "WRITE",
-            "operationParameters": {"mode": "Overwrite" if removed else "Append", "partitionBy": "[]"},
-            "readVersion": version - 1,
-            "isolationLevel": "Serializable",
-            "isBlindAppend": False,
-            "operationMetrics": {
-                "numFiles": str(len(adds)),
-                "numOutputRows": str(sum(file.rows.num_rows for file in files)),
-                "numOutputBytes": str(sum(add["size"] for add in adds)),
-            },
-            "userMetadata": user_metadata,
-            "engineInfo": "lakelog",
-            "txnId": str(uuid.uuid4()),
-        }
-        actions = [{"commitInfo": info}, *({"add": add} for add in adds)]
-        actions += [{"remove": {"path": path, "deletionTimestamp": now, "dataChange": True}} for path in removed]
-        _write_durably(staged, "".join(_to_json(action) + "\n" for action in actions).encode())
+        for path, content in contents.items():
+            _write_data_file(directory, Path(path), content)
+        _write_durably(staged, commit)
         committed = _publish(ref, staged, target)
     except OSError as error:
         _remove_files(leftovers)
@@ -158,28 +177,38 @@ def _publish(ref: TableRef, staged: Path, target: Path) -> bool:
         ) from error
 
 
-def _write_data_file(directory: Path, path: Path, file: DataFile, now: int) -> dict[str, Any]:
-    """Write one Parquet file and return its ``add`` action."""
-    import pyarrow
-    from pyarrow import parquet
-
+def _write_data_file(directory: Path, path: Path, content: bytes) -> None:
     # Create only partition directories, so that a deleted table stays deleted.
     for parent in reversed(path.parents[:-1]):
         with contextlib.suppress(FileExistsError):
             (directory / parent).mkdir()
             _sync_directory((directory / parent).parent)
+    _write_durably(directory / path, content)
+    _sync_directory(directory / path.parent)
+
+
+def _name_file(file: DataFile) -> str:
+    folder = "".join(f"{name}={value}/" for name, value in file.partition.items())
+    return f"{folder}part-00000-{uuid.uuid4()}.zstd.parquet"
+
+
+def _encode_file(file: DataFile) -> bytes:
+    import pyarrow
+    from pyarrow import parquet
+
     sink, indexed = pyarrow.BufferOutputStream(), list(file.statistics["nullCount"])
     options = {"compression": "zstd", "store_schema": False, "write_statistics": indexed}
     with parquet.ParquetWriter(sink, file.rows.schema, **options) as writer:
         writer.write_table(file.rows)
         writer.add_key_value_metadata(GREGORIAN_CALENDAR)
-    content = sink.getvalue()
-    _write_durably(directory / path, content)
-    _sync_directory(directory / path.parent)
+    return bytes(sink.getvalue())
+
+
+def _build_add(path: str, size: int, file: DataFile, now: int) -> dict[str, Any]:
     return {
-        "path": path.as_posix(),
+        "path": path,
         "partitionValues": {name: str(value) for name, value in file.partition.items()},
-        "size": len(content),
+        "size": size,
         "modificationTime": now,
         "dataChange": True,
         "stats": _to_json(file.statistics),

@@ -142,7 +142,7 @@ def test_commands_use_selected_engine(cli: Callable[..., CliResult], beyond: lis
     for root in ("s3a://bucket/lake", "s3://bucket/lake"):
         assert [opened(f"{command} --root {root} --engine native") for command in asked] == ["NATIVE"] * len(asked)
         assert opened(f"sql 'SELECT 1' --root {root} --engine duckdb") == "NATIVE"
-        assert opened(f"status --root {root}") == "NOT_READY"
+        assert opened(f"status --root {root}") == "SPARK", "the store refuses connections"
 
 
 def test_auto_falls_back_on_unsupported_feature(cli: Callable[..., CliResult], beyond: list[str]) -> None:
