@@ -55,8 +55,12 @@ def copy_topic(
     partitions: int | None,
     config: Mapping[str, Any] | None,
     take_published: bool,
+    reserved: TableRef | None = None,
 ) -> Topic:
-    """Create the new log, merge it, register the topic, and move the published table. A repeat completes the steps."""
+    """Create the new log, merge it, register the topic, and move the published table. A repeat completes the steps.
+
+    ``reserved`` is a table that the caller will make the copy's published one. It may have the copy's name.
+    """
     check_topic_name(name)
     if partitions is not None:
         validate_partitions(partitions)
@@ -72,8 +76,7 @@ def copy_topic(
         if IDENTITY not in stored:
             if name in context.table.topics():
                 create.require_no_orphaned_data(context.spark, context.root, name)
-            published = target.resolve(context.spark, context.root, name, changes.get(target.SETTING, ""))
-            create.require_names_available(context.spark, context.root, name, published)
+            create.require_names_available(context.spark, context.root, name, reserved)
             audited = _audit_original(old) if take_published and _is_audited_table(old) else None
             _create_log(
                 old, name, reshaping, partitions or old.partitions, changes, request, take_published=take_published

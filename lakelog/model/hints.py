@@ -44,6 +44,9 @@ def copy_hint(topic: str = "TOPIC", **options: object) -> str:
     arguments = "".join(f", {name}={value!r}" for name, value in options.items())
     flags = ""
     for name, value in options.items():
+        if value is True:
+            flags += f" --{name.replace('_', '-')}"
+            continue
         for text in [f"{key}={item}" for key, item in value.items()] if isinstance(value, dict) else [str(value)]:
             flags += f" --{name} {shlex.quote(text)}"
     return choose_hint(f"lake.copy_topic({topic!r}, 'NEW'{arguments})", f"`lakelog topic copy {topic} NEW{flags}`")

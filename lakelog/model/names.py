@@ -30,7 +30,8 @@ def format_sql_list(numbers: Iterable[int]) -> str:
 
 def quote_literal(text: str) -> str:
     """Quote a string as a SQL literal, for statements that do not accept parameters."""
-    return "'" + text.replace("\\", "\\\\").replace("'", "\\'") + "'"
+    # Spark would replace ${name} by a variable, even inside a literal.
+    return "'" + text.replace("\\", "\\\\").replace("'", "\\'").replace("${", "\\u0024{") + "'"
 
 
 def format_json_key(text: str) -> str:

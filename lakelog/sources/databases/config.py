@@ -28,7 +28,12 @@ REPLICA_OF = "replica.of"
 TOPIC_DEFAULTS = {"unknown.columns": "add", "publish.table": "true", "deletion.vectors": "true"}
 
 # The settings that a database gives all its tables, and that a table's own section can replace.
-SHARED_TYPES: Mapping[str, SettingType] = {"key_columns": list, "partitions": int, "settings": dict}
+SHARED_TYPES: Mapping[str, SettingType] = {
+    "key_columns": list,
+    "partitions": int,
+    "settings": dict,
+    "allow_row_security": bool,
+}
 TABLE_TYPES: Mapping[str, SettingType] = {"topic": NonEmpty, "types": dict, "where": NonEmpty}
 DATABASE_TYPES: Mapping[str, SettingType] = {
     **CONNECTION_SETTINGS,

@@ -227,7 +227,7 @@ class DatabasePlan:
             raise InvalidConfig(f"Its name gives no valid topic name. {remedy}.") from None
         if name in self._declared:
             raise InvalidConfig(f"lakelog.toml also declares [topics.{name}]. {remedy}, or remove that section.")
-        if owner is None and rebuild.is_in_progress(name, self._owners):
+        if not owner and rebuild.is_in_progress(name, self._owners):
             raise InvalidConfig(f"Its topic {name} is being rebuilt. The next run loads it.")
         if owner is None and rivals:
             raise InvalidConfig(f"It would share the topic {name} with {rivals[0]}. {remedy}.")

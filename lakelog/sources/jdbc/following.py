@@ -15,6 +15,7 @@ from lakelog.api.topic import Topic
 from lakelog.errors import InvalidConfig
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
+from lakelog.maintenance import configure
 from lakelog.model.records import format_ddl
 from lakelog.model.spark_functions import F
 from lakelog.model.widening import build_struct, find_common_type, plan_type_changes
@@ -87,7 +88,23 @@ def follow_columns(
         changes = plan_changes(topic, reader, last)
     if changes.widened:
         topic.configure(value=format_ddl(build_struct(flatten_type("value", topic.types.value) | changes.widened)))
+    _follow_comments(topic, reader)
     return warnings
+
+
+def _follow_comments(topic: Topic, reader: JdbcTableReader) -> None:
+    """Store the columns' comments. In a topic that the user declared, those that it has stay."""
+    names = {fold_name(name): name for name in flatten_types(topic.types)}
+    stored = topic.log.comments
+    comments = {
+        name: column.described.comment
+        for column in reader.columns
+        if column.described.comment and (name := names.get(fold_name(column.name)))
+        if stored.get(name) != column.described.comment and (reader.source.replica is not None or name not in stored)
+    }
+    if comments:
+        configure.add_comments(topic.log, comments)
+        topic._context.refresh()
 
 
 def lift_limits(topic: Topic) -> None:

@@ -14,6 +14,7 @@ import warnings
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
+from lakelog.api import copying
 from lakelog.api.lake import Lake
 from lakelog.api.topic import Topic
 from lakelog.errors import Invalid, InvalidRequest, NotFound
@@ -24,6 +25,7 @@ from lakelog.model.hints import copy_hint
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import format_ddl
 from lakelog.model.widening import build_struct
+from lakelog.publishing import target
 from lakelog.publishing.ownership import FORMER_COLUMNS, OWNED_TABLE, PREDECESSORS, Predecessor
 from lakelog.storage import table_properties
 from lakelog.storage.table_properties import PREFIX
@@ -31,8 +33,8 @@ from lakelog.storage.table_properties import PREFIX
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
-# Set on the temporary topic's log, as JSON: the old ``topic``, its ``uuid``, the ``config`` of the copy that replaces
-# it, and that copy's further table ``properties``.
+# Set on the temporary topic's log, as JSON: the old ``topic``, its ``uuid``, its ``published`` table's setting, and
+# the table ``properties`` of the copy that replaces it.
 PLAN = f"{PREFIX}topic.rebuilds"
 TEMPORARY_NAME = re.compile(r".+_rebuild_[0-9a-f]{12}")
 # The temporary topic is neither published nor loaded.
@@ -119,7 +121,7 @@ def _build_plan(topic: Topic) -> dict[str, Any]:
     return {
         "topic": topic.name,
         "uuid": topic.uuid,
-        "config": {setting: topic.config.text(setting) for setting in SUSPENDED},
+        "published": topic.config.text(target.SETTING),
         "properties": {**properties, PREDECESSORS: " ".join(predecessors), FORMER_COLUMNS: json.dumps(sorted(columns))},
     }
 
@@ -138,7 +140,8 @@ def _finish(lake: Lake, temporary: str) -> None:
     name = plan["topic"]
     if plan["uuid"] in (lake._context.get_registered_uuid(name), read_topic_uuid(lake.spark, lake.root, name)):
         lake.delete_topic(name)
-    rebuilt = _copy(lake, temporary, name, config=plan["config"])
+    # The copy gets its published table afterwards, so that no rule of that table can stop it.
+    rebuilt = _copy(lake, temporary, name, reserved=target.resolve(lake.spark, lake.root, name, plan["published"]))
     table_properties.change(lake.spark, rebuilt.bronze, plan["properties"])
     lake.delete_topic(temporary)
 
@@ -147,7 +150,8 @@ def _copy(lake: Lake, old: str, new: str, **options: Any) -> Topic:
     with warnings.catch_warnings():
         # They are about what stays with the old name, such as the quality suites.
         warnings.simplefilter("ignore", UserWarning)
-        return lake.copy_topic(old, new, **options)
+        unchanged = dict.fromkeys(("select", "key", "value", "partitions", "config"))
+        return copying.copy_topic(lake._context, old, new, take_published=False, **(unchanged | options))
 
 
 def _format_side(side: str, topic: Topic, renamed: Mapping[str, str], retyped: Mapping[str, DataType]) -> str:

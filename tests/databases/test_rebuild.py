@@ -1,0 +1,139 @@
+"""Changes to a table that its topic cannot make in place, and what happens where lakelog may not make them."""
+
+import re
+from decimal import Decimal
+
+import pytest
+from deltalake import DeltaTable
+
+from lakelog import Lake
+from lakelog.api import copying
+from lakelog.errors import Conflict, InvalidRecords, InvalidRequest
+from lakelog.sources.configured import parse_source
+from tests.databases.replicas import LOGIN, read_rows, run
+
+pytestmark = pytest.mark.long
+
+
+def test_an_interrupted_rebuild_keeps_history_and_the_table_in_a_catalog(postgres, spark, here, monkeypatch):
+    postgres.execute(
+        """
+        CREATE TABLE t (id int PRIMARY KEY, n numeric, name text); INSERT INTO t VALUES (1, 0.5, 'a');
+        COMMENT ON COLUMN t.name IS 'The owner''s name';
+        """
+    )
+    (here / "lakelog.toml").write_text(
+        f"""
+        root = "rebuilt"
+        [databases.shop]
+        jdbc = "{postgres.url}"
+        user = "reader"
+        password = "env:DB_PASSWORD"
+        settings = {{"publish.table" = "rebuilt.{{topic}}"}}
+        """
+    )
+    spark.sql("CREATE SCHEMA rebuilt")
+    try:
+        lake = Lake(spark, "rebuilt")
+        lake.run()
+        table_id = spark.sql("DESCRIBE DETAIL rebuilt.t").first()["id"]
+        spark.sql("ALTER TABLE rebuilt.t SET TBLPROPERTIES ('owner.team' = 'sales')")
+        postgres.execute("UPDATE t SET n = 1 / 3.0")
+        copy_topic = copying.copy_topic
+
+        def die_before_copying_back(context, old, new, **options):
+            if new == "t":
+                raise Conflict("The process was stopped.")
+            return copy_topic(context, old, new, **options)
+
+        with monkeypatch.context() as patch, pytest.raises(Conflict, match="stopped"):
+            patch.setattr(copying, "copy_topic", die_before_copying_back)
+            lake.run()
+        assert "t" not in lake.topics()
+        assert tuple(spark.table("rebuilt.t").first()) == (1, Decimal("0.5"), "a")
+
+        lake.run()
+        assert lake.topics() == ["t"]
+        assert tuple(spark.table("rebuilt.t").first()) == (1, "0.33333333333333333333", "a")
+        detail = spark.sql("DESCRIBE DETAIL rebuilt.t").first()
+        assert detail["id"] == table_id
+        assert detail["properties"]["owner.team"] == "sales"
+        assert spark.table("rebuilt.t").schema["name"].metadata["comment"] == "The owner's name"
+        history = spark.sql("SELECT value.n FROM rebuilt.t_log ORDER BY offset").collect()
+        assert [Decimal(row[0]) for row in history] == [Decimal("0.5"), Decimal("0.33333333333333333333")]
+    finally:
+        spark.sql("DROP SCHEMA rebuilt CASCADE")
+
+
+def test_a_rename_and_new_comments_are_published_without_any_changed_row(postgres, cli, here):
+    postgres.execute(
+        """
+        CREATE TABLE t (id int PRIMARY KEY, name text); INSERT INTO t VALUES (1, 'a');
+        COMMENT ON COLUMN t.id IS 'The key'; COMMENT ON COLUMN t.name IS 'A \\ and a ${dollar}';
+        """
+    )
+
+    def read_comments():
+        return {field.name: field.metadata.get("comment") for field in DeltaTable("lake/t/published").schema().fields}
+
+    run(cli, f"replicate {postgres.url} {LOGIN}")
+    assert read_comments() == {"id": "The key", "name": "A \\ and a ${dollar}"}
+    postgres.execute("ALTER TABLE t RENAME name TO title; COMMENT ON COLUMN t.title IS 'The title'")
+    assert "name is now named title. The topic was rebuilt" in run(cli, "run --all").err
+    assert read_comments() == {"id": "The key", "title": "The title"}
+    assert read_rows("t") == [(1, "a")]
+    run(cli, "verify t")
+
+
+def test_a_named_snapshot_is_not_given_up_for_a_rebuild(postgres, cli, here):
+    postgres.execute("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1)")
+    run(cli, f"replicate {postgres.url} {LOGIN}")
+    run(cli, "snapshot create t --name audit")
+    postgres.execute("ALTER TABLE t ALTER n TYPE text; UPDATE t SET n = 'X7'")
+    message = run(cli, "run --all", 2).err
+    assert "n changed from INT to STRING" in message and "would lose its snapshot audit" in message
+    command, section = re.search(r'run `lakelog (.*)`, and set topic = "NEW" under (\[.*?\])', message).groups()
+    run(cli, command.replace("NEW", "t2"))
+    with (here / "lakelog.toml").open("a") as file:
+        file.write(f'{section}\ntopic = "t2"\n')
+    run(cli, "run --all")
+    assert read_rows("t") == [(1, "X7")]
+
+
+def test_a_declared_topic_is_told_what_changed(postgres, spark, here):
+    postgres.execute("CREATE TABLE t (id int PRIMARY KEY, n int, body text); INSERT INTO t VALUES (1, 1, '')")
+    topic = Lake(spark, "./lake").create_topic("t", key="id INT", value="n INT, body STRING")
+    settings = {"jdbc": postgres.url, "table": "t", "user": "reader", "password": "env:DB_PASSWORD"}
+    source = parse_source(settings, "s", ".")
+    source.append(topic)
+
+    postgres.execute("INSERT INTO t VALUES (3, 1, repeat('z', 1500000))")
+    with pytest.raises(InvalidRecords, match=r'largest row of public.t has the key \{"id":3\}.*max.message.bytes'):
+        source.append(topic)
+    postgres.execute("DELETE FROM t WHERE id = 3; ALTER TABLE t ALTER n TYPE numeric(4, 1); UPDATE t SET n = 2.5")
+    with pytest.raises(InvalidRecords, match=r"In public.t, n changed from INT to DECIMAL\(4,1\). Convert the topic"):
+        source.append(topic)
+    postgres.execute("UPDATE t SET n = 2; ALTER TABLE t RENAME id TO t_id")
+    with pytest.raises(InvalidRequest, match='set rename_columns = {"t_id" = "id"}'):
+        source.append(topic)
+    assert parse_source({**settings, "rename_columns": {"t_id": "id"}}, "s", ".").append(topic).records == 1
+
+
+def test_hidden_rows_are_not_deleted_and_a_truncated_table_is_read_whole(postgres, cli, here):
+    postgres.execute(
+        """
+        CREATE TABLE t (id text PRIMARY KEY, at int); INSERT INTO t VALUES ('a', 1), ('b', 9000);
+        CREATE MATERIALIZED VIEW totals AS SELECT 1 AS id;
+        """
+    )
+    first = run(cli, f"replicate {postgres.url} {LOGIN} --cursor at --include t --include totals")
+    assert "totals is a view" in first.err
+
+    postgres.execute("ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON t USING (id = 'a')")
+    for command in ("run --all", "run t"):
+        assert "BYPASSRLS" in run(cli, command, 2).err
+    assert read_rows("t") == [("a", 1), ("b", 9000)]
+
+    postgres.execute("ALTER ROLE reader BYPASSRLS; TRUNCATE t; INSERT INTO t VALUES ('c', 1), ('d', 9000)")
+    run(cli, "run --all")
+    assert read_rows("t") == [("c", 1), ("d", 9000)]
