@@ -64,7 +64,8 @@ SAMPLES = {
 }
 
 
-@pytest.mark.parametrize(("kind", "place"), [("rules", "path"), ("mapped", "catalog")])
+@pytest.mark.parametrize("place", ["path", "catalog"])
+@pytest.mark.parametrize("kind", SAMPLES)
 def test_life_of_an_adopted_table(lake, spark, tmp_path, kind, place):
     sample = SAMPLES[kind]
     if place == "path":
