@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import logging
+from dataclasses import replace
 
 from lakelog.api.context import TopicContext
 from lakelog.api.merge import merge_topic
 from lakelog.errors import Conflict, Damaged
 from lakelog.maintenance import maintain
+from lakelog.maintenance.small_files import combine_small_files
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.snapshot_registry import SnapshotEntry
@@ -148,9 +150,14 @@ def expire_snapshots(context: TopicContext, *, dry_run: bool) -> list[SnapshotDe
 
 
 def compact_bookkeeping(context: TopicContext) -> Maintained:
-    """Compact the small files that tokens, loads and verdicts leave. This is the cheap part of `maintain_topic`."""
+    """Compact the small files that frequent runs leave. This is the cheap part of `maintain_topic`."""
     end = context.prepare_write()
-    return maintain.compact_bookkeeping(context.log, end)
+    result = maintain.compact_bookkeeping(context.log, end)
+    files = dict(result.files)
+    for name, (removed, added) in combine_small_files(context.log, context.prepare_write()).items():
+        earlier_removed, earlier_added = files.get(name, (0, 0))
+        files[name] = (earlier_removed + removed, earlier_added + added)
+    return replace(result, files=files)
 
 
 def maintain_topic(context: TopicContext) -> Maintained:

@@ -107,8 +107,8 @@ class ContinuousRun:
         try:
             summary = self._run_topics(self._prepare())
             self._schedule(self._start_state, has_failed=False)
-        except Exception as caught:
-            if self._settings is None or signals.received is not None:
+        except BaseException as caught:
+            if self._settings is None or isinstance(signals.as_error(caught), Interrupted):
                 raise
             summary = self._fail_all(self._settings, self._caller.convert_error(caught))
             self._schedule(self._start_state, has_failed=True)

@@ -6,16 +6,21 @@ something is recorded like any run, which releases the lease, and the next lease
 
 from __future__ import annotations
 
+import contextlib
 import uuid
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
+from lakelog.errors import LakelogError
 from lakelog.job.engines import Engines
+from lakelog.job.freshness import read_last_runs
 from lakelog.job.interrupt import Signals
-from lakelog.job.lease import Lease
+from lakelog.job.lease import Lease, get_session
 from lakelog.job.run import RunRequest
 from lakelog.job.run_all import Bookkeeper
+from lakelog.job.runs import get_runs_table
 from lakelog.model.results import Run
+from lakelog.storage.reader import open_table
 
 # Shorter than the lease of a single run, so that another machine soon takes over from a killed process.
 LEASE_MS = 5 * 60_000
@@ -41,7 +46,7 @@ class HeldLeases(Bookkeeper):
     def acquire(self, engines: Engines, requests: Sequence[RunRequest]) -> dict[str, Lease]:
         """Acquire the leases that are not held yet, and return those of all requests that have one."""
         if missing := [request for request in requests if request.name not in self._leases]:
-            self._leases |= super().acquire(engines, missing)
+            self._leases |= _add_last_reports(engines, super().acquire(engines, missing))
         return {request.name: self._leases[request.name] for request in requests if request.name in self._leases}
 
     def record(self, engines: Engines, results: Sequence[Run], signals: Signals) -> list[Run]:
@@ -89,3 +94,16 @@ class HeldLeases(Bookkeeper):
                     last = replace(last, steps=[], counts={}, octets={}, retries=[], seconds=0.0, schedule=schedule)
                 reports.append(replace(last, run=held.run, lease=held.number, recorded=True))
         self._record(engines, reports, signals)
+
+
+def _add_last_reports(engines: Engines, leases: Mapping[str, Lease]) -> dict[str, Lease]:
+    """Give the leases that follow a killed process their topic's last report. Without one, maintenance would be due."""
+    completed = dict(leases)
+    if orphans := [topic for topic, held in leases.items() if held.number > 1 and not held.report]:
+        lake = engines.cheapest
+        with contextlib.suppress(LakelogError):
+            last_runs = read_last_runs(open_table(get_session(lake), get_runs_table(lake.root)))
+            completed |= {
+                name: replace(leases[name], report=last_runs[name].report) for name in orphans if name in last_runs
+            }
+    return completed

@@ -42,7 +42,8 @@ def to_lakelog_error(error: BaseException) -> LakelogError:
     """Convert any exception to a `LakelogError`: UNEXPECTED for a foreign error, INTERRUPTED for an interrupt."""
     if isinstance(error, LakelogError):
         return error
-    if isinstance(error, Exception):
+    # A panic in delta-rs is not an Exception, and its class cannot be imported.
+    if isinstance(error, Exception) or type(error).__name__ == "PanicException":
         return translate_crash(error) or LakelogError(
             f"{type(error).__name__}: {' '.join(str(error).split())[:500]}", name="UNEXPECTED"
         )

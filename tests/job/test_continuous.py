@@ -15,6 +15,7 @@ from lakelog.job import continuous, held_leases, runs
 from lakelog.job.continuous import ContinuousRun
 from lakelog.job.cycles import parse_interval_ms
 from lakelog.job.freshness import read_freshness
+from lakelog.job.holder import LeaseHolder
 from lakelog.job.settings import load
 from lakelog.job.start import Caller, RunOptions
 from tests.job.idle_lakes import PRICES, WEBHOOK, configure, count_commits, unpack
@@ -192,6 +193,15 @@ def test_run_outlives_an_unreachable_lake(loop):
     assert loop.cycles[-1].recovered == ["prices"]
 
 
+def test_panic_in_delta_rs_is_a_failure_and_not_a_request_to_stop(loop, monkeypatch):
+    def panic(*arguments, **options):
+        raise type("PanicException", (BaseException,), {})("index out of bounds")
+
+    monkeypatch.setattr(continuous, "prepare_run", panic)
+    loop.advance()
+    assert loop.read_report()["error"]["error"] == "UNEXPECTED"
+
+
 def test_lease_stays_ours_after_a_report_was_not_recorded(loop, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(runs, "record", lambda *arguments, **options: "the store is down")
@@ -230,9 +240,20 @@ def test_signal_stops_with_code_0_and_releases_the_lease(tmp_path, entry, argume
     assert read_prices(tmp_path).last_outcome in ("done", "interrupted")
 
 
-def test_killed_run_shows_in_status_and_blocks_nothing(tmp_path, cli):
+def test_killed_run_shows_in_status(tmp_path, cli):
     process = start_process(unpack(tmp_path), "lakelog.cli.main", "--all")
     process.kill()
     process.communicate()
     assert "run killed" in cli(f"status prices --config {tmp_path}/lakelog.toml").out
     assert read_prices(tmp_path).running is False
+
+
+def test_restart_after_a_kill_keeps_the_schedule(loop, monkeypatch):
+    report = loop.read_report()["runs"][0]
+    with monkeypatch.context() as patch:
+        patch.setattr(LeaseHolder, "is_gone", lambda self: True)
+        restarted = Loop(loop.folder, monkeypatch)
+        restarted.advance()
+    (after,) = restarted.read_report()["runs"]
+    assert after["lease"] > report["lease"]
+    assert after["schedule"] == report["schedule"]

@@ -1,0 +1,236 @@
+"""Continuous runs that load data: in a session, and as a process that is killed while Kafka fails."""
+
+import contextlib
+import json
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+
+import psutil
+import pytest
+from deltalake import DeltaTable
+
+from lakelog import Lake
+from lakelog.job import steps
+from lakelog.maintenance import small_files
+from lakelog.sources import kafka_reader
+from lakelog.sources.kafka_watch import WatchedKafkaSource
+from tests.api.kafka import topics
+from tests.api.kafka.broker import running
+from tests.api.sources.inputs import write
+from tests.databases.servers import PASSWORD, USER, PostgreSQL
+from tests.job.idle_lakes import WEBHOOK, count_commits
+from tests.job.webhooks import receive_alerts
+from tests.races.processes import build_environment, kill
+
+pytestmark = pytest.mark.long
+FILES = """
+[topics.files]
+key = "STRING"
+value = "STRING"
+settings = {"publish.table" = true, "max.staleness.ms" = 3600000%s}
+sources = ["./in"]
+"""
+STREAM = """
+[topics.stream]
+key = "STRING"
+value = "STRING"
+settings = {"publish.table" = true}
+sources = [{kafka = "stream", bootstrap_servers = "%s", options = {"kafka.default.api.timeout.ms" = "30000"}}]
+[alerts]
+webhook = "env:HOOK"
+[session]
+master = "local[2]"
+memory = "1g"
+"""
+
+
+class Script(threading.Event):
+    """A stop event that advances a generator after each cycle, and is set once that ends."""
+
+    def __init__(self, script):
+        super().__init__()
+        self._script = script
+
+    def is_set(self):
+        return next(self._script, "end") == "end"
+
+
+def read_published(folder, topic):
+    """Return a published table as a dict, which is empty before the first publish."""
+    path = folder / "lake" / topic / "published"
+    rows = DeltaTable(path).to_pyarrow_table().to_pylist() if DeltaTable.is_deltatable(str(path)) else []
+    return {row["key"]: row["value"] for row in rows}
+
+
+def test_cycles_load_audit_and_compact_only_when_needed(spark, tmp_path, monkeypatch):
+    monkeypatch.setattr(steps, "COMPACTION_COMMITS", 1)
+    monkeypatch.setattr(small_files, "MIN_FILES_TO_COMPACT", 3)
+    suite = {"name": "files.table", "expectations": [{"type": "expect_column_to_exist", "kwargs": {"column": "key"}}]}
+    (tmp_path / "suites" / "files").mkdir(parents=True)
+    (tmp_path / "suites" / "files" / "table.json").write_text(json.dumps(suite))
+    config = tmp_path / "lakelog.toml"
+    config.write_text(FILES % ', "quality.suites" = "./suites", "deletion.vectors" = true')
+    write(tmp_path / "in", "0.ndjson", "k0")
+    lake = Lake(spark, str(tmp_path / "lake"))
+    lake.apply(config)
+    topic = lake.topic("files")
+
+    def script():
+        commits = count_commits(tmp_path)
+        yield
+        yield
+        assert count_commits(tmp_path) == commits
+        for number in (1, 2):
+            write(tmp_path / "in", f"{number}.ndjson", f"k{number}")
+            yield
+        assert len(DeltaTable(topic.silver.path).file_uris()) == 2
+        assert len(DeltaTable(tmp_path / "lake/files/published").file_uris()) == 1
+        assert sum("partition=0/segment=0/" in uri for uri in DeltaTable(topic.bronze.path).file_uris()) == 1
+        write(tmp_path / "in", "3.ndjson", "k3")
+        yield
+        topic.revert("2.ndjson")
+        yield
+
+    (report,) = lake.run(config, every="0.001 s", stop=Script(script()))
+    assert report.error is None
+    assert report.max_staleness_ms == 3_600_000
+    assert read_published(tmp_path, "files") == {"k0": "x", "k1": "x", "k3": "x"}
+    assert topic.verify().problems == []
+
+
+def test_database_is_followed_through_a_restart(spark, tmp_path, monkeypatch):
+    monkeypatch.setenv("DB_PASSWORD", PASSWORD)
+    config = tmp_path / "lakelog.toml"
+    lake = Lake(spark, str(tmp_path / "lake"))
+
+    def script():
+        commits = count_commits(tmp_path)
+        yield
+        assert count_commits(tmp_path) == commits
+        postgres._run("pg_ctl", "-w", "-m", "fast", "stop")
+        yield
+        assert receiver.list_events() == [("orders", "failed")]
+        postgres._run("pg_ctl", "-w", "-l", "server.log", "restart")
+        postgres.execute("INSERT INTO orders VALUES (2, 'new')")
+        yield
+
+    with PostgreSQL() as postgres, receive_alerts(monkeypatch) as receiver:
+        postgres.execute("CREATE TABLE orders (id int PRIMARY KEY, note text); INSERT INTO orders VALUES (1, 'old')")
+        config.write_text(
+            f'[databases.shop]\njdbc = "{postgres.url}"\nuser = "{USER}"\npassword = "env:DB_PASSWORD"\n{WEBHOOK}'
+        )
+        lake.run(config, every="0.001 s", stop=Script(script()))
+    assert receiver.list_events() == [("orders", "failed"), ("orders", "recovered")]
+    assert sorted(lake.topic("orders").to_arrow()["id"].to_pylist()) == [1, 2]
+
+
+class Service:
+    """``lakelog run --all --every`` as a process, with its output in a file."""
+
+    def __init__(self, folder):
+        self.folder = folder
+        self.log = folder / "output.log"
+        self.process = None
+
+    def start(self):
+        arguments = ["run", "--all", "--every", "1 second", "--report", "run.json"]
+        with self.log.open("a") as output:
+            self.process = subprocess.Popen(
+                [sys.executable, "-m", "lakelog.cli.main", *arguments],
+                cwd=self.folder,
+                stdout=output,
+                stderr=output,
+                env=build_environment(),
+                start_new_session=True,
+            )
+
+    def wait_for(self, condition):
+        deadline = time.monotonic() + 300
+        while not condition():
+            assert self.process.poll() is None and time.monotonic() < deadline, self.log.read_text()
+            time.sleep(0.5)
+
+    def kill_spark(self):
+        for child in psutil.Process(self.process.pid).children(recursive=True):
+            with contextlib.suppress(psutil.Error):
+                child.kill()
+
+
+@pytest.mark.timeout(1500)
+def test_kills_an_outage_and_a_revert_end_with_the_right_tables(spark, tmp_path, monkeypatch, cli):
+    expected = {}
+    service = Service(tmp_path)
+
+    def produce(value, numbers):
+        batch = [topics.Message(number % 2, f"k{number}".encode(), value and value.encode()) for number in numbers]
+        aborted = [topics.Message(0, b"aborted", b"x")]
+        topics.produce(broker, "stream", batch, aborted, abort=[1])
+        for number in numbers:
+            expected.pop(f"k{number}") if value is None else expected.update({f"k{number}": value})
+
+    def is_current(files):
+        return read_published(tmp_path, "stream") == expected and read_published(tmp_path, "files") == files
+
+    def read_status(topic):
+        return json.loads(cli(f"status {topic} --json --config {tmp_path}/lakelog.toml").out)["topics"][0]
+
+    with (
+        running(tmp_path / "broker") as broker,
+        receive_alerts(monkeypatch) as receiver,
+        contextlib.ExitStack() as stack,
+    ):
+        stack.callback(lambda: service.process and kill(service.process))
+        topics.create(broker, "stream", 2)
+        (tmp_path / "lakelog.toml").write_text('root = "./lake"\n' + FILES % "" + STREAM % broker.address)
+        lake = Lake(spark, str(tmp_path / "lake"))
+        lake.apply(tmp_path / "lakelog.toml")
+        write(tmp_path / "in", "1.ndjson", "a", "b")
+        produce("first", range(20))
+        service.start()
+        service.wait_for(lambda: is_current({"a": "x", "b": "x"}))
+
+        # A broker outage and a bad file fail their own topics, which recover by themselves.
+        broker.kill()
+        write(tmp_path / "in", "2.ndjson", "a", "c", value="wrong")
+        service.wait_for(lambda: ("stream", "failed") in receiver.list_events())
+        service.wait_for(lambda: is_current({"a": "wrong", "b": "x", "c": "wrong"}))
+        (tmp_path / "in" / "3.ndjson").write_text("{not json\n")
+        broker.start()
+        service.wait_for(lambda: ("files", "failed") in receiver.list_events())
+        (tmp_path / "in" / "3.ndjson").unlink()
+        service.wait_for(lambda: {("stream", "recovered"), ("files", "recovered")} <= set(receiver.list_events()))
+
+        # Another process reverts a load.
+        lake.topic("files").revert("2.ndjson")
+        service.wait_for(lambda: is_current({"a": "x", "b": "x"}))
+
+        # SIGKILL arrives between an append and its publish.
+        log = DeltaTable(lake.topic("stream").bronze.path)
+        produce("second", range(10, 30))
+        service.wait_for(lambda: DeltaTable(log.table_uri).version() > log.version())
+        os.killpg(service.process.pid, signal.SIGKILL)
+        service.process.wait()
+        produce(None, range(5))
+        status = read_status("stream")
+        assert status["state"] == "run killed"
+        assert status["freshness"]["backlog"][0]["count"] >= 5
+        source = WatchedKafkaSource("stream", broker.address)
+        connection = kafka_reader.Connection(broker.address, "stream")
+        assert source.fetch_end_offsets() == kafka_reader.fetch_end_offsets(spark, connection)
+        service.start()
+        service.wait_for(lambda: is_current({"a": "x", "b": "x"}))
+
+        # Without Spark, the process ends with a retryable code.
+        service.kill_spark()
+        write(tmp_path / "in", "4.ndjson", "d")
+        assert service.process.wait(120) == 75, service.log.read_text()
+        assert "SPARK_CRASHED" in service.log.read_text()
+
+    # The last run needs no broker.
+    lake.run(tmp_path / "lakelog.toml", topic="files")
+    assert is_current({"a": "x", "b": "x", "d": "x"})
+    assert [lake.topic(name).verify().problems for name in ("files", "stream")] == [[], []]
