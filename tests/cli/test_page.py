@@ -300,6 +300,8 @@ def test_page_shows_loads_restores_reverts_and_quarantine(lake, cli, tmp_path) -
         topic.append(str(tmp_path / f"{name}.ndjson"))
     topic.merge()
     version = topic.revert("<bad>.ndjson").version
+    topic.append([{"key": "kiwi", "value": 1}])
+    topic.merge()
     Lake(lake.root, clock=lake.clock).topic("prices").append([{"key": "fig", "value": 3}])
     topic.restore(version)
     assert cli(f"status --root {lake.root} --html {tmp_path}/page.html").code == 0
@@ -307,4 +309,5 @@ def test_page_shows_loads_restores_reverts_and_quarantine(lake, cli, tmp_path) -
     assert "Not shown" not in text and "good.ndjson" in text
     assert re.search(r"reverted \S*<bad>\.ndjson", text)
     assert re.search(r"restore to \S+, as version \d+", text) and re.search(r"revert load \w{8}, 1 record", text)
-    assert "RESTORED 1 " in text and "REVERTED 1 " in text
+    assert len(re.findall(r"restore to ", text)) == 1
+    assert "RESTORED 2 " in text and "REVERTED 1 " in text

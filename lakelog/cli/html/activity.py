@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from lakelog.cli.html.growth import from_epoch_ms
+from lakelog.metadata.commit_metadata import get_metadata, preserves_data
 from lakelog.metadata.progress import parse_commit_progress
 from lakelog.model.loads import SHORT_ID_LENGTH, Load
 from lakelog.model.text import format_count
@@ -26,16 +27,23 @@ class Correction:
 
 def list_corrections(commits: Sequence[Any], loads: Iterable[Load]) -> list[Correction]:
     """List the restores among the latest table's commits and the reverts among the loads, newest first."""
-    restores = {}
-    # The commits are newest first, so the one that remains for each restore is the first that carries its id.
-    for commit in commits:
+    restores = []
+    seen: set[str | None] = {None}
+    follows_revert = False
+    for commit in reversed(commits):
         progress = parse_commit_progress(commit)
-        if progress is not None and progress.restore is not None:
-            time = from_epoch_ms(round(1000 * commit["timestamp"].timestamp()))
-            description = f"to {progress.snapshot_id.text}, as version {commit['version']}"
-            restores[progress.restore] = Correction(time, "restore", description)
+        kind = get_metadata(commit).get("lakelog")
+        # Later merges repeat the id of a restore. A revert has such an id too, which the first merge after it shows.
+        if progress is not None and progress.restore not in seen:
+            seen.add(progress.restore)
+            if not follows_revert:
+                time = from_epoch_ms(round(1000 * commit["timestamp"].timestamp()))
+                description = f"to {progress.snapshot_id.text}, as version {commit['version']}"
+                restores.append(Correction(time, "restore", description))
+        if kind not in ("maintain", "clean") and not preserves_data(commit):
+            follows_revert = kind == "revert"
     reverts = [Correction(load.reverted_at, "revert", _describe_revert(load)) for load in loads if load.reverted_at]
-    return sorted([*restores.values(), *reverts], key=lambda correction: correction.time, reverse=True)
+    return sorted([*restores, *reverts], key=lambda correction: correction.time, reverse=True)
 
 
 def _describe_revert(load: Load) -> str:
