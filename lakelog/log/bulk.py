@@ -7,9 +7,11 @@ different chunk size. It fails if another writer appended in between or the toke
 
 from __future__ import annotations
 
+import math
 import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
 from lakelog.errors import Conflict, FencedEpoch, InvalidRequest, Refused
 from lakelog.ingest.identity import InputIdentity
@@ -28,10 +30,15 @@ from lakelog.model.row_rules import RowRules
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import tables
+from lakelog.storage import frames, tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
 
 # Leaves room for the record index in a chunk token, which is limited to 1024 bytes.
 MAX_IDENTITY_BYTES = 1000
+# Each chunk scans the cached rows twice. With more chunks than this, they scan a cached section of the input instead.
+MAX_CHUNKS_PER_CACHE = 16
 
 
 def load(
@@ -103,8 +110,14 @@ def load(
     finished = _read_load_progress(log, name, load_id, batch.records, now)
     done, skipped, count = finished.records, finished.chunks, finished.chunks
     spans, end, version = finished.spans, None, None
+    chunks = math.ceil((batch.records - done) / chunk)
+    section, section_end = batch, batch.records if chunks <= MAX_CHUNKS_PER_CACHE else 0
     while done < batch.records:
-        part = _slice_batch(batch, done, min(done + chunk, batch.records), now)
+        chunk_end = min(done + chunk, batch.records)
+        if chunk_end > section_end:
+            section_end = done + chunk * math.isqrt(chunks)
+            section = replace(batch, rows=frames.checkpoint_lazily(_select_records(batch, done, section_end)))
+        part = _slice_batch(section, done, chunk_end, now)
         captured = end or read_log_end(log, known=initial_end)
         if captured.epoch != initial_end.epoch:
             raise FencedEpoch(
@@ -197,5 +210,9 @@ def _extend_spans(
 
 def _slice_batch(batch: Batch, first: int, end: int, now: int) -> Batch:
     """Return the records at positions ``first`` to ``end`` (exclusive) as a separate batch."""
-    rows = batch.with_positions().filter(F.col("record").between(first, end - 1)).drop("position", "record")
-    return staging.summarize_rows(rows, now)
+    return staging.summarize_rows(_select_records(batch, first, end), now)
+
+
+def _select_records(batch: Batch, first: int, end: int) -> DataFrame:
+    """Return the rows at positions ``first`` to ``end`` (exclusive)."""
+    return batch.with_positions().filter(F.col("record").between(first, end - 1)).drop("position", "record")

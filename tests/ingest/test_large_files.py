@@ -9,6 +9,7 @@ import pytest
 from lakelog.errors import InvalidRecords
 from lakelog.ingest.files import lines, tasks
 from lakelog.ingest.inputs.opening import FileOptions, open_input
+from lakelog.log import bulk
 from lakelog.storage.statement import override_conf
 from tests.ingest.large_files import treat_as_large
 
@@ -68,3 +69,11 @@ def test_split_and_whole_files_load_together(topic, tmp_path):
     result = topic.append(str(tmp_path / "*.csv"))
     assert topic.read().filter("offset = key.id").count() == result.records == 2003
     assert list(result.warnings) == ["Skipped 2 rows without values in 1.csv.", "Detected the CSV delimiter ';'."]
+
+
+@pytest.mark.long
+def test_bulk_load_of_many_chunks_keeps_the_order(topic, tmp_path, monkeypatch):
+    monkeypatch.setattr(bulk, "MAX_CHUNKS_PER_CACHE", 2)
+    loaded = topic.load(write(tmp_path / "a.csv", CSV), identity="a", chunk=200)
+    assert (loaded.chunks, loaded.records) == (5, ROWS)
+    assert topic.read().filter("offset = key.id").count() == ROWS
