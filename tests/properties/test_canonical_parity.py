@@ -9,7 +9,7 @@ import random
 import pyarrow
 import pytest
 
-from lakelog.ingest.files.canonical_json import convert_lines, list_layouts
+from lakelog.ingest.files.canonical_json import convert_lines, describe_type, list_layouts
 from lakelog.ingest.inputs.mapping import apply_mapping
 from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.ingest.values.canonical import convert_texts
@@ -204,3 +204,9 @@ def test_json_lines_agree(spark, tmp_path, case):
     expected, actual = read_both_ways(spark, tmp_path / "a.jsonl", key, value, **mapping)
     assert len(expected) == len(lines)
     assert actual == expected
+    if not mapping:
+        layouts = list_layouts(
+            *[describe_type(frames.parse_type(spark, ddl, what="value")) for ddl in (key, value)], mapped=False
+        )
+        batches = pyarrow.table({"text": (tmp_path / "a.jsonl").read_bytes().split(b"\n")}).to_batches(8)
+        assert sum(convert_lines(batch["text"], layouts).is_valid().true_count for batch in batches) > 100
