@@ -47,6 +47,7 @@ nav:
       - guides/change-feed.md
       - guides/consumers.md
   - Operate:
+      - guides/revert.md
       - guides/snapshots.md
       - guides/change-schema.md
       - guides/compaction.md

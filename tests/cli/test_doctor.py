@@ -145,6 +145,7 @@ def test_invalid_settings_are_reported(
 @pytest.mark.parametrize(
     "inherited", [(), ("SPARK_CONNECT_MODE_ENABLED", "SPARK_LOCAL_REMOTE"), ("SPARK_API_MODE", "SPARK_REMOTE")]
 )
+@pytest.mark.java
 def test_java_start_failure_is_explained(inherited: Sequence[str]) -> None:
     """Java is started even if a Spark Connect parent process left its variables in the environment."""
     script = "from lakelog import local_session; local_session(memory='lots')"

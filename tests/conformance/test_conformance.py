@@ -19,6 +19,7 @@ def _assert_passes(case: Case, failures: Failures) -> None:
     assert not mismatches, f"{case.id}: {case.says}\n  " + "\n  ".join(mismatches)
 
 
+@pytest.mark.java
 def test_case(case: Case, failures: Failures) -> None:
     """Cover every rule that needs no slow step or, with ``--cases``, every case in that directory."""
     _assert_passes(case, failures)

@@ -92,6 +92,7 @@ def test_command_on_a_platform_needs_no_local_java(broken_lake, cli, monkeypatch
     assert "Traceback" in result.err
 
 
+@pytest.mark.java
 def test_command_rejects_unusable_arguments(cli, tmp_path):
     (tmp_path / "notes.txt").touch()
     assert "not tried: fix root first" in cli(f"doctor --self-test --root {tmp_path}").out

@@ -41,6 +41,7 @@ def run_launcher(archive: ClassArchive, *args: str) -> subprocess.CompletedProce
     return subprocess.run(command, capture_output=True, text=True, env=environment, timeout=120, check=False)
 
 
+@pytest.mark.java
 def test_archive_is_created_and_corruption_is_harmless(tmp_path: Path) -> None:
     archive = ClassArchive(tmp_path / "with space" / "classes.jsa")
     plain = run_launcher(archive)
