@@ -52,7 +52,7 @@ from lakelog.model.config import SETTINGS, did_you_mean
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.names import get_scheme, resolve_root, to_local_path
 from lakelog.model.ordering import add_order_by
-from lakelog.model.toml_tables import flatten_table, validate_table
+from lakelog.model.toml_tables import SettingType, flatten_table, validate_table
 from lakelog.sources.configured import Lookup, Source, parse_source, parse_sources
 from lakelog.sources.databases.config import Database, parse_database
 from lakelog.sources.jdbc.source import JdbcSource
@@ -72,7 +72,7 @@ if TYPE_CHECKING:
 CONFIG_FILE = "lakelog.toml"
 FILE_TYPES = {"root": str, "session": dict, "defaults": dict, "topics": dict, "databases": dict, "alerts": dict}
 SESSION_TYPES = {"master": str, "memory": str, "config": dict}
-TOPIC_TYPES = {
+TOPIC_TYPES: Mapping[str, SettingType] = {
     "sources": list,
     "key": str,
     "value": str,

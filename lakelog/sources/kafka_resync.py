@@ -20,7 +20,7 @@ from lakelog.log import ledger
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import build_schema
 from lakelog.model.results import Appended
-from lakelog.model.text import format_count
+from lakelog.model.text import choose_hint, format_count
 from lakelog.sources import kafka_reader
 from lakelog.sources.kafka_compaction import Cleanup
 from lakelog.storage import frames, tables
@@ -72,7 +72,10 @@ def resync(
         f"{source} no longer has {format_count(count, 'key')} that the topic has. Kafka may have removed their"
         " tombstones before they were read (delete.retention.ms)."
     )
-    remedy = f'Delete these keys with `lakelog append {topic.name} --resync`, or set missing_keys = "delete" or "keep"'
+    remedy = choose_hint(
+        'Set missing_keys = "delete" or "keep"',
+        f'Delete these keys with `lakelog append {topic.name} --resync`, or set missing_keys = "delete" or "keep"',
+    )
     if source.mirror:
         remedy = 'Mirror the source into a new topic, or set missing_keys = "keep"'
     remedy += " on the source."

@@ -8,7 +8,7 @@ from typing import Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest, Refused
 from lakelog.log.ledger import LedgerEntry
-from lakelog.model.text import format_count
+from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.kafka_source import KafkaSource
 
 Offsets = Mapping[int, int]
@@ -96,8 +96,9 @@ def require_same_messages(topic: str, source: KafkaSource, expected: LastMessage
 def _advise_reload(source: KafkaSource) -> str:
     if source.mirror:
         return "Mirror it into a new topic."
+    resync = choose_hint('missing_keys = "delete"', "--resync")
     return (
-        "Give the source another name to read it from the beginning. --resync deletes the keys that it no longer has."
+        f"Give the source another name to read it from the beginning. {resync} deletes the keys that it no longer has."
     )
 
 

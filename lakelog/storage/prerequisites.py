@@ -201,7 +201,12 @@ def fetch_kafka_jars(say: Callable[[str], None]) -> list[Path]:
     minor, _, patch = version.rpartition(".")
     older = [f"{minor}.{number}" for number in range(int(patch) - 1, -1, -1)] if patch.isdigit() else []
     candidates = [KAFKA_JAR.format(version=release) for release in [version, *older]]
-    return _fetch_jars(get_kafka_jar_dir(), candidates, f"the Kafka jars for Spark {version}", "60 MB", say)
+    is_cached = bool(list_cached_jars(get_kafka_jar_dir()))
+    jars = _fetch_jars(get_kafka_jar_dir(), candidates, f"the Kafka jars for Spark {version}", "60 MB", say)
+    installed = [jar.stem.rpartition("-")[2] for jar in jars if "spark-sql-kafka" in jar.name]
+    if not is_cached and installed and installed[0] != version:
+        say(f"lakelog: installed the Kafka connector {installed[0]}, because {version} is not available")
+    return jars
 
 
 def get_spark_jar_dir() -> Path | None:

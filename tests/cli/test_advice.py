@@ -82,7 +82,11 @@ def test_python_errors_have_no_cli_options() -> None:
         wrong += [
             (get_module_name(path), node.lineno, node.value)
             for node in ast.walk(tree)
-            if isinstance(node, ast.Constant) and node not in allowed and re.search(r"(?<![\w-])--[a-z]", _text(node))
+            if isinstance(node, ast.Constant)
+            and node not in allowed
+            and re.search(r"(?<![\w-])--[a-z]", _text(node))
+            # These are the options of another program.
+            and not _text(node).startswith("protoc ")
         ]
     assert not wrong, "give both spellings with lakelog.model.text.choose_hint"
 

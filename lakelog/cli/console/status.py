@@ -8,8 +8,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from lakelog.cli.console import output
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, TopicNotFound
-from lakelog.job.backlog import describe_backlog
-from lakelog.job.freshness import KILLED, Freshness
 from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.model.results import BROKEN, FAILED, INTERRUPTED
 from lakelog.model.text import format_count, format_size
@@ -17,6 +15,7 @@ from lakelog.model.text import format_count, format_size
 if TYPE_CHECKING:
     from lakelog.api.lake import Lake
     from lakelog.api.topic import Topic
+    from lakelog.job.freshness import Freshness
     from lakelog.model.results import CleaningStatus, PublishedStatus, TopicStatus
 
 T = TypeVar("T")
@@ -140,6 +139,8 @@ def print_status(
 
 def describe_freshness(topic: str, freshness: Freshness | None) -> list[str]:
     """Describe a topic's last runs, and each source that has something to load."""
+    from lakelog.job.freshness import KILLED
+
     if freshness is None:
         return []
     sentences = []
@@ -199,6 +200,8 @@ def _describe_offsets(topic: TopicStatus) -> str:
 
 def describe_state(topic: TopicStatus, freshness: Freshness | None) -> str:
     """Return the most urgent thing to know about a topic."""
+    from lakelog.job.freshness import KILLED, Freshness
+
     freshness = freshness or Freshness()
     published = None if topic.published is None else topic.published.state
     if topic.intent is not None:
@@ -240,6 +243,8 @@ def format_unpublished(published: PublishedStatus | None) -> str:
 
 
 def _build_status_row(topic: TopicStatus | TopicFailure, freshness: Freshness | None) -> dict[str, Any]:
+    from lakelog.job.backlog import describe_backlog
+
     if isinstance(topic, TopicFailure):
         return {**dict.fromkeys(COLUMNS, "-"), "topic": topic.topic, "state": topic.error.name}
     return {

@@ -72,7 +72,7 @@ def build_registered_reader(texts: Sequence[str], imports: Sequence[str]) -> Pro
         files = [descriptors.FileDescriptorProto.FromString(base64.b64decode(text, validate=True)) for text in texts]
     except (ValueError, DecodeError):
         raise ValueError(
-            "the registry does not return it as a descriptor (format=serialized); use the format protobuf:FILE"
+            "the registry does not return it as a serialized descriptor; use the format protobuf:FILE"
         ) from None
     # A registry names a file after its subject, not after the path under which others import it.
     for file, name in zip(files, [*imports, "registered schema"], strict=True):

@@ -13,6 +13,7 @@ import pytest
 
 from lakelog import Refused
 from lakelog.model.mapping import RowMapping
+from lakelog.model.text import command_line_hints
 from lakelog.sources import kafka_compaction
 from lakelog.sources.databases.kafka_feed import KafkaFeed
 from lakelog.sources.kafka_source import KafkaSource
@@ -71,7 +72,7 @@ def read_rows(topic):
 def test_lost_tombstones_stop_the_source_until_it_is_resynchronized(lake, broker, cli, tmp_path, monkeypatch):
     topic, source = load(lake, broker, "gone")
     lose_deletes(broker, "gone", "bc")
-    with pytest.raises(Refused, match="no longer has 2 keys") as refused:
+    with command_line_hints(), pytest.raises(Refused, match="no longer has 2 keys") as refused:
         take(topic, source)
     assert refused.value.name == "SOURCE_TRUNCATED"
     assert topic.ends() == {0: 4}
