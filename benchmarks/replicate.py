@@ -58,7 +58,10 @@ def measure_first_load(work: Path, rows: int, repeats: int) -> None:
             ours.append(
                 run_job("lakelog", ["replicate", server.url, "--user", "cdc", "--config", folder / "lakelog.toml"])
             )
-    tables = (DeltaTable(folder / name).to_pyarrow_table().sort_by("id") for name in ("plain", "lake/orders/published"))
+    tables = (
+        DeltaTable(folder / name).to_pyarrow_dataset().to_table().sort_by("id")
+        for name in ("plain", "lake/orders/published")
+    )
     expected, actual = tables
     if actual.num_rows != rows or actual.columns != expected.columns:
         raise SystemExit("The published table differs from the plain one.")

@@ -32,7 +32,7 @@ def list_appended(summary):
 
 
 def read_published(topic):
-    return DeltaTable(f"lake/{topic}/published").to_pyarrow_table()
+    return DeltaTable(f"lake/{topic}/published").to_pyarrow_dataset().to_table()
 
 
 def read_rows(topic):

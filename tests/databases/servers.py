@@ -23,7 +23,10 @@ USER, PASSWORD = "reader", "s3cret-of-the-reader"
 
 def find_program(name, package, *folders):
     found = shutil.which(name, path=os.pathsep.join(filter(None, [*folders, os.environ["PATH"]])))
-    assert found, f"{name} is missing. Install it with: apt-get install {package}"
+    if not found:
+        # CI installs the servers that it needs, so a skip there would hide a fault.
+        stop = pytest.fail if os.environ.get("CI") else pytest.skip
+        stop(f"{name} is missing. Install it with: apt-get install {package}")
     return Path(found)
 
 

@@ -213,8 +213,8 @@ def test_duckdb_reads_tables_directly(shared_lake: Lake) -> None:
     )
     topic.merge()
     engine = duckdb.connect()
-    engine.register("silver", DeltaTable(f"{shared_lake.root}/shared/silver").to_pyarrow_table())
-    engine.register("bronze", DeltaTable(f"{shared_lake.root}/shared/bronze").to_pyarrow_table())
+    engine.register("silver", DeltaTable(f"{shared_lake.root}/shared/silver").to_pyarrow_dataset().to_table())
+    engine.register("bronze", DeltaTable(f"{shared_lake.root}/shared/bronze").to_pyarrow_dataset().to_table())
     assert engine.sql('SELECT key, value, "offset" FROM silver WHERE NOT tombstone').fetchall() == [("a", "3", 2)]
     assert engine.sql('SELECT "offset", key, value FROM bronze WHERE control IS NULL ORDER BY "offset"').fetchall() == [
         (0, "a", "1"),

@@ -33,7 +33,7 @@ def check_expiry(lake, clock, count):
         clock.tick(10 * DAY)
         record_run(lake, "often", str(number))
     table = DeltaTable(f"{lake.root}/_lakelog/runs")
-    rows = table.to_pyarrow_table().to_pylist()
+    rows = table.to_pyarrow_dataset().to_table().to_pylist()
     assert len(table.file_uris()) <= 2
     assert {row["run_id"] for row in rows if row["verb"] == "run"} == {"rare", *map(str, range(count - 4, count))}
     assert {row["run_id"] for row in rows if row["verb"] == "lease"} == {"rare", str(count - 1)}
@@ -52,7 +52,7 @@ def test_an_older_lake_keeps_its_run_records(stored, clock, monkeypatch):
     for number in range(4):
         clock.tick(40 * DAY)
         record_run(stored, "often", str(number))
-    rows = DeltaTable(f"{stored.root}/_lakelog/runs").to_pyarrow_table().to_pylist()
+    rows = DeltaTable(f"{stored.root}/_lakelog/runs").to_pyarrow_dataset().to_table().to_pylist()
     assert {row["run_id"] for row in rows if row["verb"] == "run"} >= set("0123")
 
 

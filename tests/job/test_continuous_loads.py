@@ -62,7 +62,7 @@ class Script(threading.Event):
 def read_published(folder, topic):
     """Return a published table as a dict, which is empty before the first publish."""
     path = folder / "lake" / topic / "published"
-    rows = DeltaTable(path).to_pyarrow_table().to_pylist() if DeltaTable.is_deltatable(str(path)) else []
+    rows = DeltaTable(path).to_pyarrow_dataset().to_table().to_pylist() if DeltaTable.is_deltatable(str(path)) else []
     return {row["key"]: row["value"] for row in rows}
 
 

@@ -31,7 +31,7 @@ def root(tmp_path: Path) -> Path:
 
 
 def rows(root: Path) -> list[dict[str, Any]]:
-    return list(DeltaTable(root / "_lakelog" / "runs").to_pyarrow_table().to_pylist())
+    return list(DeltaTable(root / "_lakelog" / "runs").to_pyarrow_dataset().to_table().to_pylist())
 
 
 def test_unknown_topic(root: Path, cli: Callable[..., CliResult], tmp_path: Path) -> None:

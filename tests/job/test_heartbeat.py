@@ -38,7 +38,7 @@ class Clock:
 
 def rows(root: Path) -> list[tuple[int, int]]:
     """Return the sorted (number, expiry) of each lease row."""
-    lease_rows = DeltaTable(root / "_lakelog" / "runs").to_pyarrow_table().to_pylist()
+    lease_rows = DeltaTable(root / "_lakelog" / "runs").to_pyarrow_dataset().to_table().to_pylist()
     return sorted((json.loads(row["report"])["number"], int(row["ended_at"].timestamp() * 1000)) for row in lease_rows)
 
 

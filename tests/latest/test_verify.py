@@ -77,7 +77,8 @@ def list_batch_ids(bronze: Path, partition: int) -> list[str]:
     """Return a partition's batch IDs in order."""
     rows = (
         DeltaTable(str(bronze))
-        .to_pyarrow_table(columns=["partition", "segment", "offset", "control", "batch"])
+        .to_pyarrow_dataset()
+        .to_table(columns=["partition", "segment", "offset", "control", "batch"])
         .to_pylist()
     )
     ends = [row for row in rows if row["partition"] == partition and row["segment"] >= 0 and row["control"]]

@@ -47,14 +47,14 @@ def test_maintain_compacts_runs_table(lake: Lake) -> None:
             pyarrow.Table.from_pylist([row], schema=pyarrow.schema(DeltaTable(path).schema().to_arrow())),
             mode="append",
         )
-    before = sorted(DeltaTable(path).to_pyarrow_table().to_pylist(), key=str)
+    before = sorted(DeltaTable(path).to_pyarrow_dataset().to_table().to_pylist(), key=str)
     assert len(before) == RUNS
 
     maintained = orders.maintain()
     assert maintained.files["_lakelog/runs"] == (RUNS, 1)
     assert "_lakelog/snapshots" not in maintained.files, "few files are left alone"
     assert len(DeltaTable(path).file_uris()) == 1
-    assert sorted(DeltaTable(path).to_pyarrow_table().to_pylist(), key=str) == before
+    assert sorted(DeltaTable(path).to_pyarrow_dataset().to_table().to_pylist(), key=str) == before
     assert len(list(Path(path).glob("*.parquet"))) > RUNS, "old files stay for their retention"
     assert find_int96_files(Path(lake.root)) == []
 

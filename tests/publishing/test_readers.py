@@ -47,7 +47,7 @@ def test_readers_get_the_readme_table(lake, spark, tmp_path):
     assert spark.read.format("delta").load(path).toArrow().to_pylist() == out
     table = DeltaTable(path)
     assert table.protocol().min_reader_version == 1
-    assert table.to_pyarrow_table().to_pylist() == out
+    assert table.to_pyarrow_dataset().to_table().to_pylist() == out
     assert polars.read_delta(path).to_dicts() == out
     assert duckdb.from_arrow(table.to_pyarrow_dataset()).to_arrow_table().to_pylist() == out
     streamed = spark.read.parquet(str(tmp_path / "feed")).orderBy("_commit_version", "order_id", "updated_at")

@@ -451,7 +451,7 @@ def publish(episode):
         topic.configure({"publish.table": True})
     result = topic.publish()
     episode.note(result.method or "nothing")
-    rows = DeltaTable(result.table).to_pyarrow_table().to_pylist()
+    rows = DeltaTable(result.table).to_pyarrow_dataset().to_table().to_pylist()
     expected = [(key, *model.fill(record.value).values()) for key, record in model.find_live(model.merged).items()]
     assert_same("the published table", (tuple(row.values()) for row in rows), expected)
     assert episode.reader.status().published.state == "current"
