@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from lakelog.api.configuration import require_publishable
 from lakelog.api.context import TopicContext
 from lakelog.errors import Conflict, InvalidConfig, InvalidRequest, LakelogError
 from lakelog.ingest.identity import expand_glob, normalize_path
@@ -292,6 +293,7 @@ def _add_columns(
         raise InvalidRequest(
             f"Cannot add {added}: {error} Nothing was written. Rename, cast or drop the column with select."
         ) from error
+    require_publishable(log, log.config, value)
     append.validate(wider, request, options, captured.end, now)
     context.prepare_write()
     try:

@@ -8,13 +8,16 @@ from dataclasses import replace
 
 from lakelog.api.append import create_append_gate, flag_redeliveries, open_source, parse_and_evolve
 from lakelog.api.context import TopicContext
+from lakelog.errors import Refused
 from lakelog.ingest.files.file_order import BY_CHARACTER, sort_paths
-from lakelog.ingest.identity import InputIdentity
+from lakelog.ingest.identity import InputIdentity, expand_glob, normalize_path
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
-from lakelog.ingest.inputs.opening import FileOptions
+from lakelog.ingest.inputs.opening import FileOptions, list_paths
 from lakelog.log import bulk
 from lakelog.log.append import AppendOptions, CapturedEnd
 from lakelog.log.tokens import read_chunk_tokens
+from lakelog.maintenance.revert.correction import find_correction
+from lakelog.metadata.tail import LogEnd
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Loaded
 from lakelog.model.text import format_count
@@ -37,6 +40,7 @@ def load_files(
     captured, now = CapturedEnd(context.prepare_write(), cached=False), context.clock()
     if isinstance(identity, InputIdentity):
         identity, files = _choose_order(context, identity, files)
+    _reject_correction(context, source, captured.end)
     opened = open_source(context, source, files, mapping)
     gate = create_append_gate(context, whole=True, now=now)
     with translate_mapping_errors(mapping):
@@ -66,6 +70,20 @@ def load_files(
         loaded.offsets,
     )
     return replace(loaded, warnings={**request.warnings, **loaded.warnings})
+
+
+def _reject_correction(context: TopicContext, source: str | Sequence[str], end: LogEnd) -> None:
+    """Raise `Refused` for a corrected file, whose chunks would undo the loads that came after the reverted one."""
+    # Every revert starts an epoch.
+    if not end.epoch:
+        return
+    files = [normalize_path(path) for named in list_paths(source) for path in expand_glob(named)]
+    if found := find_correction(context.log, end, files, None):
+        raise Refused(
+            f"{context.name}: {found.paths[0]} was reverted, and a bulk load of it would undo the loads that came after"
+            " it. Nothing was written. Append it in one batch, or rename it to load it as the newest.",
+            name="WOULD_OVERWRITE",
+        )
 
 
 def _choose_order(

@@ -110,7 +110,10 @@ def plan(
         else:
             changes += [replace(change, path=_respell(definition.schema, change.path)) for change in found]
     alteration = Alteration(changes, [field.name for name, field in stored.items() if name in former], retyped)
-    if not (alteration.widened or alteration.dropped or retyped):
+    # The stored rows have no value for a new key column, so each would be deleted and inserted again.
+    keys = {fold_name(field.name) for field in Conversion(log.types, definition.schema).keys}
+    has_new_key = bool(former) and not keys <= index_fields(definition.schema).keys()
+    if not (alteration.widened or alteration.dropped or retyped or has_new_key):
         return alteration
     _require_independent(log, definition, alteration)
     return replace(alteration, rewrite=_choose_rewrite(log, definition, alteration))

@@ -240,3 +240,23 @@ def test_an_ordinary_publish_does_not_describe_the_table(lake, monkeypatch):
     put(customers, k1="a2")
     monkeypatch.setattr(Definition, "detail", property(lambda self: pytest.fail("the table was described")))
     assert summarize(customers.publish()) == ("incremental", 0, 1, 0)
+
+
+@long
+def test_an_identity_column_survives_a_new_key_and_an_added_column(lake, spark, tmp_path):
+    from delta.tables import DeltaTable as SparkTable
+    from delta.tables import IdentityGenerator
+
+    path = str(tmp_path / "items")
+    builder = SparkTable.create(spark).location(path).addColumn("sk", "BIGINT", generatedAlwaysAs=IdentityGenerator())
+    builder.addColumn("id", "INT").addColumn("n", "INT").execute()
+    spark.sql(f"INSERT INTO delta.`{path}` (id, n) VALUES (1, 1)")
+    lake.adopt("items", path, key_columns="id", config={"unknown.columns": "add"})
+    topic, before = lake.topic("items"), spark.read.format("delta").load(path).collect()
+
+    with pytest.raises(Refused, match="sk is an identity column"):
+        topic.append([{"id": 2, "n": 2, "sk": 7}])
+    assert topic.types.value.names == ["n"]
+    with pytest.raises(Refused, match="would lose the column sk"):
+        lake.copy_topic("items", "b", select="*, 'eu' AS region", key="region STRING, id INT", take_published=True)
+    assert spark.read.format("delta").load(path).collect() == before

@@ -89,6 +89,9 @@ def find_correction(log: TopicLog, end: LogEnd, paths: Sequence[str], token: Sou
     """Find the reverted files among these files or below these directories. Return None if nothing followed them.
 
     ``token`` is that of a source which knows that its one file is a correction.
+
+    Raises:
+        Refused: Other loads came between the reverted files (WOULD_OVERWRITE).
     """
     order = LoadOrder(Appends(log, end.version))
     named = [unquote(path) for path in paths]
@@ -102,6 +105,13 @@ def find_correction(log: TopicLog, end: LogEnd, paths: Sequence[str], token: Sou
     first = min(reverted.values(), key=lambda part: part.place)
     original = next(part for part in order.parts if part.appended == first.place)
     later = [part for part in order.parts if part.place > first.place]
+    last = max(reverted.values(), key=lambda part: part.place)
+    if any(part.ranges for part in later if part.place < last.place):
+        raise Refused(
+            f"{log.name}: {first.path} and {last.path} correct files that had other loads between them, so they cannot"
+            " take one place in the order. Nothing was written. Append them one at a time.",
+            name="WOULD_OVERWRITE",
+        )
     has_later_dump = any(order.is_dump(part.load.id) for part in later)
     correction = Correction(
         list(reverted) if token is None else named,

@@ -97,3 +97,20 @@ def test_a_later_dump_that_changed_nothing_is_noticed_by_the_revert_and_the_corr
     write(tmp_path / "in" / "01.csv", "1,fixed,1", "2,fixed,1")
     (batch,) = source.append(topic).batches
     assert (batch.records, batch.warnings) == (0, {SKIPPED: 2})
+
+
+def test_corrections_that_cannot_take_their_place_are_rejected(lake, tmp_path):
+    topic = create(lake)
+    first, good, last = (write(tmp_path / f"{day}.csv", f"1,day{day},0") for day in (1, 2, 3))
+    for file in (first, good, last):
+        topic.append(file)
+    topic.revert("1.csv", "3.csv")
+    write(tmp_path / "1.csv", "1,fixed,10", "2,fixed,10")
+    write(tmp_path / "3.csv", "1,fixed,30")
+    with pytest.raises(Refused, match="Append them one at a time"):
+        topic.append([first, last])
+    with pytest.raises(Refused, match="Append it in one batch"):
+        topic.load(first, identity="corrected")
+    topic.append(first)
+    topic.append(last)
+    assert read_fresh(topic) == {1: ("fixed", 30), 2: ("fixed", 10)}
