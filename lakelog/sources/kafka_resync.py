@@ -66,22 +66,22 @@ def resync(
         count = missing.count()
     if not count:
         return Resynced()
-    if deletes:
+    # Keys also go missing through retention, and another source may have written them.
+    is_only_compacted = cleanup is not None and cleanup.policy == "compact"
+    is_certain = is_only_compacted and ledger.list_sources(topic.log) == [source.identity]
+    if source.resync or (deletes and is_certain):
         return Resynced(deletes=_delete_rows(topic, missing))
     problem = (
         f"{source} no longer has {format_count(count, 'key')} that the topic has. Kafka may have removed their"
         " tombstones before they were read (delete.retention.ms)."
     )
-    remedy = choose_hint(
-        'Set missing_keys = "delete" or "keep"',
-        f'Delete these keys with `lakelog append {topic.name} --resync`, or set missing_keys = "delete" or "keep"',
-    )
+    command = choose_hint("one load with resync=True", f"`lakelog append {topic.name} --resync`")
+    choices = '"delete" or "keep"' if is_certain else '"keep"'
+    remedy = f"Delete these keys with {command}, or set missing_keys = {choices}"
     if source.mirror:
         remedy = 'Mirror the source into a new topic, or set missing_keys = "keep"'
     remedy += " on the source."
-    # Keys also go missing through retention, and another source may have written them.
-    is_only_compacted = cleanup is not None and cleanup.policy == "compact"
-    if is_only_compacted and ledger.list_sources(topic.log) == [source.identity]:
+    if is_certain:
         raise Refused(
             f"{topic.name}: {problem} Nothing was written. {remedy}",
             name="SOURCE_TRUNCATED",

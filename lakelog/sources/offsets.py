@@ -96,7 +96,7 @@ def require_same_messages(topic: str, source: KafkaSource, expected: LastMessage
 def _advise_reload(source: KafkaSource) -> str:
     if source.mirror:
         return "Mirror it into a new topic."
-    resync = choose_hint('missing_keys = "delete"', "--resync")
+    resync = choose_hint("resync=True", "--resync")
     return (
         f"Give the source another name to read it from the beginning. {resync} deletes the keys that it no longer has."
     )
