@@ -1,5 +1,6 @@
 """Changes to a table that its topic cannot make in place, and what happens where lakelog may not make them."""
 
+import json
 import re
 from decimal import Decimal
 
@@ -10,7 +11,7 @@ from lakelog import Lake
 from lakelog.api import copying
 from lakelog.errors import Conflict, InvalidRecords, InvalidRequest
 from lakelog.sources.configured import parse_source
-from tests.databases.replicas import LOGIN, read_rows, run
+from tests.databases.replicas import LOGIN, read_published, read_rows, run
 
 pytestmark = pytest.mark.long
 
@@ -137,3 +138,22 @@ def test_hidden_rows_are_not_deleted_and_a_truncated_table_is_read_whole(postgre
     postgres.execute("ALTER ROLE reader BYPASSRLS; TRUNCATE t; INSERT INTO t VALUES ('c', 1), ('d', 9000)")
     run(cli, "run --all")
     assert read_rows("t") == [("c", 1), ("d", 9000)]
+
+
+def test_a_suite_for_the_old_columns_does_not_stop_a_rebuild(postgres, spark, cli, here):
+    postgres.execute("CREATE TABLE t (id int PRIMARY KEY, amount int); INSERT INTO t VALUES (1, 5)")
+    run(cli, f"replicate {postgres.url} {LOGIN}")
+    suite = here / "suites" / "t" / "merge.json"
+    suite.parent.mkdir(parents=True)
+    rule = {"type": "expect_column_values_to_not_be_null", "kwargs": {"column": "amount"}}
+    suite.write_text(json.dumps({"name": "t.merge", "expectations": [rule]}))
+    run(cli, f"topic configure t quality.suites={here / 'suites'}")
+    postgres.execute("ALTER TABLE t RENAME amount TO total")
+
+    cli("run --all")
+    lake = Lake(spark, "./lake")
+    assert lake.topics() == ["t"]
+    assert lake.topic("t").config.text("quality.suites") == str(here / "suites")
+    suite.write_text(suite.read_text().replace("amount", "total"))
+    run(cli, "run --all")
+    assert read_published("t").to_pylist() == [{"id": 1, "total": 5}]

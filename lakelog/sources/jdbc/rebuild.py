@@ -37,8 +37,8 @@ if TYPE_CHECKING:
 # the table ``properties`` of the copy that replaces it.
 PLAN = f"{PREFIX}topic.rebuilds"
 TEMPORARY_NAME = re.compile(r".+_rebuild_[0-9a-f]{12}")
-# The temporary topic is neither published nor loaded.
-SUSPENDED = {"publish.table": "false", "replica.of": ""}
+# The temporary topic is neither published nor loaded. A suite for the old columns must not stop the copy back.
+SUSPENDED = {"publish.table": "false", "replica.of": "", "quality.suites": ""}
 NOTICE = (
     "The topic was rebuilt with these columns, and its published table gets them. Earlier records were converted."
     " Snapshots, table versions and consumer positions start again."
