@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from tests.databases.migrations import Mode, follow_migrations
+from tests.databases.migrations import TABLES, USER, Mode, follow_migrations
 from tests.databases.servers import MariaDB, MySQL, PostgreSQL
 
 pytestmark = pytest.mark.long
@@ -18,3 +18,12 @@ MODES = {"whole": Mode(), "cursor": Mode("--cursor updated_at", catch_up='compar
 def test_published_tables_equal_the_database_after_each_step(kind, mode, cli, here):
     with SERVERS[kind]() as server:
         follow_migrations(server, MODES[mode], cli, seed=f"{kind} {mode} {os.environ.get('LAKELOG_TEST_SEED', 0)}")
+
+
+def test_slot_follows_the_same_migrations(postgres, cli, here):
+    def prepare(server):
+        server.execute("ALTER TABLE visits REPLICA IDENTITY FULL")
+        server.execute(f"ALTER ROLE {USER} REPLICATION; CREATE PUBLICATION lakelog FOR TABLE {', '.join(TABLES)}")
+
+    mode = Mode("--slot lakelog", prepare=prepare)
+    follow_migrations(postgres, mode, cli, seed=f"slot {os.environ.get('LAKELOG_TEST_SEED', 0)}")

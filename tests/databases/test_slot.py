@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from lakelog import Lake
+from lakelog import Conflict
 from lakelog.sources.databases import slot_feed
-from lakelog.sources.jdbc import slot
+from lakelog.sources.jdbc import slot, slot_loading
 from tests.databases.replicas import LOGIN, assert_equal, list_appended, read_rows, run, run_json
 from tests.databases.servers import USER
 
@@ -122,10 +122,9 @@ def test_slot_advances_past_quiet_and_failing_topics(spark, postgres, cli, here,
         user = "cdc"
         slot = "lakelog"
         include = ["items"]
-        tables.items = {{where = "body != 'hidden'", settings = {{"max.message.bytes" = 100}}}}"""
+        tables.items = {{where = "body != 'hidden'"}}"""
     )
     run_all(cli)
-    items = Lake(spark, "./lake").topic("items")
 
     # Several chunks, and then a crash that moves the slot back.
     with monkeypatch.context() as patch:
@@ -142,13 +141,31 @@ def test_slot_advances_past_quiet_and_failing_topics(spark, postgres, cli, here,
     assert list_appended(run_all(cli)[0]) == {}
     assert read_slot(postgres, "confirmed_flush_lsn") >= end
 
-    postgres.execute("DELETE FROM items WHERE id = 4; INSERT INTO items VALUES (5, repeat('x', 200))")
+    def fail(*arguments, **options):
+        raise Conflict("The log is busy.")
+
+    postgres.execute("DELETE FROM items WHERE id = 4; INSERT INTO items VALUES (5, 'e')")
     held = read_slot(postgres, "confirmed_flush_lsn")
-    run_all(cli, 2)
-    assert read_slot(postgres, "confirmed_flush_lsn") == held
-    monkeypatch.setattr(slot_feed, "HOLD_MS", 0)
-    run_all(cli, 2)
-    assert read_slot(postgres, "confirmed_flush_lsn") > held
-    items.configure({"max.message.bytes": 1000})
+    with monkeypatch.context() as patch:
+        patch.setattr(slot_loading, "append_changes", fail)
+        run_all(cli, 75)
+        assert read_slot(postgres, "confirmed_flush_lsn") == held
+        patch.setattr(slot_feed, "HOLD_MS", 0)
+        run_all(cli, 75)
+        assert read_slot(postgres, "confirmed_flush_lsn") > held
     assert run_all(cli)[1] == {"items"}
-    assert read_rows("items") == [(1, "a"), (5, "x" * 200)]
+    assert read_rows("items") == [(1, "a"), (5, "e")]
+
+
+@pytest.mark.long
+def test_renamed_enum_value_and_generated_identity(postgres, cli, here):
+    postgres.execute(
+        """CREATE TYPE state AS ENUM ('new'); CREATE TABLE items (id int PRIMARY KEY, state state);
+        INSERT INTO items VALUES (1, 'new'); CREATE TABLE sums (n int, id int GENERATED ALWAYS AS (n + 1) STORED);
+        ALTER TABLE sums ADD PRIMARY KEY (id)"""
+    )
+    assert "public.sums is queried in each run" in replicate(cli, postgres).err
+    assert postgres.execute("SELECT tablename FROM pg_publication_tables") == "items\n"
+    postgres.execute("ALTER TYPE state RENAME VALUE 'new' TO 'open'")
+    run_all(cli)
+    assert read_rows("items") == [(1, "open")]

@@ -48,7 +48,7 @@ def plan_statements(
             statements.append(slot.format_change("DROP", listed))
         if remaining := [table for table in broken if not (server.owns_publication and table.is_listed)]:
             warn(
-                f"The publication {slot.name} has tables without a replica identity, whose updates and deletes fail:"
+                f"The publication {slot.name} has tables without a usable replica identity, so updates can fail:"
                 f" {', '.join(table.name for table in remaining)}. Give them a primary key, or remove them from it."
             )
     return statements

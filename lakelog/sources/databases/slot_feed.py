@@ -155,7 +155,7 @@ class SlotReader(JdbcReader):
 
     def _list_topics(self) -> dict[tuple[str, str], Topic]:
         """Return all topics by their ``replica.of`` and their name, including those that this command leaves out."""
-        lake, topics = self.lakes.cheapest, {}
+        lake, topics = self.lakes.start_spark(), {}
         for name in lake.topics() if lake.is_lake() else ():
             with contextlib.suppress(LakelogError):
                 topic = lake.topic(name)
@@ -215,7 +215,7 @@ class SlotReader(JdbcReader):
         return Conflict(f"{self.database.name}: another process is reading the slot {self._slot.name}. Retry later.")
 
     def _update_entries(self) -> None:
-        """Give a table a new generation if it was published again, truncated or rewritten, or its partitions were."""
+        """Give a table a new generation if it was published again, or if its storage or an enumerated value changed."""
         entries = {}
         for load in self._loads.values():
             table = load.logged
@@ -223,9 +223,10 @@ class SlotReader(JdbcReader):
             files = entry.get("files", {})
             # A new partition that is still empty changes no row.
             current = {oid: file for oid, file in table.files.items() if oid in files or oid not in table.empty}
-            if (entry.get("membership"), files) != (table.membership, current):
+            is_relabeled = any(table.labels.get(oid, label) != label for oid, label in entry.get("labels", {}).items())
+            if is_relabeled or (entry.get("membership"), files) != (table.membership, current):
                 entry = {"generation": uuid.uuid4().hex, "membership": table.membership, "released": 0}
-            load.entry = entries[str(table.oid)] = {**entry, "files": table.files}
+            load.entry = entries[str(table.oid)] = {**entry, "files": table.files, "labels": table.labels}
         self._state["tables"] = entries
 
     def _follow(self, server: Server, topics: set[str]) -> None:
@@ -275,7 +276,7 @@ class SlotReader(JdbcReader):
 
     def _load_changes(self, load: _Load, chunk: Chunk, server: Server, *, writes: bool) -> None:
         """Find a topic's position, and append its part of a chunk unless the table has to be read in full."""
-        topic = self.lakes.cheapest.topic(load.topic)
+        topic = self.lakes.start_spark().topic(load.topic)
         epoch = read_log_end(topic.log).epoch
         last = read_last_state(topic.log, load.reader.source.identity)
         load.position = None
@@ -298,7 +299,7 @@ class SlotReader(JdbcReader):
         is_own = f"relation = {load.logged.oid} AND operation != '{pgoutput.END}' AND position >= {position}"
         try:
             result, label = slot_loading.append_changes(
-                self.lakes.start_spark().topic(load.topic),
+                topic,
                 load.reader,
                 chunk.rows.filter(is_own),
                 last,

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import Conflict, InvalidRecords, InvalidRequest, LakelogError
+from lakelog.errors import UNSUPPORTED_FEATURE, Conflict, InvalidRecords, InvalidRequest, LakelogError, NotReady
 from lakelog.ingest.columns import clean_name
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.events import Table
@@ -124,10 +124,19 @@ class StreamReader(DatabaseReader):
     def _refresh(self, load: _Load) -> None:
         if not load.is_known and load.error is None:
             try:
-                topic, source = self.lakes.cheapest.topic(load.topic), f"{self.database.identity}/{load.table}"
-                load.demand, load.is_known = self._feed.find_demand(topic, source, load.origin), True
+                load.demand, load.is_known = self._find_demand(load), True
             except LakelogError as error:
                 load.error = error
+
+    def _find_demand(self, load: _Load) -> Any:
+        source = f"{self.database.identity}/{load.table}"
+        try:
+            return self._feed.find_demand(self.lakes.cheapest.topic(load.topic), source, load.origin)
+        except NotReady as error:
+            # Only Spark reads a log whose types were widened.
+            if error.name != UNSUPPORTED_FEATURE:
+                raise
+        return self._feed.find_demand(self.lakes.start_spark().topic(load.topic), source, load.origin)
 
     def _add_to_index(self, chunk: Chunk) -> None:
         """Record a chunk's tables and their types, or raise `InvalidRecords` for messages without a table."""

@@ -55,6 +55,9 @@ TABLES_QUERY = """
             WHERE i.inhparent = c.oid AND child.relnamespace::regnamespace::text ~ '^_timescaledb_') AS is_logged,
         coalesce(leaves.have_identity, true) AS partitions_have_identity,
         coalesce(leaves.files, json_build_object(c.oid, c.relfilenode)) AS files,
+        coalesce((SELECT json_object_agg(e.oid, e.enumlabel) FROM pg_enum e WHERE e.enumtypid IN (
+            SELECT unnest(ARRAY[t.oid, t.typelem, t.typbasetype]) FROM pg_attribute a
+            JOIN pg_type t ON t.oid = a.atttypid WHERE a.attrelid = c.oid)), json_build_object()) AS labels,
         coalesce(leaves.empty, ARRAY[]::text[]) AS empty,
         CASE WHEN published.tablename IS NOT NULL THEN coalesce(listed.oid, p.oid)::bigint END AS membership,
         listed.oid IS NOT NULL AS is_listed,
@@ -66,7 +69,8 @@ TABLES_QUERY = """
         ON published.schemaname = n.nspname AND published.tablename = c.relname
     CROSS JOIN LATERAL (
         SELECT bool_and(leaf.relkind = 'r' AND leaf.relpersistence = 'p') AS is_logged,
-            bool_and(leaf.relreplident IN ('d', 'f')) AS have_identity,
+            bool_and(leaf.relreplident = 'd' OR leaf.relreplident = 'f' AND NOT EXISTS (
+                SELECT FROM pg_attribute WHERE attrelid = leaf.oid AND attgenerated != '')) AS have_identity,
             json_object_agg(leaf.oid, leaf.relfilenode) AS files,
             array_agg(leaf.oid::text) FILTER (WHERE pg_relation_size(leaf.oid) = 0) AS empty
         FROM pg_partition_tree(CASE WHEN c.relkind = 'p' THEN c.oid END) tree
@@ -113,6 +117,7 @@ class LoggedTable(NamedTuple):
         name: Its qualified name, as SQL.
         identity: The columns of the index that identifies its updated and deleted rows, if it has one.
         files: The storage of the table, or of each partition, by object id. TRUNCATE and rewrites change it.
+        labels: The values of its enumerated types, by object id. Renaming one changes rows without the log.
         empty: The partitions that have never had a row.
         membership: A number that changes when the table is added to the publication, or None if it is not in it.
         is_listed: Whether the publication names it, as opposed to covering all tables.
@@ -130,14 +135,22 @@ class LoggedTable(NamedTuple):
     is_logged: bool
     partitions_have_identity: bool
     files: Mapping[str, str]
+    labels: Mapping[str, str]
     empty: Sequence[str]
     membership: int | None
     is_listed: bool
     is_filtered: bool
 
     @property
+    def has_generated_identity(self) -> bool:
+        """Whether its replica identity has a generated column. From PostgreSQL 18 on, publishing it stops updates."""
+        return any(self.logs_whole_rows or name in self.identity for name in self.generated)
+
+    @property
     def is_safe_to_publish(self) -> bool:
         """Whether its updates and deletes still work in a publication. Future partitions inherit only a primary key."""
+        if self.has_generated_identity:
+            return False
         if self.is_partitioned:
             return bool(self.identity) and self.partitions_have_identity
         return bool(self.identity) or self.logs_whole_rows

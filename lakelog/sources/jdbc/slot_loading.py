@@ -57,6 +57,8 @@ def explain_unfollowed(reader: JdbcTableReader, key: Collection[str], table: Log
     ]
     if not table.is_logged:
         return "Its rows are unlogged, or stored in other tables."
+    if table.has_generated_identity or (table.generated and not logs_key):
+        return "It has generated columns, so it needs a primary key without them, and the default replica identity."
     if table.is_partitioned and not (table.is_safe_to_publish and logs_key):
         return "A partitioned table needs a primary key that is the topic's key."
     if len(key_sources) < len(names) or not reader.has_unique_key_in([*key]):
