@@ -9,6 +9,7 @@ from pathlib import Path
 
 from benchmarks import (
     append,
+    catalog,
     clean,
     continuous,
     debezium,
@@ -61,7 +62,7 @@ def main() -> None:
     )
     runs = parser.add_argument_group("scheduled")
     runs.add_argument("--rows", type=int, default=1_000_000, help="keys of the large topic (default 1000000)")
-    runs.add_argument("--cases", default=",".join([*scheduled.CASES, "s3"]), help="default %(default)s")
+    runs.add_argument("--cases", default=",".join([*scheduled.CASES, "s3", "catalog"]), help="default %(default)s")
     parser.add_argument_group("year").add_argument("--days", type=int, default=365, help="the age (default 365)")
     parser.add_argument_group("replicate").add_argument("--parts", default="first,streams", help="default %(default)s")
     loops = parser.add_argument_group("continuous (not part of all; also takes --rows)")
@@ -104,10 +105,18 @@ def main() -> None:
         chosen = contenders or list(scheduled.CONTENDERS)
         cases = options.cases.split(",")
         scheduled.main(
-            options.rows, options.repeats or 1, [name for name in cases if name != "s3"], chosen, options.work
+            options.rows,
+            options.repeats or 1,
+            [name for name in cases if name not in ("s3", "catalog")],
+            chosen,
+            options.work,
         )
         if "s3" in cases:
             s3.main(options.repeats or 1)
+        if "catalog" in cases:
+            # It starts a session of its own.
+            with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+                pool.submit(catalog.main, options.repeats or 1).result()
     if options.what in ("year", "all"):
         # It starts and stops a session of its own.
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
