@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import warnings
 from collections.abc import Mapping, Sequence
@@ -76,7 +77,8 @@ def create_topic(
         table_properties.require_writable(context.root, context.table.require_lake())
         if name in context.table.topics():
             create.require_no_orphaned_data(context.spark, context.root, name)
-    created = create.create_log(
+    create_log = functools.partial(
+        create.create_log,
         context.spark,
         context.root,
         name,
@@ -84,20 +86,11 @@ def create_topic(
         partitions=partitions,
         settings=stored,
         comments=comments,
-        now=context.clock(),
     )
+    created = create_log(now=context.clock())
     topic = context.open_topic(name)
     if not created and _finish_deletion(context, topic):
-        created = create.create_log(
-            context.spark,
-            context.root,
-            name,
-            types,
-            partitions=partitions,
-            settings=stored,
-            comments=comments,
-            now=context.clock(),
-        )
+        created = create_log(now=context.clock())
         topic = context.open_topic(name)
     # If another process created the log, give it time to complete the topic.
     if created or not context.table.wait_for_topic(name, topic.uuid):

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from lakelog.cli.console import output
 from lakelog.errors import InvalidRequest, LakelogError
 from lakelog.job.settings import CONFIG_FILE
+from lakelog.model.hints import quote_argument
 
 # A JVM that runs for a minute spends most of it on JIT compilation. Use only the fast compiler.
 FAST_JIT_OPTION = "-XX:TieredStopAtLevel=1"
@@ -130,10 +131,8 @@ def print_paragraph(text: str) -> None:
 
 
 def format_command(name: str, command: Sequence[str]) -> str:
-    """Format a command for a POSIX shell, preferring double quotes for arguments that contain single quotes."""
-    return " ".join(
-        f'"{word}"' if "'" in word and not set(word) & set('"$`\\!') else shlex.quote(word) for word in [name, *command]
-    )
+    """Format a command for a POSIX shell."""
+    return " ".join(map(quote_argument, [name, *command]))
 
 
 def find_program() -> str:

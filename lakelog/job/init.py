@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,6 +16,7 @@ from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.job.sampling import Sample
 from lakelog.model import proposals
 from lakelog.model.config import did_you_mean
+from lakelog.model.hints import quote_argument
 from lakelog.model.mapping import RowMapping, find_references
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.model.records import UNUSED_FIELD, Types
@@ -53,11 +53,7 @@ class Choices:
     def format_options(self) -> str:
         """Format the decided choices as command-line options."""
         given = {name.replace("_", "-"): text for name, text in vars(self).items() if text is not None}
-        return " ".join(f"--{name} {_quote(text)}" for name, text in given.items())
-
-
-def _quote(text: str) -> str:
-    return f'"{text}"' if "'" in text and not set(text) & set('"$`\\!') else shlex.quote(text)
+        return " ".join(f"--{name} {quote_argument(text)}" for name, text in given.items())
 
 
 def split_names(text: str | None) -> list[str]:

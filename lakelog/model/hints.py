@@ -7,6 +7,11 @@ import shlex
 from lakelog.model.text import choose_hint
 
 
+def quote_argument(text: str) -> str:
+    """Quote an argument for a POSIX shell, preferring double quotes if it contains single quotes."""
+    return f'"{text}"' if "'" in text and not set(text) & set('"$`\\!') else shlex.quote(text)
+
+
 def verify_hint(topic: str = "TOPIC") -> str:
     """Return the call or command that verifies a topic."""
     return choose_hint("verify()", f"`lakelog verify {topic}`")
