@@ -36,7 +36,7 @@ from lakelog.model.changes import UNAVAILABLE
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import format_ddl, list_flat_columns
 from lakelog.model.results import Appended
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import plan_type_changes, widen_column
@@ -101,9 +101,15 @@ def append_prepared(
         is_plain = rewrite is None
         rewrite = rewrite or functools.partial(_complete_partial_records, context, mapping, options.gate)
         rewrite = _keep_later_loads(context, list_paths(source), options, rewrite)
+        exhausted = Conflict(
+            f"{context.name}: other writers changed the log during each of {MAX_ATTEMPTS} attempts. Nothing was"
+            " written. Retry when the topic is less busy.",
+            name=LOG_MOVED,
+        )
+        attempts = Attempts(context.name, error=exhausted)
         # Repeats only for records that were derived from the topic's rows, if another writer has changed those.
-        for attempt in attempts(context.name):
-            if attempt:
+        while attempts.start_next():
+            if attempts.is_retry:
                 require_same_settings(context.log)
                 end = context.prepare_write()
                 captured = append.capture_end(context.log, replace(options, epoch=captured.end.epoch), end)
@@ -123,12 +129,6 @@ def append_prepared(
             except Conflict as error:
                 if error.name != LOG_MOVED or options.as_of is not None:
                     raise
-        else:
-            raise Conflict(
-                f"{context.name}: other writers changed the log during each of {MAX_ATTEMPTS} attempts. Nothing was"
-                " written. Retry when the topic is less busy.",
-                name=LOG_MOVED,
-            )
 
     LOGGER.info(
         "%s: appended %s at %s, version %s",

@@ -7,7 +7,6 @@ from typing import Any
 
 from lakelog.api.context import TopicContext
 from lakelog.api.snapshots import expire_snapshots
-from lakelog.errors import Conflict
 from lakelog.ingest.inputs.keys import parse_key
 from lakelog.latest import erased
 from lakelog.maintenance.erasure import erase, published
@@ -15,7 +14,7 @@ from lakelog.maintenance.erasure.receipt import build_receipt, start_retention
 from lakelog.maintenance.transfer import export_registry
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import Erased
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts
 from lakelog.snapshots import retention
 
 LOGGER = logging.getLogger("lakelog")
@@ -38,8 +37,9 @@ def erase_key(context: TopicContext, key: Any, *, dry_run: bool) -> Erased:
             now=context.clock(),
         )
     erased_digests = {erasure.digest for erasure in erased.read_erasures(context.spark, context.root, context.uuid)}
-    for attempt in attempts(context.name):
-        if attempt:
+    attempts = Attempts(context.name, "could not start the erasure", "Nothing was erased. Try again later.")
+    while attempts.start_next():
+        if attempts.is_retry:
             end = context.prepare_write(pin=True)
         if target.digest in erased_digests and not occurrences.in_tables:
             erase.redact_reports(context.log, target)
@@ -48,11 +48,6 @@ def erase_key(context: TopicContext, key: Any, *, dry_run: bool) -> Erased:
         if intent is not None:
             erase.finish(context.log, read_log_end(context.log, pin=True), intent, now=context.clock())
             break
-    else:
-        raise Conflict(
-            f"{context.name}: could not start the erasure after {MAX_ATTEMPTS} commit conflicts. Nothing was erased."
-            " Try again later."
-        )
     expire_snapshots(context, dry_run=False)
     retention.apply_retention(context.log, context.config, now=context.clock())
     # A repeated erasure purges too: it may have redacted reports, or follow one that could not purge.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 
 from lakelog.api.context import TopicContext
-from lakelog.errors import TABLE_LOCKED, Conflict, InvalidRequest, NotFound
+from lakelog.errors import Conflict, InvalidRequest, NotFound
 from lakelog.latest import derived_views
 from lakelog.latest.fresh import read_topic_state
 from lakelog.latest.merge import MergeOptions, StaleMerge, commit_merge, plan_merge, require_no_gap, require_same_log
@@ -14,7 +14,7 @@ from lakelog.metadata.log_rows import open_log
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import Merged
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import suite_loader
@@ -45,21 +45,26 @@ def merge_topic(
             return deferred
     acceptance = None if accept is None else Acceptance.of(context.log, accept, reason)
     options = MergeOptions(max_records, rebuild, expected_version, None if acceptance is None else acceptance.span)
-    for attempt in attempts(context.name, reason="commit conflict with another merge"):
+    attempts = Attempts(
+        context.name,
+        "the merge failed",
+        "Nothing was changed. Retry later.",
+        reason="commit conflict with another merge",
+    )
+    while attempts.start_next():
         end = context.prepare_write(pin=True)
         log = context.log
         gate = _create_gate(log, acceptance, now=context.clock())
 
         try:
-            plan = plan_merge(log, options, now=context.clock(), known=end, from_rows=attempt > 0)
+            plan = plan_merge(log, options, now=context.clock(), known=end, from_rows=attempts.is_retry)
             if gate is not None and plan.winners is not None:
                 gate.admit(plan.winners)
             merged = commit_merge(log, plan)
         except StaleMerge:
             continue
         except Conflict as error:
-            if attempt == MAX_ATTEMPTS - 1 or error.name == TABLE_LOCKED:
-                raise
+            attempts.retry_after(error)
             continue
         except NotFound:
             # Raises TopicNotFound if the topic was deleted during the merge.
@@ -82,9 +87,6 @@ def merge_topic(
             return merged
         with commit_cache.read_afresh():
             return take.snapshot_if_due(log, merged, end, now=context.clock())
-    raise Conflict(
-        f"{context.name}: the merge failed after {MAX_ATTEMPTS} commit conflicts. Nothing was changed. Retry later."
-    )
 
 
 def _defer_merge(context: TopicContext) -> Merged | None:

@@ -21,7 +21,7 @@ from lakelog.log.native_view import LogView
 from lakelog.model.delta_types import DeltaType
 from lakelog.model.mirroring import require_mirror_source
 from lakelog.model.results import Appended
-from lakelog.model.retry import attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality.suite_loader import load_gate_suite
 from lakelog.storage import commit_file, table_properties
@@ -83,7 +83,8 @@ class NativeWriter:
         # Stage outside the table lock, so that other writers get their turn.
         records = collect_input(log, source)
         batch = stage_input(log, records, now, listed=options.problems)
-        for attempt in attempts(log.table, bronze.ATTEMPTS):
+        attempts = Attempts(log.table, "the append failed", "Nothing was written. Retry later.", limit=bronze.ATTEMPTS)
+        while attempts.start_next():
             with table_lock(None, log.table), self.current_view() as view:
                 if is_local and not is_locked(log.table):
                     raise build_needs_spark_error("Appending on a file system without locks", log.root)
@@ -101,12 +102,8 @@ class NativeWriter:
                 if file:
                     shares = {at: replace(one, files=((file, one.records),)) for at, one in batch.shares.items()}
                     batch = replace(batch, shares=shares)
-                if result := _commit(view, batch, options, attempt, now):
+                if result := _commit(view, batch, options, attempts.retries, now):
                     return result
-        raise Conflict(
-            f"{log.table}: the append failed after {bronze.ATTEMPTS} commit conflicts. Nothing was written."
-            " Retry later."
-        )
 
 
 def _admit(

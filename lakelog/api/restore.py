@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from lakelog.api.consumers import read_active_offsets
 from lakelog.api.context import TopicContext
-from lakelog.errors import Conflict, Damaged
+from lakelog.errors import Damaged
 from lakelog.log.state import require_writable
 from lakelog.metadata.commit_metadata import FULL_HISTORY_LIMIT, filter_since_repair, find_external_changes
 from lakelog.metadata.log_rows import open_log
@@ -15,7 +15,7 @@ from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import LogEnd, read_log_end, scan_log_end
 from lakelog.model.log_state import RESTORE
 from lakelog.model.results import Restored
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts
 from lakelog.snapshots import epochs, plan, restore, take
 from lakelog.snapshots.time_travel import Point
 
@@ -24,7 +24,8 @@ LOGGER = logging.getLogger("lakelog")
 
 def restore_topic(context: TopicContext, to: Point, *, log: str, dry_run: bool, unless_there: bool) -> Restored:
     """Restore the latest table to a snapshot, version or time."""
-    for _ in attempts(context.name):
+    attempts = Attempts(context.name, "could not start the restore", "Nothing was changed. Try again later.")
+    while attempts.start_next():
         end, damaged = _prepare_restore(context, log, dry_run=dry_run)
         target = plan.resolve_target(context.log, to)
         cuts = {} if log == plan.KEEP else plan.plan_truncations(context.log, target, end, damaged=damaged)
@@ -46,10 +47,6 @@ def restore_topic(context: TopicContext, to: Point, *, log: str, dry_run: bool, 
                 _snapshot_restored_state(context)
             LOGGER.info("%s: restored to %s, log %s", context.name, report.to, log)
             return replace(report, epoch=intent.arguments["epoch"] or report.epoch)
-    raise Conflict(
-        f"{context.name}: could not start the restore after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
-        " Try again later."
-    )
 
 
 def _snapshot_restored_state(context: TopicContext) -> None:

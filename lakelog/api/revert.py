@@ -10,7 +10,7 @@ from typing import Any
 
 from lakelog.api.consumers import read_active_offsets
 from lakelog.api.context import TopicContext
-from lakelog.errors import Conflict, InvalidRequest
+from lakelog.errors import InvalidRequest
 from lakelog.latest.fresh import TopicState, read_topic_state
 from lakelog.log.loads import Appends
 from lakelog.log.state import require_writable
@@ -21,7 +21,7 @@ from lakelog.metadata import snapshot_registry
 from lakelog.metadata.progress import open_silver
 from lakelog.model.loads import Load, Reverted
 from lakelog.model.results import Appended
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.snapshot_id import is_on_epoch_history
 from lakelog.model.text import format_count
 
@@ -34,7 +34,8 @@ def revert_loads(context: TopicContext, loads: Sequence[Any], *, dry_run: bool) 
         raise InvalidRequest(f"dry_run must be True or False, got {dry_run!r}. Nothing was changed.")
     names = _parse_names(loads)
     choice = None
-    for _ in attempts(context.name):
+    attempts = Attempts(context.name, "could not start the revert", "Nothing was changed. Try again later.")
+    while attempts.start_next():
         known = context.prepare_operation(dry_run=dry_run)
         log = context.log
         require_writable(log, known)
@@ -63,10 +64,6 @@ def revert_loads(context: TopicContext, loads: Sequence[Any], *, dry_run: bool) 
             message = "%s: later partial updates or dumps relied on the load for %s. See Reverted.derived_keys."
             LOGGER.warning(message, log.name, format_count(result.derived, "key"))
         return replace(result, source=steps.format_source(intent))
-    raise Conflict(
-        f"{context.name}: could not start the revert after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
-        " Try again later."
-    )
 
 
 def _parse_names(loads: Sequence[Any]) -> list[str]:

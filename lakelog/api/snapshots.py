@@ -17,7 +17,7 @@ from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model import positions
 from lakelog.model.log_state import ERASE
 from lakelog.model.results import Maintained, Snapshot, SnapshotDeleted
-from lakelog.model.retry import attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.snapshot_id import find_expired
 from lakelog.snapshots import take, time_travel
 from lakelog.snapshots.time_travel import Point
@@ -34,12 +34,14 @@ def take_snapshot(
         context.prepare_write()  # Reloads context.log if the topic was recreated.
         entries = snapshot_registry.read_entries(context.spark, context.root, context.uuid)
         take.require_name_available(context.log, name, entries, context.prepare_write)
-    for attempt in attempts(context.name):
+    exhausted = Conflict(f"{context.name}: concurrent merges prevented the snapshot. Nothing was created. Try again.")
+    attempts = Attempts(context.name, error=exhausted)
+    while attempts.start_next():
         if at is None:
             if merge_topic(context).version is not None:
                 entries = None  # The merge may have taken a snapshot itself.
             end = context.prepare_write()
-            state = read_progress(context.log, from_rows=attempt > 0)
+            state = read_progress(context.log, from_rows=attempts.is_retry)
             version = state.version
         else:
             end = context.prepare_write()
@@ -55,8 +57,6 @@ def take_snapshot(
                 )
         if version is not None and state.uuid == context.log.uuid:
             break
-    else:
-        raise Conflict(f"{context.name}: concurrent merges prevented the snapshot. Nothing was created. Try again.")
     earlier = at is not None
     result = take.take_snapshot(
         context.log,

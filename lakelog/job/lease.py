@@ -23,11 +23,11 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api.lake import Lake
 from lakelog.api.lake_table import RUNS_SCHEMA
-from lakelog.errors import TABLE_LOCKED, Conflict
+from lakelog.errors import Conflict
 from lakelog.job import runs
 from lakelog.job.holder import LeaseHolder
 from lakelog.model.records import as_datetime
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import MAX_ATTEMPTS, Attempts, raise_if_locked
 from lakelog.model.text import choose_hint
 from lakelog.storage import frames, tables
 from lakelog.storage.deltars.table import Table
@@ -142,7 +142,12 @@ def acquire_free(lake: Lake, run_ids: Mapping[str, str], *, lease_ms: int = LEAS
     """
     spark, ref, names = get_session(lake), runs.get_runs_table(lake.root), ", ".join(run_ids)
     offered: dict[str, Lease] = {}
-    for _ in attempts(names):
+    exhausted = Conflict(
+        f"{names}: could not acquire the run lease after {MAX_ATTEMPTS} commit conflicts on {ref}. No step was run."
+        " Retry later."
+    )
+    attempts = Attempts(names, error=exhausted)
+    while attempts.start_next():
         with table_lock(None, ref) if spark is None else contextlib.nullcontext():
             table = open_table(spark, ref)
             latest = read_latest(table, run_ids, recent_ms=lake.clock() - RECENT_MS)
@@ -161,10 +166,6 @@ def acquire_free(lake: Lake, run_ids: Mapping[str, str], *, lease_ms: int = LEAS
                     )
             if not free or _try_insert(spark, table, [offered[topic] for topic in free]):
                 return leases | {topic: offered[topic] for topic in free}
-    raise Conflict(
-        f"{names}: could not acquire the run lease after {MAX_ATTEMPTS} commit conflicts on {ref}. No step was run."
-        " Retry later."
-    )
 
 
 def _try_insert(spark: SparkSession | None, table: TableReader, leases: Sequence[Lease]) -> bool:
@@ -182,8 +183,7 @@ def _try_insert(spark: SparkSession | None, table: TableReader, leases: Sequence
             clauses="WHEN NOT MATCHED THEN INSERT *",
         )
     except Conflict as error:
-        if error.name == TABLE_LOCKED:
-            raise
+        raise_if_locked(error)
         return False
     if not is_inserted or len(leases) == 1:
         return is_inserted
@@ -213,8 +213,7 @@ def renew_if_due(lake: Lake, lease: Lease, *, lease_ms: int = LEASE_MS) -> Lease
     try:
         runs.append(spark, table, [renewed.row()])
     except Conflict as error:
-        if error.name == TABLE_LOCKED:
-            raise
+        raise_if_locked(error)
         # Leases are advisory, so retry at the next check.
         LOGGER.warning("%s: could not renew lease %d because of a commit conflict", lease.topic, lease.number)
         return lease

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, NotFound
+from lakelog.errors import Conflict, Damaged, NotFound
 from lakelog.latest import layout, silver
 from lakelog.latest.compare import compare
 from lakelog.latest.fold import rank_range
@@ -21,6 +21,7 @@ from lakelog.metadata.control_rows import (
 )
 from lakelog.metadata.progress import LogPosition, Progress
 from lakelog.model.ordering import OrderingRule
+from lakelog.model.retry import raise_if_locked
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import table_properties, tables
@@ -203,8 +204,7 @@ def _commit_table(
             user_metadata=after.to_commit_metadata(),
         )
     except Conflict as error:
-        if error.name == TABLE_LOCKED:
-            raise
+        raise_if_locked(error)
         if not replace:
             # The other writer occupies the path before its table becomes visible.
             table_properties.wait_for(log.spark, log.silver, IDENTITY)

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import TABLE_LOCKED, Conflict
+from lakelog.errors import Conflict
 from lakelog.latest import layout, silver
 from lakelog.latest.compare import CHANGE_COUNTS, ChangeSet, build_duplicate_keys_error, compare
 from lakelog.latest.fold import SINGLE_TASK_MAX_RECORDS, RankedRange, rank_range
@@ -22,6 +22,7 @@ from lakelog.metadata.control_rows import CONTROL_BUCKET, select_fingerprint
 from lakelog.metadata.progress import LogPosition, Progress, build_row_digest_sql
 from lakelog.model.names import TableRef
 from lakelog.model.records import round_offset_down
+from lakelog.model.retry import raise_if_locked
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import tables
@@ -162,8 +163,7 @@ def write_progress(log: TopicLog, before: Progress, after: Progress, *, now: int
             user_metadata=after.to_commit_metadata(),
         )
     except Conflict as error:
-        if error.name == TABLE_LOCKED:
-            raise
+        raise_if_locked(error)
         return False
     except Exception as error:
         if not has_error_marker(error, PROGRESS_MOVED):

@@ -10,7 +10,6 @@ from typing import Any, Protocol
 
 from lakelog.errors import (
     OUTCOME_UNKNOWN,
-    TABLE_LOCKED,
     Conflict,
     ExpectedOffsetMismatch,
     FencedEpoch,
@@ -33,7 +32,7 @@ from lakelog.model.arguments import validate_int, validate_offsets
 from lakelog.model.expected_offsets import ExpectedEnd, combine_conditions, parse_expected_offsets
 from lakelog.model.mirroring import require_mirror_source
 from lakelog.model.results import Appended
-from lakelog.model.retry import attempts
+from lakelog.model.retry import Attempts, raise_if_locked
 from lakelog.model.row_rules import RowRules
 from lakelog.model.segments import OffsetAssignment
 from lakelog.model.topic_log import TopicLog
@@ -296,7 +295,11 @@ def fence_batch(log: TopicLog, batch: str, *, now: int) -> bool:
     Raises:
         Conflict: Every attempt hit a commit conflict.
     """
-    for _ in attempts(log.name, bronze.ATTEMPTS):
+    exhausted = Conflict(
+        f"{log.table}: gave up after {bronze.ATTEMPTS} commit conflicts. Nothing was written. Retry later."
+    )
+    attempts = Attempts(log.name, limit=bronze.ATTEMPTS, error=exhausted)
+    while attempts.start_next():
         end = read_log_end(log)
         row = build_control_frame(log.spark, log.types, [QuarantineMarker.of(batch).void(end.epoch)], now)
         text = build_metadata("void", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
@@ -307,9 +310,7 @@ def fence_batch(log: TopicLog, batch: str, *, now: int) -> bool:
             ):
                 return not tokens.find_marked_batches(log, [batch])
         except Conflict as error:
-            if error.name == TABLE_LOCKED:
-                raise
-    raise Conflict(f"{log.table}: gave up after {bronze.ATTEMPTS} commit conflicts. Nothing was written. Retry later.")
+            raise_if_locked(error)
 
 
 def append_under_lock(

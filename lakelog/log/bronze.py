@@ -32,7 +32,7 @@ from lakelog.model.merge_steps import BatchEnd
 from lakelog.model.mirroring import assign_batch_offsets, require_mirror_source
 from lakelog.model.names import TableRef, format_sql_list
 from lakelog.model.records import Types, build_lookup, build_timestamp, build_zero
-from lakelog.model.retry import attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.segments import OffsetAssignment, PartitionBatch, Tail
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
@@ -167,8 +167,9 @@ def append(
     """
     touched = conditions.list_guarded_partitions(batch.shares)
     epoch, current = captured.epoch, captured
-    for attempt in attempts(log.table, ATTEMPTS):
-        if attempt:
+    attempts = Attempts(log.table, "the append failed", "Nothing was written. Retry later.", limit=ATTEMPTS)
+    while attempts.start_next():
+        if attempts.is_retry:
             if conditions.token is not None:
                 original_result = conditions.token.remembered(log, now)
                 if original_result is not None:
@@ -188,7 +189,7 @@ def append(
         require_mirror_source(log.table, {index: current.tails[index] for index in touched}, conditions.mirrored)
         ends = {index: current.tails[index].end for index in touched}
         check_expected_offsets(log, batch, conditions.expectations, ends, per_key=conditions.per_key)
-        plan = plan_append(log, current, batch.shares, conditions, batch_id=batch_id, attempt=attempt)
+        plan = plan_append(log, current, batch.shares, conditions, batch_id=batch_id, attempt=attempts.retries)
         assignments, metadata = plan.assignments, plan.metadata
         rows, count = _build_rows(log, batch, plan, epoch, batch_id, now, conditions)
         tails = {index: current.tails[index] for index in touched}
@@ -205,9 +206,6 @@ def append(
                 raise
         if version is not None:
             return version, assignments, _compute_log_end(log, version, batch_id, current, plan, now)
-    raise Conflict(
-        f"{log.table}: the append failed after {ATTEMPTS} commit conflicts. Nothing was written. Retry later."
-    )
 
 
 def _compute_log_end(

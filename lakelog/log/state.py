@@ -6,7 +6,7 @@ import uuid
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from lakelog.errors import TABLE_LOCKED, Conflict, InvalidConfig, LogIncomplete
+from lakelog.errors import Conflict, InvalidConfig, LogIncomplete
 from lakelog.log import guard
 from lakelog.metadata import inspection
 from lakelog.metadata.commit_metadata import build_metadata
@@ -14,7 +14,7 @@ from lakelog.metadata.log_rows import STATE_SEGMENT, build_control_frame
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.hints import verify_hint
 from lakelog.model.log_state import Intent, PartitionState
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts, raise_if_locked
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import table_properties, tables
@@ -76,8 +76,7 @@ def change_state(
             log, frame, tails, None, now=now, count=len(rows), user_metadata=metadata, of_state=of_state
         )
     except Conflict as error:
-        if error.name == TABLE_LOCKED:
-            raise
+        raise_if_locked(error)
         return None
 
 
@@ -135,14 +134,13 @@ def complete_intent(log: TopicLog, intent: Intent, *, now: int, known: LogEnd | 
     Raises:
         Conflict: Every attempt hit a commit conflict.
     """
-    for _ in attempts(log.name):
+    attempts = Attempts(
+        log.name, f"{intent.operation} finished, but could not be marked complete", "The next write will complete it."
+    )
+    while attempts.start_next():
         end = read_log_end(log, known=known)
         if end.intent is None or end.intent.id != intent.id:
             return
         states = {index: tail.state.next(uuid.uuid4().hex, intent=None) for index, tail in end.tails.items()}
         if change_state(log, end, states, "done", now=now):
             return
-    raise Conflict(
-        f"{log.name}: {intent.operation} finished, but could not be marked complete after {MAX_ATTEMPTS}"
-        " commit conflicts. The next write will complete it."
-    )

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import TABLE_LOCKED, Conflict
+from lakelog.errors import Conflict
 from lakelog.log import withdrawn
 from lakelog.log.guard import STATE_MOVED, build_state_assertion, build_state_guard
 from lakelog.log.state import build_state_metadata, build_state_row
@@ -16,6 +16,7 @@ from lakelog.metadata.log_rows import build_control_frame, build_segment_filter,
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.log_state import PartitionState
 from lakelog.model.names import format_sql_list, quote_identifier
+from lakelog.model.retry import raise_if_locked
 from lakelog.model.segments import Tail
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, tables
@@ -158,8 +159,7 @@ def _delete_and_insert(
         )
         return tables.merge(guarded, log.table, on=on, clauses=clauses, user_metadata=user_metadata) is not None
     except Conflict as error:
-        if error.name == TABLE_LOCKED:
-            raise
+        raise_if_locked(error)
         return False
     finally:
         log.spark.catalog.dropTempView(view)

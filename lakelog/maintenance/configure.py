@@ -9,7 +9,7 @@ import uuid
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import Conflict, Damaged, InvalidConfig
+from lakelog.errors import Damaged, InvalidConfig
 from lakelog.latest import derived_views, evolution, views
 from lakelog.log import state
 from lakelog.metadata.progress import read_progress
@@ -19,7 +19,7 @@ from lakelog.model.config import RULE_SETTINGS
 from lakelog.model.log_state import CONFIGURE, Intent
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, list_flat_columns, make_nullable
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import plan_type_changes
 from lakelog.snapshots import retention
@@ -99,7 +99,8 @@ def widen(log: TopicLog, value: DataType, *, now: int) -> None:
     from pyspark.sql.types import StructType
 
     arguments = {"value": StructType().add("value", value).jsonValue()}
-    for _ in attempts(log.name):
+    attempts = Attempts(log.name, "gave up", "Nothing was changed. Retry later.")
+    while attempts.start_next():
         end = read_log_end(log)
         state.require_writable(log, end)
         # Recheck after a concurrent type change. Types change only under an intent, so this is valid for ``end``.
@@ -108,7 +109,6 @@ def widen(log: TopicLog, value: DataType, *, now: int) -> None:
         states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
         if state.change_state(log, end, states, "intent", now=now):
             return complete_type_change(log, read_log_end(log), intent, now=now)
-    raise Conflict(f"{log.name}: gave up after {MAX_ATTEMPTS} commit conflicts. Nothing was changed. Retry later.")
 
 
 def complete_type_change(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:

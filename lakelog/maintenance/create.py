@@ -12,7 +12,7 @@ import uuid
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, InvalidRequest, NotFound
+from lakelog.errors import Conflict, Damaged, InvalidRequest, NotFound
 from lakelog.latest import derived_views, evolution, rebuild, views
 from lakelog.log import bronze
 from lakelog.metadata.progress import ROLLBACK_SEARCH_LIMIT, LogPosition, read_stored_progress
@@ -20,7 +20,7 @@ from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.hints import repair_hint
 from lakelog.model.names import TableRef
 from lakelog.model.records import Types
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import MAX_ATTEMPTS, Attempts, raise_if_locked
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import target
@@ -137,7 +137,12 @@ def recover_latest_table(log: TopicLog, *, now: int) -> bool:
     Raises:
         Conflict: every attempt hit a commit conflict.
     """
-    for _ in attempts(log.name, reason="checking the recovery of the latest table"):
+    exhausted = Conflict(
+        f"{log.silver}: could not recover the latest table of {log.name} after {MAX_ATTEMPTS} commit conflicts."
+        " Try again."
+    )
+    attempts = Attempts(log.name, reason="checking the recovery of the latest table", error=exhausted)
+    while attempts.start_next():
         properties = table_properties.read(log.spark, log.silver)
         if properties is None or properties.get(IDENTITY) == log.uuid:
             return properties is not None
@@ -152,12 +157,7 @@ def recover_latest_table(log: TopicLog, *, now: int) -> bool:
         except NotFound:
             return False
         except Conflict as error:
-            if error.name == TABLE_LOCKED:
-                raise
-    raise Conflict(
-        f"{log.silver}: could not recover the latest table of {log.name} after {MAX_ATTEMPTS} commit conflicts."
-        " Try again."
-    )
+            raise_if_locked(error)
 
 
 def _find_own_version(log: TopicLog) -> tuple[int, int | None]:

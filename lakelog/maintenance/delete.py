@@ -16,7 +16,7 @@ from lakelog.metadata import snapshot_registry
 from lakelog.metadata.tail import scan_log_end
 from lakelog.model.log_state import DELETE, Intent
 from lakelog.model.names import TableRef
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import target
 from lakelog.storage import table_properties, tables
@@ -37,7 +37,8 @@ def begin(log: TopicLog, *, now: int) -> None:
     Raises:
         Conflict: every attempt hit a commit conflict. Nothing was deleted.
     """
-    for _ in attempts(log.name):
+    attempts = Attempts(log.name, "could not start the deletion", "Nothing was deleted. Try again later.")
+    while attempts.start_next():
         try:
             end = scan_log_end(log)
             if end.format < table_properties.FORMAT_VERSION or (
@@ -52,10 +53,6 @@ def begin(log: TopicLog, *, now: int) -> None:
             raise
         except LakelogError:
             return
-    raise Conflict(
-        f"{log.name}: could not start the deletion after {MAX_ATTEMPTS} commit conflicts. Nothing was deleted."
-        " Try again later."
-    )
 
 
 def list_tables(spark: SparkSession, root: str, name: str) -> list[TableRef]:

@@ -25,7 +25,7 @@ from lakelog.metadata.tail import LogEnd, check_latest_commit, read_log_end, sca
 from lakelog.model.hints import repair_hint
 from lakelog.model.log_state import REPAIR, RESTORE, Intent, PartitionState
 from lakelog.model.results import Repaired
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import epochs, restore
@@ -48,7 +48,8 @@ def start_new_epoch(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaire
         Damaged: the log contains records from an external writer.
         Conflict: every attempt hit a commit conflict.
     """
-    for _ in attempts(log.name):
+    attempts = Attempts(log.name, "could not start the repair", "Nothing was changed. Try again later.")
+    while attempts.start_next():
         try:
             read_log_end(log)
             return None
@@ -71,10 +72,6 @@ def start_new_epoch(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaire
             actions += notes
             messages = [damage, *(problem.message for problem in problems)]
             return Repaired(log.name, messages, actions, epoch, end.ends(), records, None)
-    raise Conflict(
-        f"{log.name}: could not start the repair after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
-        " Try again later."
-    )
 
 
 def repair(
@@ -101,7 +98,8 @@ def repair(
         return _combine_results(begun, _repair_silver(log, snapshots, now=now))
     _reject_external_records(log, problems)
     all_problems = [*changed, *([unfinished] if unfinished else [])]
-    for _ in attempts(log.name):
+    attempts = Attempts(log.name, "could not start the repair", "Nothing was changed. Try again later.")
+    while attempts.start_next():
         end = scan_log_end(log)
         if end.intent is not None and not (unfinished is not None and end.intent.operation == RESTORE):
             # Replacing its intent would abandon the operation, while its process would conclude that it had finished.
@@ -132,10 +130,6 @@ def repair(
             return _combine_results(
                 begun, Repaired(log.name, all_problems, actions, epoch, end.ends(), records, version)
             )
-    raise Conflict(
-        f"{log.name}: could not start the repair after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
-        " Try again later."
-    )
 
 
 def preview(log: TopicLog, snapshots: Snapshots) -> Repaired:
@@ -241,7 +235,12 @@ def _describe_log_changes(epoch: int | None, states: Mapping[int, PartitionState
 
 def finish(log: TopicLog, intent: Intent, *, now: int) -> int | None:
     """Finish a repair, if still pending, by rebuilding silver in the new epoch. Return silver's version."""
-    for _ in attempts(log.name):
+    exhausted = Conflict(
+        f"{log.name}: could not rebuild the latest table after {MAX_ATTEMPTS} conflicts with merges."
+        " Try again; the next write will resume the repair."
+    )
+    attempts = Attempts(log.name, error=exhausted)
+    while attempts.start_next():
         known = rebuild.read_rebuild_baseline(log)
         end = read_log_end(log, pin=True)
         if end.intent is None or end.intent.id != intent.id:
@@ -258,10 +257,6 @@ def finish(log: TopicLog, intent: Intent, *, now: int) -> int | None:
         if version is not None:
             state.complete_intent(log, intent, now=now)
             return version
-    raise Conflict(
-        f"{log.name}: could not rebuild the latest table after {MAX_ATTEMPTS} conflicts with merges."
-        " Try again; the next write will resume the repair."
-    )
 
 
 def _choose_base_snapshot(
@@ -324,7 +319,8 @@ def _detect_manual_changes(log: TopicLog, *, with_silver: bool) -> list[str]:
 
 def _repair_silver(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired:
     """Rebuild silver if it does not match the log, which is known to be intact."""
-    for _ in attempts(log.name):
+    attempts = Attempts(log.name, "could not rebuild the latest table", "Try again.")
+    while attempts.start_next():
         known = rebuild.read_rebuild_baseline(log)
         end = read_log_end(log, pin=True)
         state.require_writable(log, end)
@@ -351,7 +347,6 @@ def _repair_silver(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired
         )
         if version is not None:
             return Repaired(log.name, problems, actions, end.epoch, step.ends, step.total("records"), version)
-    raise Conflict(f"{log.name}: could not rebuild the latest table after {MAX_ATTEMPTS} commit conflicts. Try again.")
 
 
 def _check_silver(log: TopicLog, end: LogEnd, snapshots: Snapshots) -> tuple[list[str], bool]:

@@ -9,7 +9,7 @@ import contextlib
 import uuid
 from collections.abc import Mapping, Sequence
 
-from lakelog.errors import Conflict, Damaged, LogIncomplete, NotFound, Refused
+from lakelog.errors import Damaged, LogIncomplete, NotFound, Refused
 from lakelog.latest import merge
 from lakelog.metadata import inspection
 from lakelog.metadata.progress import read_progress
@@ -18,7 +18,7 @@ from lakelog.model import positions
 from lakelog.model.log_state import RESTORE, Intent
 from lakelog.model.positions import SnapshotPosition
 from lakelog.model.results import Merged
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import plan, restore
@@ -80,16 +80,13 @@ def build_intent(base: RestoreTarget) -> Intent:
 def restore_and_replay(log: TopicLog, intent: Intent, *, now: int) -> tuple[Merged, int | None]:
     """Restore the snapshot and merge the log after it. Return the merge result and silver's version."""
     restore.finish(log, read_log_end(log), intent, now=now)
-    for attempt in attempts(log.name):
+    attempts = Attempts(log.name, "the snapshot was restored, but the log could not be replayed", "Merge again.")
+    while attempts.start_next():
         with contextlib.suppress(merge.StaleMerge):
-            planned = merge.plan_merge(log, merge.MergeOptions(), now=now, known=None, from_rows=attempt > 0)
+            planned = merge.plan_merge(log, merge.MergeOptions(), now=now, known=None, from_rows=attempts.is_retry)
             merged = merge.commit_merge(log, planned)
             version = merged.version if merged.version is not None else read_progress(log).version
             return merged, version
-    raise Conflict(
-        f"{log.name}: the snapshot was restored, but the log could not be replayed after {MAX_ATTEMPTS}"
-        " commit conflicts. Merge again."
-    )
 
 
 def describe(base: RestoreTarget, ends: Mapping[int, int]) -> str:

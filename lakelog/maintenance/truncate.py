@@ -21,7 +21,7 @@ from lakelog.model.hints import verify_hint
 from lakelog.model.log_state import TRUNCATE, Intent, PartitionState
 from lakelog.model.positions import SnapshotPosition
 from lakelog.model.results import Truncated
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
@@ -128,7 +128,8 @@ def truncate(
     Cost: scans the offsets below the new start and writes two small files per partition. Entire segments are dropped
     without being read; only files that span the new start are rewritten.
     """
-    for _ in attempts(log.name):
+    attempts = Attempts(log.name, "could not start the truncation", "Nothing was changed. Try again later.")
+    while attempts.start_next():
         end = read_log_end(log, pin=True)
         if not dry_run:
             state.require_writable(log, end)
@@ -148,10 +149,6 @@ def truncate(
         if state.change_state(log, end, states, "intent", now=now):
             finish(log, read_log_end(log, pin=True), intent, now=now)
             return replace(planned, dry_run=False)
-    raise Conflict(
-        f"{log.name}: could not start the truncation after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
-        " Try again later."
-    )
 
 
 def _require_consistent(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, dependents: LogDependents) -> None:
@@ -305,8 +302,13 @@ def remove_below(log: TopicLog, end: LogEnd, identity: str) -> int:
     Raises:
         Conflict: every attempt hit a commit conflict.
     """
-    for attempt in attempts(log.name):
-        if attempt:
+    attempts = Attempts(
+        log.name,
+        "the log start has moved, but the records below it could not be removed",
+        "The next write will remove them.",
+    )
+    while attempts.start_next():
+        if attempts.is_retry:
             end = read_log_end(log, pin=True)
         starts = end.starts()
         parts = _find_segments_below(log, end, starts)
@@ -331,10 +333,6 @@ def remove_below(log: TopicLog, end: LogEnd, identity: str) -> int:
                 ) from error
             continue
         return sum(part.records for part in parts)
-    raise Conflict(
-        f"{log.name}: the log start has moved, but the records below it could not be removed after {MAX_ATTEMPTS}"
-        " commit conflicts. The next write will remove them."
-    )
 
 
 def _build_remainder_condition(end: LogEnd, partitions: Sequence[int]) -> str:

@@ -10,12 +10,11 @@ import dataclasses
 import json
 import uuid
 
-from lakelog.errors import Conflict
 from lakelog.latest import derived_views, upsert, views
 from lakelog.log import bronze, state
 from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import table_properties
 from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION
@@ -55,7 +54,8 @@ def _read_format(log: TopicLog, *, silver_too: bool) -> int:
 
 def _write_state_rows(log: TopicLog, *, now: int) -> bool:
     """Write a state row for every partition that has none. Return whether any was written."""
-    for _ in attempts(log.name):
+    attempts = Attempts(log.name, "could not upgrade the log", "Nothing was changed. Try again later.")
+    while attempts.start_next():
         end = read_log_end(log)
         old = {index: tail.state for index, tail in end.tails.items() if not tail.state.sequence}
         if not old:
@@ -65,15 +65,12 @@ def _write_state_rows(log: TopicLog, *, now: int) -> bool:
             log, end, {index: previous.next(identity) for index, previous in old.items()}, "upgrade", now=now
         ):
             return True
-    raise Conflict(
-        f"{log.name}: could not upgrade the log after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
-        " Try again later."
-    )
 
 
 def _record_merged_batches(log: TopicLog, *, now: int) -> None:
     """Record the last merged append of each partition in silver's control rows."""
-    for _ in attempts(log.name):
+    attempts = Attempts(log.name, "could not upgrade the latest table", "Try again later.")
+    while attempts.start_next():
         before = read_progress(log, from_rows=True)
         end = read_log_end(log, pin=True)
         merged = {index: offset - 1 for index, offset in before.next.items() if offset > 0}
@@ -86,6 +83,3 @@ def _record_merged_batches(log: TopicLog, *, now: int) -> None:
         }
         if upsert.write_progress(log, before, Progress(marks, external=before.external), now=now):
             return
-    raise Conflict(
-        f"{log.name}: could not upgrade the latest table after {MAX_ATTEMPTS} commit conflicts. Try again later."
-    )

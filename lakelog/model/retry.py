@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from random import SystemRandom
 from time import sleep
-from typing import TypeVar
+from typing import Literal, TypeVar
 
 from lakelog.errors import TABLE_LOCKED, Conflict
 
@@ -19,38 +19,90 @@ MAX_DELAY = 4.0
 LOGGER = logging.getLogger("lakelog")
 
 
-def attempts(subject: object, limit: int = MAX_ATTEMPTS, *, reason: str = "commit conflict") -> Iterator[int]:
-    """Yield attempt numbers from 0, logging a warning and sleeping before each retry.
+class Attempts:
+    """The attempts of one operation. Loop with ``while attempts.start_next():``, and leave the loop on success.
 
-    Leave the loop on success, and raise after it. Read table state at the start of an attempt, so that it does not go
-    stale during the delay. Each warning's log record has a ``retry_attempt`` attribute, which run reports look for.
+    Read table state at the start of an attempt, so that it does not go stale during the delay before it.
 
     Args:
-        subject: The topic or table to name in the warning.
+        subject: The topic or table to name in messages.
+        failure: What failed if no attempt succeeds, such as "could not roll the log".
+        outcome: The rest of that message: whether anything was written, and what to do.
         limit: The number of attempts, including the first.
-        reason: Why the previous attempt failed.
+        reason: Why an attempt fails, for the warning before the next one.
+        error: An error to raise instead of the one built from ``failure`` and ``outcome``.
     """
-    max_delay = INITIAL_DELAY
-    for attempt in range(limit):
-        if attempt:
-            number = attempt + 1
-            LOGGER.warning("%s: %s; attempt %d of %d", subject, reason, number, limit, extra={"retry_attempt": number})
+
+    def __init__(
+        self,
+        subject: object,
+        failure: str = "gave up",
+        outcome: str = "Retry later.",
+        *,
+        limit: int = MAX_ATTEMPTS,
+        reason: str = "commit conflict",
+        error: Conflict | None = None,
+    ) -> None:
+        self._subject = subject
+        self._limit = limit
+        self._reason = reason
+        self._exhausted = error or Conflict(f"{subject}: {failure} after {limit} commit conflicts. {outcome}")
+        self._last_error: Exception | None = None
+        self._started = 0
+        self._max_delay = INITIAL_DELAY
+
+    @property
+    def retries(self) -> int:
+        """The number of attempts before the current one."""
+        return self._started - 1
+
+    @property
+    def is_retry(self) -> bool:
+        """Whether the current attempt follows one that failed."""
+        return self.retries > 0
+
+    def start_next(self) -> Literal[True]:
+        """Start an attempt. Before a retry, log a warning and sleep.
+
+        Raises:
+            Conflict: No attempt is left. If the last one ended with `retry_after`, its error is raised instead.
+        """
+        if self._started >= self._limit:
+            raise self._last_error or self._exhausted
+        self._started += 1
+        self._last_error = None
+        if self.is_retry:
+            # Run reports look for the ``retry_attempt`` attribute.
+            extra = {"retry_attempt": self._started}
+            LOGGER.warning(
+                "%s: %s; attempt %d of %d", self._subject, self._reason, self._started, self._limit, extra=extra
+            )
             # Writers that seed the global generator identically must still get different delays.
-            sleep(SystemRandom().uniform(0, max_delay))
-            max_delay = min(2 * max_delay, MAX_DELAY)
-        yield attempt
+            sleep(SystemRandom().uniform(0, self._max_delay))
+            self._max_delay = min(2 * self._max_delay, MAX_DELAY)
+        return True
+
+    def retry_after(self, error: Exception) -> None:
+        """Note why the current attempt failed. The error is raised if it is a lock timeout or no attempt is left."""
+        raise_if_locked(error)
+        self._last_error = error
+
+
+def raise_if_locked(error: Exception) -> None:
+    """Raise an error again if it is a timeout of the table lock, because a retry would repeat the wait."""
+    if isinstance(error, Conflict) and error.name == TABLE_LOCKED:
+        raise error
 
 
 def retry_on_conflict(subject: object, write: Callable[[], T], limit: int = MAX_ATTEMPTS) -> T:
     """Call ``write`` until it raises no `Conflict`, and return its result.
 
     Raises:
-        Conflict: The last attempt failed, or the table lock timed out. Retrying a timeout would repeat the wait.
+        Conflict: The last attempt failed, or the table lock timed out.
     """
-    for attempt in attempts(subject, limit):
+    attempts = Attempts(subject, limit=limit)
+    while attempts.start_next():
         try:
             return write()
         except Conflict as error:
-            if error.name == TABLE_LOCKED or attempt == limit - 1:
-                raise
-    raise ValueError(f"limit must be at least 1, got {limit}")
+            attempts.retry_after(error)

@@ -14,12 +14,12 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, NotFound, Refused
+from lakelog.errors import Conflict, Damaged, NotFound, Refused
 from lakelog.latest import erased
 from lakelog.latest.erased import Erasure
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.results import Published
-from lakelog.model.retry import MAX_ATTEMPTS, attempts, retry_on_conflict
+from lakelog.model.retry import Attempts, raise_if_locked, retry_on_conflict
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
@@ -71,7 +71,13 @@ def publish(
         target.require_separate(log.spark, log.root, log.name, log.config.text(target.SETTING))
     result, stale = None, overwrite
     with table_lock(log.spark, table, creating=True):
-        for _ in attempts(log.name, reason="the published table changed during the publish"):
+        attempts = Attempts(
+            log.name,
+            f"could not publish to {table}",
+            "Try again later.",
+            reason="the published table changed during the publish",
+        )
+        while attempts.start_next():
             state = read_state(log, table) or _create(log, table)
             pending = find_pending(log, replace(state, diverged=True) if stale else state, version)
             if pending is None:
@@ -84,15 +90,13 @@ def publish(
                 with translate_rejections(log, table):
                     after, written = write.commit(predecessor, force=overwrite)
             except Conflict as error:
-                if error.name == TABLE_LOCKED:
-                    raise
+                raise_if_locked(error)
                 continue
             result = written if result is None else _add(result, written)
             # An erasure that began meanwhile may have looked for its key before this commit wrote it.
             stale = erased.read_erasures(log.spark, log.root, log.uuid) != write.erasures
             if not (stale or after.diverged):
                 return result
-    raise Conflict(f"{log.name}: could not publish to {table} after {MAX_ATTEMPTS} commit conflicts. Try again later.")
 
 
 def claim(log: TopicLog, table: TableRef) -> int:

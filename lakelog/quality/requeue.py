@@ -28,7 +28,7 @@ from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model import derived
 from lakelog.model.records import list_flat_columns
 from lakelog.model.results import Appended
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
@@ -324,7 +324,8 @@ def _append_claimed(
 
     ``overwritten`` is filled with the affected keys before the append, which may raise after it has committed.
     """
-    for attempt in attempts(log.name, reason="the log changed during the requeue"):
+    attempts = Attempts(log.name, reason="the log changed during the requeue")
+    while attempts.start_next():
         # Read the log end first. An erasure that finishes later changes the log state, which the append detects.
         end = read_log_end(log, pin=True)
         remaining = erased.exclude_erased(claimed, log.uuid, erased.read_erasures(log.spark, log.root, log.uuid))
@@ -346,6 +347,6 @@ def _append_claimed(
         try:
             return append(records, AppendOptions(token=token, as_of=end))
         except (Conflict, Refused) as error:
-            if error.name not in (LOG_MOVED, FencedEpoch.name) or attempt == MAX_ATTEMPTS - 1:
+            if error.name not in (LOG_MOVED, FencedEpoch.name):
                 raise
-    raise AssertionError
+            attempts.retry_after(error)

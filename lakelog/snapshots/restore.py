@@ -29,7 +29,7 @@ from lakelog.metadata import inspection
 from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.log_state import RESTORE, Intent
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine, requeue
@@ -155,7 +155,10 @@ def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
 def _truncate_log(log: TopicLog, plan: RestorePlan, intent: Intent, known: LogEnd, *, now: int) -> None:
     """Truncate bronze and start the new epoch in a new segment."""
     assert plan.epoch is not None
-    for _ in attempts(log.name):
+    attempts = Attempts(
+        log.name, "restore could not truncate the log", "Try again; the next write will resume the restore."
+    )
+    while attempts.start_next():
         end = read_log_end(log, known=known)
         if end.intent is None or end.intent.id != intent.id or end.epoch >= plan.epoch:
             return
@@ -190,15 +193,17 @@ def _truncate_log(log: TopicLog, plan: RestorePlan, intent: Intent, known: LogEn
                 )
         if truncate_tail(log, end, states, plan.cuts, ends, plan.last, now=now):
             return
-    raise Conflict(
-        f"{log.name}: restore could not truncate the log after {MAX_ATTEMPTS} commit conflicts. Try again; the next"
-        " write will resume the restore."
-    )
 
 
 def _restore_silver(log: TopicLog, plan: RestorePlan, intent: Intent, known: LogEnd, *, now: int) -> LogEnd:
     """Restore and fence silver, keeping the current properties and columns. Return the last log end that was read."""
-    for _ in attempts(log.name, reason="the latest table changed during the restore"):
+    attempts = Attempts(
+        log.name,
+        "could not restore the latest table",
+        "Try again; the next write will resume the restore.",
+        reason="the latest table changed during the restore",
+    )
+    while attempts.start_next():
         # Read silver's version before the intent. If the intent is still open, every write that follows the
         # finished restore has a later version.
         version = _read_silver_version(log)
@@ -236,10 +241,6 @@ def _restore_silver(log: TopicLog, plan: RestorePlan, intent: Intent, known: Log
                 f" latest table were removed: {error} Run {repair} to abandon the restore and rebuild the table.",
                 version=plan.version,
             ) from error
-    raise Conflict(
-        f"{log.name}: could not restore the latest table after {MAX_ATTEMPTS} commit conflicts. Try again; the next"
-        " write will resume the restore."
-    )
 
 
 def _read_silver_version(log: TopicLog) -> int:

@@ -6,7 +6,7 @@ import logging
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.errors import Conflict, LakelogError, Refused
+from lakelog.errors import LakelogError, Refused
 from lakelog.latest.merge import get_end_positions
 from lakelog.metadata import extent, snapshot_registry
 from lakelog.metadata.control_rows import read_last_merge_time
@@ -15,7 +15,7 @@ from lakelog.metadata.snapshot_registry import SnapshotEntry
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Merged, Snapshot
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.snapshot_id import FOREVER, SnapshotId, check_name, compute_expiry, is_due, is_on_epoch_history
 from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import retention, time_travel
@@ -76,8 +76,9 @@ def take_snapshot(
     below = [index for index, start in end.starts().items() if entry.id.ends[index] < start]
     if below:
         return _handle_below_log_start(log, entry, end, below[0])
-    for attempt in attempts(log.name):
-        if attempt or entries is None:
+    attempts = Attempts(log.name, "could not register the snapshot", "Nothing was created. Try again.")
+    while attempts.start_next():
+        if attempts.is_retry or entries is None:
             entries = snapshot_registry.read_entries(log.spark, log.root, log.uuid)
         same_id = [other for other in entries if other.id.text == entry.id.text]
         existing = (
@@ -100,10 +101,6 @@ def take_snapshot(
             older = [other for other in same_id if _is_older(other, entry, earlier=earlier)]
             snapshot_registry.repoint(log.spark, log.root, *[_repoint(other, entry) for other in older])
             return entry.to_result(log.root, created=not same_id or bool(older))
-    raise Conflict(
-        f"{log.name}: could not register the snapshot after {MAX_ATTEMPTS} commit conflicts. Nothing was created."
-        " Try again."
-    )
 
 
 def require_name_available(

@@ -28,7 +28,7 @@ from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.mirroring import MirroredRanges, require_mirror_source
 from lakelog.model.records import build_lookup, build_schema
 from lakelog.model.results import Appended, Taken, TakenBatch
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.spark_functions import F
 from lakelog.sources import kafka_compaction, offsets, secrets
 from lakelog.sources import kafka_reader as kafka
@@ -149,7 +149,8 @@ def _prepare_mirror(
             setting="message.timestamp.type",
         )
     mirrored = MirroredRanges(source.identity, {})
-    for _ in attempts(topic.name):
+    attempts = Attempts(topic.name, "could not start the mirror", "Nothing was written. Retry later.")
+    while attempts.start_next():
         end = topic._context.prepare_write(pin=True)
         if any(tail.state.mirror is not None or tail.batch is not None or tail.end for tail in end.tails.values()):
             require_mirror_source(topic.name, end.tails, mirrored)
@@ -159,10 +160,6 @@ def _prepare_mirror(
         offsets.validate_start_offsets(topic.name, source, starts, ends)
         if _start_mirror(topic, source, end, starts):
             return {index: tail.end for index, tail in sorted(read_log_end(topic.log).tails.items())}
-    raise Conflict(
-        f"{topic.name}: could not start the mirror after {MAX_ATTEMPTS} commit conflicts. Nothing was written."
-        " Retry later."
-    )
 
 
 def _start_mirror(topic: Topic, source: KafkaSource, end: LogEnd, firsts: Mapping[int, int]) -> bool:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api.context import TopicContext
 from lakelog.api.lake_table import LakeTable
 from lakelog.api.native_writer import NativeWriter
-from lakelog.errors import TABLE_LOCKED, LakelogError
+from lakelog.errors import LakelogError
 from lakelog.ingest.columns import list_names
 from lakelog.ingest.inputs.opening import list_paths
 from lakelog.ingest.staging.native import MAX_BYTES, MAX_RECORDS
@@ -16,6 +16,7 @@ from lakelog.log.append import AppendOptions
 from lakelog.log.ledger import SourceToken
 from lakelog.model.records import Types
 from lakelog.model.results import Appended
+from lakelog.model.retry import raise_if_locked
 from lakelog.storage.deltars.stores import connect, describe_store_error, get_key, is_object_store
 from lakelog.storage.deltars.table import read_properties
 from lakelog.storage.local_tables import can_skip_spark
@@ -76,8 +77,7 @@ def append_parquet(topic: Topic, records: Any, token: SourceToken, epoch: int) -
         writer = NativeWriter(TopicContext(None, topic.root, topic.name, topic.clock, defaults))
         return writer.append(rows, AppendOptions(token=token, epoch=epoch), file=path)
     except (LakelogError, OSError, pyarrow.ArrowException) as error:
-        if getattr(error, "name", None) == TABLE_LOCKED:
-            raise
+        raise_if_locked(error)
         # The token makes a second attempt safe, even if the outcome of this one is unknown.
         logging.getLogger("lakelog").debug("%s: appending %s through Spark: %s", topic.name, location, error)
         return None

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import Conflict, NotFound
 from lakelog.model.names import TableRef, quote_identifier, quote_literal, quote_schema
-from lakelog.model.retry import attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.spark_functions import F
 from lakelog.storage import commit_cache, commit_file, errors, table_properties
 from lakelog.storage.catalog import (
@@ -359,13 +359,15 @@ def list_tables(spark: SparkSession, schema: str, prefix: str) -> list[str]:
     """List a schema's permanent tables and views with a prefix (letters, digits and _), sorted. No Spark job."""
     statement = f"SHOW TABLES IN {quote_schema(schema)} LIKE {quote_literal(f'{prefix}*')}"
     with translate_errors(schema):
-        for attempt in attempts(schema, LISTING_ATTEMPTS, reason="incomplete catalog response"):
+        attempts = Attempts(schema, limit=LISTING_ATTEMPTS, reason="incomplete catalog response")
+        while attempts.start_next():
             try:
                 rows = spark.sql(statement).collect()
                 break
             except Exception as error:
-                if attempt == LISTING_ATTEMPTS - 1 or not is_lost_response(error):
+                if not is_lost_response(error):
                     raise
+                attempts.retry_after(error)
     return sorted(row["tableName"] for row in rows if not row["isTemporary"])
 
 

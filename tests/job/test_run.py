@@ -16,7 +16,7 @@ from prometheus_client.utils import floatToGoString
 from lakelog import Conflict, Damaged, InvalidRequest, Lake
 from lakelog.job import report_files, runs
 from lakelog.model.results import Finding, Run, Verdict
-from lakelog.model.retry import attempts
+from lakelog.model.retry import Attempts
 from lakelog.quality import findings
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage import tables
@@ -196,7 +196,9 @@ def test_unexpected_error_and_retries_are_reported(lake: Lake, monkeypatch: pyte
     def merge(*args: object) -> None:
         import logging
 
-        list(attempts("orders", 2))
+        attempts = Attempts("orders")
+        attempts.start_next()
+        attempts.start_next()
         logging.getLogger("lakelog").warning("not a retry; attempt 2 of 10")
         raise ZeroDivisionError("of ours")
 

@@ -15,6 +15,35 @@ def delays(monkeypatch):
     return recorded
 
 
+def exhaust(attempts):
+    """Fail every attempt. Return the number of retries before each, and the error."""
+    retries = []
+    with pytest.raises(Conflict) as caught:
+        while attempts.start_next():
+            retries.append(attempts.retries)
+    return retries, caught.value
+
+
+def test_running_out_raises(delays):
+    _, error = exhaust(retry.Attempts("orders", "could not roll the log", "Nothing was changed.", limit=3))
+
+    assert str(error) == "orders: could not roll the log after 3 commit conflicts. Nothing was changed."
+
+
+def test_running_out_raises_the_given_error(delays):
+    moved = Conflict("moved", name="LOG_MOVED")
+
+    assert exhaust(retry.Attempts("orders", error=moved))[1] is moved
+
+
+def test_error_of_an_earlier_attempt_is_forgotten(delays):
+    attempts = retry.Attempts("orders", limit=2)
+    attempts.start_next()
+    attempts.retry_after(Conflict("first"))
+
+    assert "gave up after 2" in str(exhaust(attempts)[1])
+
+
 def test_first_attempt_is_immediate_and_silent(delays, caplog):
     assert retry.retry_on_conflict("orders", lambda: 7) == 7
     assert delays == caplog.messages == []
@@ -23,19 +52,19 @@ def test_first_attempt_is_immediate_and_silent(delays, caplog):
 def test_delay_doubles_up_to_the_cap(delays, monkeypatch):
     monkeypatch.setattr(retry.SystemRandom, "random", lambda self: 0.5)
 
-    assert list(retry.attempts("orders", 8)) == list(range(8))
+    assert exhaust(retry.Attempts("orders", limit=8))[0] == list(range(8))
     assert delays == [0.125, 0.25, 0.5, 1, 2, 2, 2]
 
 
 def test_delays_are_jittered(delays):
-    list(retry.attempts("orders"))
+    exhaust(retry.Attempts("orders"))
 
     assert len(set(delays)) == retry.MAX_ATTEMPTS - 1
     assert all(0 <= delay <= retry.MAX_DELAY for delay in delays)
 
 
 def test_each_retry_is_logged_with_its_reason(delays, caplog):
-    list(retry.attempts("100%s", 3, reason="the log changed"))
+    exhaust(retry.Attempts("100%s", limit=3, reason="the log changed"))
 
     assert [(record.levelname, record.retry_attempt, record.getMessage()) for record in caplog.records] == [
         ("WARNING", 2, "100%s: the log changed; attempt 2 of 3"),

@@ -37,7 +37,7 @@ from lakelog.model.cleaning_policy import (
     decide,
     group_segments,
 )
-from lakelog.model.retry import attempts, retry_on_conflict
+from lakelog.model.retry import Attempts, retry_on_conflict
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames
 
@@ -248,11 +248,15 @@ def _advance_version(end: LogEnd, version: int) -> LogEnd:
 
 def _mark_cleaned(log: TopicLog, planned: CleaningPlan) -> LogEnd:
     """Record in the log state which offsets are about to be removed. Return the log end as of that commit."""
-    for _ in attempts(log.name):
+    changed = Conflict(
+        f"{log.name}: another writer changed the log state during the clean. Nothing was cleaned. Try again later."
+    )
+    attempts = Attempts(log.name, error=changed)
+    while attempts.start_next():
         end = read_log_end(log, pin=True, known=planned.end)
         state.require_writable(log, end)
         if any(_get_state_id(end, index) != _get_state_id(planned.end, index) for index in planned.end.tails):
-            break
+            raise changed
         states = {}
         for index, tail in end.tails.items():
             last, deletes = _get_last_removed(planned.drops, index)
@@ -265,9 +269,6 @@ def _mark_cleaned(log: TopicLog, planned: CleaningPlan) -> LogEnd:
         if version is not None:
             tails = {index: replace(tail, state=states.get(index, tail.state)) for index, tail in end.tails.items()}
             return _advance_version(replace(end, tails=tails), version)
-    raise Conflict(
-        f"{log.name}: another writer changed the log state during the clean. Nothing was cleaned. Try again later."
-    )
 
 
 def _get_state_id(end: LogEnd, partition: int) -> tuple[int, int, str]:

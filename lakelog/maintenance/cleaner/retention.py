@@ -16,7 +16,7 @@ from lakelog.metadata import segments
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.cleaning_policy import PartitionLog, Segment, compute_retention_start
 from lakelog.model.log_state import TRUNCATE, Intent
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
@@ -105,8 +105,9 @@ def advance_log_start(
         return truncate.remove_below(log, end, uuid.uuid4().hex)
     intent = Intent(TRUNCATE, uuid.uuid4().hex)
     known = end
-    for attempt in attempts(log.name):
-        if attempt:
+    attempts = Attempts(log.name, "could not move the log start offset", "Nothing was changed. Try again later.")
+    while attempts.start_next():
+        if attempts.is_retry:
             known = read_log_end(log, pin=True)
             if any(
                 tail.state != end.tails[index].state
@@ -125,10 +126,6 @@ def advance_log_start(
             for index, current in current_states.items()
         ):
             return truncate.finish(log, known, intent, now=now)
-    raise Conflict(
-        f"{log.name}: could not move the log start offset after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
-        " Try again later."
-    )
 
 
 def has_leftover_records(log: TopicLog, end: LogEnd) -> bool:

@@ -6,10 +6,9 @@ import uuid
 from collections.abc import Callable
 from dataclasses import replace
 
-from lakelog.errors import Conflict
 from lakelog.log import state
 from lakelog.metadata.tail import LogEnd, read_log_end
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.segments import Tail
 from lakelog.model.topic_log import TopicLog
 
@@ -49,14 +48,11 @@ def roll(log: TopicLog, predicate: Callable[[Tail], bool], *, now: int) -> dict[
 
     Cost: one small file per rolled partition. Concurrent appends retry.
     """
-    for _ in attempts(log.name):
+    attempts = Attempts(log.name, "could not roll the log", "Nothing was changed. Try again later.")
+    while attempts.start_next():
         end = read_log_end(log, pin=True)
         state.require_writable(log, end)
         tails = select_rollable(end, predicate)
         states = {index: tail.state.next(uuid.uuid4().hex, rolled=tail.end) for index, tail in tails.items()}
         if not states or state.change_state(log, end, states, "roll", now=now):
             return {index: tail.end for index, tail in sorted(tails.items())}
-    raise Conflict(
-        f"{log.name}: could not roll the log after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
-        " Try again later."
-    )

@@ -39,7 +39,7 @@ from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.json_values import to_json_value
 from lakelog.model.log_state import ERASE, Intent
 from lakelog.model.names import TableRef, format_json_key
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing.ownership import find_owned
@@ -257,7 +257,10 @@ def _erase_from_snapshots(log: TopicLog, target: KeyDigests, intent: Intent) -> 
         Damaged: a snapshot is unreadable. It can still be deleted.
     """
     new_copies: dict[tuple[int, str | None], str] = {}
-    for _ in attempts(log.name, reason="a snapshot changed during the erasure"):
+    attempts = Attempts(
+        log.name, "could not rewrite the snapshots", RETRY_ADVICE, reason="a snapshot changed during the erasure"
+    )
+    while attempts.start_next():
         stale = False
         for entry in _find_affected_snapshots(log, target):
             location = (entry.version, entry.copy)
@@ -270,10 +273,6 @@ def _erase_from_snapshots(log: TopicLog, target: KeyDigests, intent: Intent) -> 
                 stale |= not maintain.materialize_snapshot(log, entry, new_copies[location])
         if not stale:
             break
-    else:
-        raise Conflict(
-            f"{log.name}: could not rewrite the snapshots after {MAX_ATTEMPTS} commit conflicts. {RETRY_ADVICE}"
-        )
     # The intent also lists copies that were unregistered before an interruption. Older intents have no such list.
     for name in sorted({*intent.arguments.get("copies", ()), *(copy for _, copy in new_copies if copy is not None)}):
         maintain.drop_copy(log, name)
@@ -281,7 +280,8 @@ def _erase_from_snapshots(log: TopicLog, target: KeyDigests, intent: Intent) -> 
 
 def _erase_from_silver(log: TopicLog, intent: Intent, erasures: list[Erasure], *, now: int) -> None:
     """Fence silver so that merges in progress cannot commit, then delete the key."""
-    for _ in attempts(log.name):
+    attempts = Attempts(log.name, "could not update the latest table", RETRY_ADVICE)
+    while attempts.start_next():
         before = read_progress(log, from_rows=True)
         if before.restore != intent.id and not upsert.write_progress(
             log, before, before.with_restore_id(intent.id), now=now
@@ -295,14 +295,12 @@ def _erase_from_silver(log: TopicLog, intent: Intent, erasures: list[Erasure], *
         except Conflict as error:
             if error.name != Conflict.name:
                 raise
-    raise Conflict(
-        f"{log.name}: could not update the latest table after {MAX_ATTEMPTS} commit conflicts. {RETRY_ADVICE}"
-    )
 
 
 def _erase_from_log(log: TopicLog, target: KeyDigests, intent: Intent, *, now: int) -> None:
     """Mark the log as missing records and deletes, then delete the key. Batch rows are kept to preserve offsets."""
-    for _ in attempts(log.name):
+    attempts = Attempts(log.name, "could not update the log", RETRY_ADVICE)
+    while attempts.start_next():
         end, occurrences = read_log_end(log, pin=True), _count_in_log(log, target)
         if not occurrences or end.intent is None or end.intent.id != intent.id:
             return
@@ -335,7 +333,6 @@ def _erase_from_log(log: TopicLog, target: KeyDigests, intent: Intent, *, now: i
         except Conflict as error:
             if error.name != Conflict.name:
                 raise
-    raise Conflict(f"{log.name}: could not update the log after {MAX_ATTEMPTS} commit conflicts. {RETRY_ADVICE}")
 
 
 def _erase_from_published(log: TopicLog, target: KeyDigests) -> None:

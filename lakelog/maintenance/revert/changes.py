@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, NotFound
+from lakelog.errors import Conflict, Damaged, NotFound
 from lakelog.latest import erased, layout, silver, upsert
 from lakelog.latest.fold import SINGLE_TASK_MAX_RECORDS, RankedRange, add_ranks, build_bucket
 from lakelog.latest.fresh import TopicState, read_fresh_rows
@@ -22,6 +22,7 @@ from lakelog.model.derived import INHERITED, PARTIAL, VERSION, read_header
 from lakelog.model.json_values import to_json_value
 from lakelog.model.log_state import REVERT
 from lakelog.model.records import build_lookup, build_timestamp
+from lakelog.model.retry import raise_if_locked
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
@@ -267,8 +268,7 @@ def commit(log: TopicLog, changes: Changes, after: Progress, *, now: int) -> boo
         else:
             _commit_by_offsets(log, changes, changes.offsets, after, metadata, now)
     except Conflict as error:
-        if error.name == TABLE_LOCKED:
-            raise
+        raise_if_locked(error)
         return False
     except Exception as error:
         if not has_error_marker(error, upsert.PROGRESS_MOVED):

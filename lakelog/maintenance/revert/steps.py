@@ -15,7 +15,7 @@ import uuid
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import Conflict, Damaged, LogIncomplete
+from lakelog.errors import Damaged, LogIncomplete
 from lakelog.latest import evolution, silver, upsert
 from lakelog.latest.fresh import TopicState
 from lakelog.log import bronze, ledger, state, truncation
@@ -29,7 +29,7 @@ from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.log_state import REVERT, Intent, PartitionState
 from lakelog.model.records import build_lookup
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import Attempts
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine
@@ -73,7 +73,8 @@ def finish(log: TopicLog, intent: Intent, *, now: int, planned: Changes | None =
         Conflict: Every attempt hit a commit conflict.
     """
     committed, abandoned = None, f"{intent.id} abandoned"
-    for _ in attempts(log.name):
+    attempts = Attempts(log.name, "could not finish the revert", "Try again; the next write will resume it.")
+    while attempts.start_next():
         try:
             progress = read_progress(log, from_rows=True)
         except Damaged:
@@ -109,10 +110,6 @@ def finish(log: TopicLog, intent: Intent, *, now: int, planned: Changes | None =
         )
         if _update_log(log, intent, end, target, now=now):
             return committed
-    raise Conflict(
-        f"{log.name}: could not finish the revert after {MAX_ATTEMPTS} commit conflicts. Try again; the next write will"
-        " resume it."
-    )
 
 
 def _move_to_next_epoch(progress: Progress, end: LogEnd, target: Target) -> Progress:

@@ -22,7 +22,7 @@ from lakelog.model.hints import compare_hint, configure_hint, copy_hint
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import UNUSED_FIELD, build_size_sql, format_ddl
 from lakelog.model.results import Appended, Taken
-from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.snapshot_id import parse_duration_ms
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
@@ -85,7 +85,11 @@ def load_table(topic: Topic, source: JdbcSource, *, log: Mapping[str, Any] | Non
         following.lift_limits(topic)
     notices: dict[str, int] = {}
     misfits: list[str] = []
-    for _ in attempts(topic.name):
+    exhausted = Conflict(
+        f"{topic.name}: the log was restored during each of {MAX_ATTEMPTS} loads of {source}. Retry later."
+    )
+    attempts = Attempts(topic.name, error=exhausted)
+    while attempts.start_next():
         with contextlib.suppress(FencedEpoch), source.connection.translate_errors():
             last = read_last_state(topic.log, source.identity)
             notices |= following.follow_columns(topic, reader, last, misfits)
@@ -99,7 +103,6 @@ def load_table(topic: Topic, source: JdbcSource, *, log: Mapping[str, Any] | Non
             except Invalid as error:
                 error.args = (f"{error}{_advise(topic, reader, plan, last, error)}",)
                 raise
-    raise Conflict(f"{topic.name}: the log was restored during each of {MAX_ATTEMPTS} loads of {source}. Retry later.")
 
 
 def plan_read(

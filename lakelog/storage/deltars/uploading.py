@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from lakelog.errors import OUTCOME_UNKNOWN, Damaged, NotReady
 from lakelog.model.names import TableRef
-from lakelog.model.retry import attempts
+from lakelog.model.retry import Attempts
 from lakelog.storage.deltars import mirror
 from lakelog.storage.deltars.checkpoints import upload_checkpoint
 from lakelog.storage.deltars.mirror import Mirror
@@ -57,13 +57,13 @@ def _create(copy: Mirror, name: str, content: bytes) -> bool:
     """Create a file unless it exists. Return whether it has this content, which is unique to one commit."""
     from obstore.exceptions import BaseError
 
-    for _ in attempts(name, PUT_ATTEMPTS, reason="failed put"):
+    attempts = Attempts(name, limit=PUT_ATTEMPTS, reason="failed put")
+    while attempts.start_next():
         try:
             copy.store.put(copy.locate(name), content, mode="create", use_multipart=False)
             return True
         except (BaseError, OSError) as error:
-            failure = error
+            attempts.retry_after(error)
         # The reply to our own put may have been lost. After a 409, the other writer's put may have failed too.
         with contextlib.suppress(FileNotFoundError):
             return copy.read(name) == content
-    raise failure
