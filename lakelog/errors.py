@@ -27,7 +27,8 @@ where one fits. Names are stable; messages are not. Add a class only if a caller
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 # Name of the `NotReady` raised when delta-rs cannot read a table that Spark can.
@@ -38,10 +39,15 @@ OUTCOME_UNKNOWN = "OUTCOME_UNKNOWN"
 TABLE_LOCKED = "TABLE_LOCKED"
 # Name of the `InvalidRequest` raised when the catalog forbids a statement.
 CATALOG_RESTRICTED = "CATALOG_RESTRICTED"
+# The sentence between a message's problem and its fix, such as "Nothing was written."
+EFFECT = re.compile(r"\s(Nothing was [a-z]+\.)(?:\s|$)")
 
 
 class LakelogError(Exception):
-    """Base class with ``name``, ``exit_code`` (for the CLI and the jobs), ``retryable`` and ``details``."""
+    """Base class with ``name``, ``exit_code`` (for the CLI and the jobs), ``retryable`` and ``details``.
+
+    The message consists of ``problem``, ``effect`` and ``fix``. If it states no effect, all of it is the problem.
+    """
 
     name = "LAKELOG_ERROR"
     exit_code = 1
@@ -53,9 +59,43 @@ class LakelogError(Exception):
             self.name = name
         self.details: Mapping[str, Any] = details
 
+    @property
+    def problem(self) -> str:
+        """What is wrong."""
+        return self._split_message()[0]
+
+    @property
+    def effect(self) -> str:
+        """The sentence that says that nothing was written, or an empty string."""
+        return self._split_message()[1]
+
+    @property
+    def fix(self) -> str:
+        """What the message advises after the effect, or an empty string."""
+        return self._split_message()[2]
+
+    def _split_message(self) -> list[str]:
+        parts = EFFECT.split(str(self), maxsplit=1)
+        return parts if len(parts) > 1 else [str(self), "", ""]
+
     def to_dict(self) -> dict[str, Any]:
         """Return the error as ``--json`` and the jobs print it."""
         return {"error": self.name, "message": str(self), "retry": self.retryable, **self.details}
+
+
+def edit_message(error: LakelogError, edit: Callable[[str], str]) -> None:
+    """Change an error's message in place, so that it keeps its class, details and traceback."""
+    error.args = (edit(str(error)),)
+
+
+def extend_message(error: LakelogError, *, before: str = "", after: str = "") -> None:
+    """Put what a caller knows, such as the work already done, before or after an error's message."""
+    edit_message(error, lambda message: join_sentences(before, message, after))
+
+
+def join_sentences(*sentences: str) -> str:
+    """Join the parts of a message, skipping empty ones."""
+    return " ".join(filter(None, sentences))
 
 
 class Invalid(LakelogError):

@@ -14,7 +14,13 @@ from lakelog.api.context import TopicContext
 from lakelog.api.lake_context import LakeContext
 from lakelog.api.lifecycle import validate_partitions
 from lakelog.api.read_state import read_fresh_state
-from lakelog.errors import GateFailed, InvalidConfig, InvalidRequest, Refused
+from lakelog.errors import (
+    GateFailed,
+    InvalidConfig,
+    InvalidRequest,
+    Refused,
+    extend_message,
+)
 from lakelog.latest import redelivery
 from lakelog.log.loads import Appends
 from lakelog.maintenance import create
@@ -111,7 +117,9 @@ def _audit_original(old: TopicContext) -> str:
     try:
         publishing.require_audit(old)
     except GateFailed as error:
-        error.args = (f"{error} A copy cannot take over the published table with these rows, so that is unchanged.",)
+        extend_message(
+            error, after="A copy cannot take over the published table with these rows, so that is unchanged."
+        )
         raise
     return _describe_end(end)
 

@@ -11,7 +11,7 @@ from lakelog.api.configuration import require_publishable
 from lakelog.api.context import TopicContext
 from lakelog.api.copying import COPIED
 from lakelog.api.lake_table import LakeTable
-from lakelog.errors import Invalid, InvalidConfig, LakelogError, Refused
+from lakelog.errors import Invalid, InvalidConfig, LakelogError, Refused, extend_message
 from lakelog.maintenance import configure
 from lakelog.metadata.progress import read_progress
 from lakelog.model import config
@@ -169,6 +169,8 @@ def _execute(lake: Lake, plans: list[_Plan]) -> None:
                         config=pending.settings,
                     )
         except LakelogError as error:
-            error.args = (f"topics.{name}: {error} Topics applied before it: {', '.join(applied) or 'none'}.",)
+            extend_message(
+                error, before=f"topics.{name}:", after=f"Topics applied before it: {', '.join(applied) or 'none'}."
+            )
             raise
         applied.append(name)

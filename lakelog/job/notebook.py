@@ -9,7 +9,7 @@ import warnings
 from datetime import timedelta
 
 from lakelog.api.lake import Lake
-from lakelog.errors import InvalidConfig, LakelogError
+from lakelog.errors import InvalidConfig, LakelogError, extend_message
 from lakelog.job.compare import CompareOptions as CompareOptions
 from lakelog.job.compare import compare_topics
 from lakelog.job.cycles import Cycle
@@ -70,7 +70,7 @@ def run(
     if not isinstance(original, Exception):
         raise original
     if isinstance(result, RunSummary) and "topics" in result.error:
-        error.args = (f"{result.error['message']} {error}",)
+        extend_message(error, before=result.error["message"])
     error.details = {**error.details, "runs": [report.to_dict() for report in list_runs(result)]}
     raise error from (error.__cause__ if original is error else original)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from lakelog.errors import LakelogError
+from lakelog.errors import LakelogError, edit_message
 
 # TOPIC counts only as a command's first argument, so `kafka://HOST:PORT/TOPIC` and quoted values stay as they are.
 TOPIC_PLACEHOLDER = re.compile(r"\b(?P<command>lakelog(?: [a-z][a-z-]*){1,2}) TOPIC\b")
@@ -17,7 +17,7 @@ def fill_topic(text: str, topic: str | None) -> str:
 
 def fill_topic_in_error(error: LakelogError, topic: str | None) -> LakelogError:
     """Fill in the topic name in an error's message and problems. Modify the error in place and return it."""
-    error.args = (fill_topic(str(error), topic),)
+    edit_message(error, lambda message: fill_topic(message, topic))
     problems = [
         {**problem, "reason": fill_topic(problem["reason"], topic)} for problem in error.details.get("problems", ())
     ]

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import LakelogError
+from lakelog.errors import LakelogError, extend_message
 from lakelog.job.each_topic import TopicOutcomes
 from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.storage.crashes import translate_crashes
@@ -42,8 +42,9 @@ def republish(lake: Lake, change: Reverted | Restored) -> Republished:
         with translate_crashes():
             return Republished(change, publish_audited(lake.topic(change.topic)._context))
     except LakelogError as error:
-        error.args = (
-            f"{error} The change to {change.topic} is complete, but its published table still has the earlier rows.",
+        extend_message(
+            error,
+            after=f"The change to {change.topic} is complete, but its published table still has the earlier rows.",
         )
         return Republished(change, error=fill_topic_in_error(error, change.topic))
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.lake import Lake, system_clock
 from lakelog.api.topic import Topic
-from lakelog.errors import InvalidRequest, LakelogError, TopicNotFound
+from lakelog.errors import InvalidRequest, LakelogError, TopicNotFound, extend_message
 from lakelog.job import report_files, runs
 from lakelog.job.alerts import Alerts
 from lakelog.job.cycles import Cycle
@@ -212,7 +212,7 @@ def prepare_run(
 
 def _explain_failure(settings: Settings, caller: Caller, topic: str | None, caught: BaseException) -> LakelogError:
     if isinstance(caught, TopicNotFound) and not str(caught).endswith(advice := settings.suggest_apply(topic)):
-        caught.args = (f"{caught}{advice}",)
+        extend_message(caught, after=advice.lstrip())
     return fill_topic_in_error(caller.convert_error(caught), topic)
 
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from lakelog.errors import Conflict, FencedEpoch, InvalidRequest, Refused
+from lakelog.errors import Conflict, FencedEpoch, InvalidRequest, Refused, join_sentences
 from lakelog.ingest.identity import InputIdentity
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging import spark as staging
@@ -196,7 +196,8 @@ def _read_load_progress(log: TopicLog, name: str, identity: str, records: int, n
 
 def _add_progress_to_conflict(conflict: Conflict, done: int, records: int) -> Conflict:
     """Reword a chunk's conflict to report that earlier chunks are committed."""
-    cause = str(conflict).replace("Nothing was written", "This chunk was not written")
+    effect = "This chunk was not written." if conflict.effect else ""
+    cause = join_sentences(conflict.problem, effect, conflict.fix)
     message = f"{cause} {done:,} of {records:,} records are already in the log; running the load again resumes it."
     return Conflict(message, name=conflict.name, **conflict.details)
 

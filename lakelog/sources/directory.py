@@ -10,7 +10,13 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from lakelog.errors import InvalidConfig, InvalidRecords, LakelogError, Refused
+from lakelog.errors import (
+    InvalidConfig,
+    InvalidRecords,
+    LakelogError,
+    Refused,
+    extend_message,
+)
 from lakelog.ingest.files.file_order import sort_paths
 from lakelog.ingest.inputs.opening import FORMATS
 from lakelog.ingest.options import FILE_OPTIONS
@@ -313,9 +319,11 @@ def append_new_files(
         error.details = {**error.details, "taken": taken.to_dict()}
         if isinstance(error, InvalidRecords):
             waiting = format_count(total - count, "new file")
-            error.args = (f"{error} The source stops here, with {waiting}, until that file is corrected or removed.",)
+            extend_message(
+                error, after=f"The source stops here, with {waiting}, until that file is corrected or removed."
+            )
         if done:
-            error.args = (f"{error} Already appended from {source}: {format_count(taken.files, 'file')}.",)
+            extend_message(error, after=f"Already appended from {source}: {format_count(taken.files, 'file')}.")
         raise
 
 

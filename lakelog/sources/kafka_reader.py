@@ -15,7 +15,14 @@ from dataclasses import dataclass, field
 from functools import reduce
 from typing import TYPE_CHECKING, Any, cast
 
-from lakelog.errors import Conflict, InvalidConfig, LakelogError, NotFound, NotReady
+from lakelog.errors import (
+    Conflict,
+    InvalidConfig,
+    LakelogError,
+    NotFound,
+    NotReady,
+    edit_message,
+)
 from lakelog.model.spark_functions import F
 from lakelog.model.waiting import wait_in_steps
 from lakelog.storage import filesystem, scratch
@@ -249,7 +256,7 @@ def translate_errors(connection: Connection) -> Iterator[None]:
         yield
     except LakelogError as error:
         if any(secret in str(error) for secret in connection.secrets):
-            error.args = (connection.redact(str(error)),)
+            edit_message(error, connection.redact)
             raise error from None
         raise
     except Exception as error:

@@ -15,7 +15,16 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any, TextIO
 
-from lakelog.errors import GateFailed, InvalidConfig, InvalidRecords, InvalidRequest, LakelogError, NotFound
+from lakelog.errors import (
+    GateFailed,
+    InvalidConfig,
+    InvalidRecords,
+    InvalidRequest,
+    LakelogError,
+    NotFound,
+    edit_message,
+    extend_message,
+)
 from lakelog.ingest.identity import expand_glob
 from lakelog.job.placeholders import fill_topic
 
@@ -61,7 +70,7 @@ def resolve_files(files: Sequence[str], form: str | None) -> Iterator[list[str]]
         try:
             yield [str(file)]
         except LakelogError as error:
-            error.args = (_replace_stdin_path(str(error), str(file)),)
+            edit_message(error, lambda message: _replace_stdin_path(message, str(file)))
             error.details = _replace_stdin_path(dict(error.details), str(file))
             if isinstance(error, InvalidRecords):
                 error.problems = list(error.details["problems"])
@@ -90,7 +99,7 @@ def write_problems(file: Path | None, topic: str | None = None) -> Iterator[int]
             yield MAX_LISTED
         except InvalidRecords as error:
             if error.count > 1:
-                error.args = (f"{error} --problems FILE lists them all.",)
+                extend_message(error, after="--problems FILE lists them all.")
             raise
         return
     try:
@@ -112,7 +121,7 @@ def write_problems(file: Path | None, topic: str | None = None) -> Iterator[int]
             "problems": problems[:MAX_LISTED],
         }
         error.details = {**error.details, **first_problems}
-        error.args = (f"{error} All of them are listed in {file}.",)
+        extend_message(error, after=f"All of them are listed in {file}.")
         raise
 
 

@@ -12,7 +12,14 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.declarations import apply_declarations
-from lakelog.errors import Invalid, InvalidConfig, InvalidRequest, LakelogError, NotFound
+from lakelog.errors import (
+    Invalid,
+    InvalidConfig,
+    InvalidRequest,
+    LakelogError,
+    NotFound,
+    join_sentences,
+)
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.inference import combine_settings
 from lakelog.ingest.inputs.tabular import flatten_type
@@ -204,7 +211,7 @@ class DatabasePlan:
                 else:
                     self.declarations[name] = self._declare(table, name)
             except (Invalid, NotFound) as error:
-                self._skipped[str(table)] = str(error).replace(" Nothing was written.", "")
+                self._skipped[str(table)] = join_sentences(error.problem, error.fix)
             else:
                 self._skipped.pop(str(table), None)
                 self.topics[table] = name

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api import sync
 from lakelog.api.topic import Topic
-from lakelog.errors import Conflict, FencedEpoch, Invalid, InvalidRequest
+from lakelog.errors import Conflict, FencedEpoch, Invalid, InvalidRequest, extend_message
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.tabular import CORRUPT, flatten_type, flatten_types
 from lakelog.ingest.staging.hazards import apply_policy
@@ -101,7 +101,7 @@ def load_table(topic: Topic, source: JdbcSource, *, log: Mapping[str, Any] | Non
             try:
                 return apply_read(topic, reader, replace(plan, warnings={**notices, **plan.warnings}))
             except Invalid as error:
-                error.args = (f"{error}{_advise(topic, reader, plan, last, error)}",)
+                extend_message(error, after=_advise(topic, reader, plan, last, error))
                 raise
 
 
@@ -268,12 +268,12 @@ def _advise(topic: Topic, reader: JdbcTableReader, plan: ReadPlan, last: ReadSta
         size = build_size_sql("", rows.schema)
         (largest,) = rows.selectExpr(f"max_by(to_json(struct({key})), {size})", f"max({size})").collect()
         hint = configure_hint(topic.name, "max.message.bytes", str(2 * largest[1]))
-        return f" The largest row of {reader.table.table} has the key {largest[0]}. To load it, run {hint}."
+        return f"The largest row of {reader.table.table} has the key {largest[0]}. To load it, run {hint}."
     if not reader.source.mapping.select and (
         changes := following.plan_changes(topic, reader, last).describe_rebuild(topic)
     ):
         hint = copy_hint(topic.name, select="COLUMNS", take_published=True)
-        return f" In {reader.table.table}, {changes}. Convert the topic with {hint}, and load the copy."
+        return f"In {reader.table.table}, {changes}. Convert the topic with {hint}, and load the copy."
     return ""
 
 
