@@ -44,10 +44,7 @@ EFFECT = re.compile(r"\s(Nothing was [a-z]+\.)(?:\s|$)")
 
 
 class LakelogError(Exception):
-    """Base class with ``name``, ``exit_code`` (for the CLI and the jobs), ``retryable`` and ``details``.
-
-    The message consists of ``problem``, ``effect`` and ``fix``. If it states no effect, all of it is the problem.
-    """
+    """Base class with ``name``, ``exit_code`` (for the CLI and the jobs), ``retryable`` and ``details``."""
 
     name = "LAKELOG_ERROR"
     exit_code = 1
@@ -61,7 +58,7 @@ class LakelogError(Exception):
 
     @property
     def problem(self) -> str:
-        """What is wrong."""
+        """What is wrong: the message up to its effect, or all of it if it states none."""
         return self._split_message()[0]
 
     @property
