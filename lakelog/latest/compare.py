@@ -10,12 +10,13 @@ from lakelog.latest.fold import RankedRange
 from lakelog.latest.key_ranges import KeyField, find_ranges, list_key_fields
 from lakelog.metadata.progress import COUNTS, format_rebuild_advice
 from lakelog.model.json_values import to_json_value
+from lakelog.model.limits import INTERPRETED_MAX_ROWS
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, history, tables
 from lakelog.storage.local_tables import scan_files
-from lakelog.storage.statement import INTERPRETED_MAX_ROWS, plan_once
+from lakelog.storage.statement import plan_once
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame

@@ -14,19 +14,15 @@ from typing import TYPE_CHECKING, Any
 from lakelog.latest.key_ranges import MAX_RANGES, find_ranges, list_key_fields
 from lakelog.log import bronze
 from lakelog.metadata.log_rows import RECORD_COLUMNS
+from lakelog.model.limits import BROADCAST_MAX_BYTES, BROADCAST_MAX_ROWS, INTERPRETED_MAX_ROWS, SINGLE_TASK_MAX_RECORDS
 from lakelog.model.records import Types, build_size_sql, sum_header_bytes
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames
-from lakelog.storage.statement import INTERPRETED_MAX_ROWS, disable_codegen
+from lakelog.storage.statement import disable_codegen
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
-
-# Row and byte limits for broadcasting the winners. Above them, both sides of the join are shuffled.
-BROADCAST_MAX_ROWS, BROADCAST_MAX_BYTES = 1_000_000, 64 << 20
-# Ranges of up to this many records are ranked by a single task, without a shuffle.
-SINGLE_TASK_MAX_RECORDS = 100_000
 
 
 @dataclass(frozen=True)

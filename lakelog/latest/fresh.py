@@ -17,6 +17,7 @@ from lakelog.latest.ordering_sql import IS_KEYED_RECORD, build_from_offsets_sql,
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import LogEnd, read_log_end
+from lakelog.model.limits import BROADCAST_MAX_KEYS
 from lakelog.model.log_state import TRUNCATE
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.text import choose_hint
@@ -29,8 +30,6 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 COLUMNS = "`partition`, key, value, headers, `timestamp`, version, `offset`, epoch, tombstone, control"
-# The keys and versions of a tail with up to this many records are broadcast.
-BROADCAST_MAX_RECORDS = 500_000
 # Joins the aliases ``s`` and ``t`` by partition and key. Spark hashes and sorts a single BIGINT fastest, so only the
 # key's hash is compared with ``=``, which makes it the join key.
 SAME_KEY = (
@@ -120,7 +119,7 @@ def build_fresh_sql(log: TopicLog, state: TopicState) -> str:
     stored = build_stored_sql(log, state.progress.version)
     if not state.tail_starts:
         return stored
-    return build_overlay_sql(log.rule, stored, tail, broadcast=state.tail_size <= BROADCAST_MAX_RECORDS)
+    return build_overlay_sql(log.rule, stored, tail, broadcast=state.tail_size <= BROADCAST_MAX_KEYS)
 
 
 def build_records_sql(log: TopicLog, at: int | None) -> str:

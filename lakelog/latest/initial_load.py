@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.latest import layout
 from lakelog.latest.compare import ChangeSet, add_null_stored_columns, collect_metrics
-from lakelog.latest.fold import BROADCAST_MAX_ROWS, SINGLE_TASK_MAX_RECORDS, RankedRange, add_ranks, read_with_versions
+from lakelog.latest.fold import RankedRange, add_ranks, read_with_versions
 from lakelog.metadata.progress import COUNTS
+from lakelog.model.limits import BROADCAST_MAX_ROWS, SINGLE_TASK_MAX_RECORDS
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, tables

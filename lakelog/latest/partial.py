@@ -21,6 +21,7 @@ from lakelog.latest.fold import add_ranks
 from lakelog.latest.sync import encode_version
 from lakelog.model import derived
 from lakelog.model.changes import ABSENT_REMEDY, UNAVAILABLE, UNAVAILABLE_REMEDY
+from lakelog.model.limits import BROADCAST_MAX_BYTES
 from lakelog.model.names import quote_identifier
 from lakelog.model.row_rules import RowRules, evaluate_rules
 from lakelog.model.spark_functions import F
@@ -32,8 +33,6 @@ if TYPE_CHECKING:
     from lakelog.ingest.request import Request
     from lakelog.model.topic_log import TopicLog
 
-# The keys of a batch of up to this many bytes are broadcast, so that the current rows need no shuffle.
-BROADCAST_MAX_BYTES = 64 << 20
 # How often a batch is completed to find the records that are quarantined. Two rounds are usual.
 MAX_ROUNDS = 8
 NO_RULES = RowRules()

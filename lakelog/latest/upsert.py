@@ -16,10 +16,11 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import Conflict
 from lakelog.latest import layout, silver
 from lakelog.latest.compare import CHANGE_COUNTS, ChangeSet, build_duplicate_keys_error, compare
-from lakelog.latest.fold import SINGLE_TASK_MAX_RECORDS, RankedRange, rank_range
+from lakelog.latest.fold import RankedRange, rank_range
 from lakelog.latest.initial_load import compute_initial_changes, count_initial_files, is_large_range
 from lakelog.metadata.control_rows import CONTROL_BUCKET, select_fingerprint
 from lakelog.metadata.progress import LogPosition, Progress, build_row_digest_sql
+from lakelog.model.limits import INTERPRETED_MAX_ROWS, SINGLE_TASK_MAX_RECORDS
 from lakelog.model.names import TableRef
 from lakelog.model.records import round_offset_down
 from lakelog.model.retry import raise_if_locked
@@ -28,7 +29,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.storage import tables
 from lakelog.storage.errors import get_condition, has_error_marker
 from lakelog.storage.reader import TableReader, open_table
-from lakelog.storage.statement import INTERPRETED_MAX_ROWS, disable_codegen, plan_once
+from lakelog.storage.statement import disable_codegen, plan_once
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame

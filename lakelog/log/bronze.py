@@ -27,6 +27,7 @@ from lakelog.metadata.commit_metadata import build_metadata
 from lakelog.metadata.log_rows import RECORD_COLUMNS, build_control_frame, build_control_row, build_log_schema, open_log
 from lakelog.metadata.tail import LOG_END, LogEnd, read_log_end
 from lakelog.model.arguments import require_partition
+from lakelog.model.limits import SINGLE_TASK_MAX_RECORDS
 from lakelog.model.log_state import PartitionState
 from lakelog.model.merge_steps import BatchEnd
 from lakelog.model.mirroring import assign_batch_offsets, require_mirror_source
@@ -45,8 +46,6 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
 ATTEMPTS = 60
-# Batches of up to this many records are written by a single task.
-SINGLE_TASK_MAX_RECORDS = 100_000
 # The key in the commit cache, and the most entries, of the batch IDs that preceded this process's own appends. They are
 # listed by partition and last offset, because the next merge checks that its last batch still ends there.
 EARLIER_BATCHES, MAX_EARLIER_BATCHES = "earlier batches", 1000

@@ -20,6 +20,7 @@ from lakelog.metadata import progress
 from lakelog.metadata.commit_metadata import get_metadata, preserves_data
 from lakelog.metadata.control_rows import collect_control_rows
 from lakelog.model.equality import build_comparable_sql
+from lakelog.model.limits import BROADCAST_MAX_KEYS
 from lakelog.model.records import build_constant, build_lookup, list_flat_columns
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
@@ -36,8 +37,6 @@ if TYPE_CHECKING:
 
 FEED_COLUMNS = ("_change_type", "_commit_version")
 KEY_COLUMNS = ["partition", "key"]
-# The keys of merges with up to this many records are broadcast.
-MAX_BROADCAST_RECORDS = 500_000
 # An erased row appears only in its delete, which then has no content.
 CHANGE_TYPES = """CASE
     WHEN NOT new.erased AND NOT old.erased THEN array('update_preimage', 'update_postimage')
@@ -162,7 +161,7 @@ class _Feed:
             return self._pack(self._read(self.last).limit(0), self.last).selectExpr("*", "new AS old")
         written = _union([self._pack(self._read_written(step), step.version) for step in steps])
         keys, base = written.select(*KEY_COLUMNS), steps[0].version - 1
-        if sum(step.records for step in steps) <= MAX_BROADCAST_RECORDS:
+        if sum(step.records for step in steps) <= BROADCAST_MAX_KEYS:
             keys = F.broadcast(keys)
         replaced = self._read(base).alias("s").join(keys.alias("t"), F.expr(SAME_KEY), "left_semi")
         rows = self._pack(replaced, base).unionAll(written)

@@ -21,8 +21,6 @@ if TYPE_CHECKING:
 # Spark generates a class for each statement with new literals and compiles it twice, on the driver and for the tasks.
 # For a few rows, interpreting is faster.
 NO_CODEGEN_CONF = {"spark.sql.codegen.wholeStage": "false", "spark.sql.codegen.factoryMode": "NO_CODEGEN"}
-# Statements over at most this many records run without code generation.
-INTERPRETED_MAX_ROWS = 10_000
 # With more shuffle partitions than this, adaptive execution pays for itself by coalescing them.
 FEW_SHUFFLE_PARTITIONS = 16
 # Concurrent writers spare Spark from sorting entire rows by partition, which it does even for a single partition.

@@ -28,19 +28,18 @@ from lakelog.metadata.log_rows import STATE_SEGMENT, any_of, build_segment_filte
 from lakelog.metadata.segments import query_with_fallback
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.cleaning_policy import Segment, merge_offset_ranges
+from lakelog.model.limits import INTERPRETED_MAX_ROWS, SINGLE_TASK_MAX_BYTES
 from lakelog.model.records import build_lookup, build_size_sql, sum_header_bytes
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
 from lakelog.storage import history, tables
 from lakelog.storage.errors import has_error_marker
-from lakelog.storage.statement import INTERPRETED_MAX_ROWS, disable_codegen
+from lakelog.storage.statement import disable_codegen
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-# Segments up to this total size in bytes are written by a single task, one file per segment.
-SINGLE_TASK_BYTES = 8 << 20
 # The word and the bit of an offset in a bitmap.
 WORD, BIT = "shiftright(offset, 6)", "shiftleft(1L, CAST(offset & 63 AS INT))"
 
@@ -196,7 +195,7 @@ def rewrite(
     keep = F.col("control").isNotNull() | (~expired & (is_latest | (F.col("segment") >= cleanable)))
     kept = joined.filter(keep).select(*table.columns)
     guarded = _add_state_guard(kept, log, end, list(partition_segments))
-    small = sum(segment.octets for _, segment in run) <= SINGLE_TASK_BYTES
+    small = sum(segment.octets for _, segment in run) <= SINGLE_TASK_MAX_BYTES
     written = guarded.coalesce(1) if small else guarded
     metadata = build_metadata("clean", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
     try:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Conflict, Damaged, NotFound
 from lakelog.latest import erased, layout, silver, upsert
-from lakelog.latest.fold import SINGLE_TASK_MAX_RECORDS, RankedRange, add_ranks, build_bucket
+from lakelog.latest.fold import RankedRange, add_ranks, build_bucket
 from lakelog.latest.fresh import TopicState, read_fresh_rows
 from lakelog.latest.ordering_sql import build_from_offsets_sql
 from lakelog.maintenance.revert import evidence as finder
@@ -20,6 +20,7 @@ from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.metadata.progress import Progress, build_row_digest_sql
 from lakelog.model.derived import INHERITED, PARTIAL, VERSION, read_header
 from lakelog.model.json_values import to_json_value
+from lakelog.model.limits import INTERPRETED_MAX_ROWS, SINGLE_TASK_MAX_RECORDS
 from lakelog.model.log_state import REVERT
 from lakelog.model.records import build_lookup, build_timestamp
 from lakelog.model.retry import raise_if_locked
@@ -29,7 +30,7 @@ from lakelog.model.widening import widen_column
 from lakelog.storage import frames, history, tables
 from lakelog.storage.errors import has_error_marker
 from lakelog.storage.reader import open_table
-from lakelog.storage.statement import INTERPRETED_MAX_ROWS, disable_codegen, plan_once
+from lakelog.storage.statement import disable_codegen, plan_once
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame

@@ -18,10 +18,10 @@ from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.ingest.request import Request
 from lakelog.ingest.values.conversion import convert_column
-from lakelog.latest.fresh import BROADCAST_MAX_RECORDS
 from lakelog.model.databases import Compared
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hints import compare_hint
+from lakelog.model.limits import BROADCAST_MAX_KEYS
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import format_json_key, quote_identifier, quote_literal
 from lakelog.model.records import UNUSED_FIELD, format_ddl
@@ -138,7 +138,7 @@ class Comparison:
         return append.read_current_rows(context, context.log, end)
 
     def _hint(self, keys: DataFrame) -> DataFrame:
-        return keys.hint("broadcast") if self.count <= BROADCAST_MAX_RECORDS else keys
+        return keys.hint("broadcast") if self.count <= BROADCAST_MAX_KEYS else keys
 
     def _drop_changed(self, suspects: DataFrame, current: DataFrame) -> DataFrame:
         """Drop the suspects for which the topic has had a record since the first read."""
@@ -226,7 +226,7 @@ class Comparison:
         def narrow(dump: Request, current: DataFrame) -> tuple[Request, DataFrame]:
             unchanged = self._drop_changed(suspects, current).select("key")
             dump = replace(dump, rows=dump.rows.join(unchanged, "key", "left_semi"))
-            return sync.restrict_to_listed_keys(dump, current, broadcast=self.count <= BROADCAST_MAX_RECORDS)
+            return sync.restrict_to_listed_keys(dump, current, broadcast=self.count <= BROADCAST_MAX_KEYS)
 
         appended, difference = sync.sync_rows(topic._context, records, RowMapping(), narrow=narrow)
         assert appended is not None and difference is not None

@@ -15,10 +15,10 @@ from lakelog.errors import Conflict, FencedEpoch, Invalid, InvalidRequest, exten
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.tabular import CORRUPT, flatten_type, flatten_types
 from lakelog.ingest.staging.hazards import apply_policy
-from lakelog.latest.fresh import BROADCAST_MAX_RECORDS
 from lakelog.latest.sync import Difference
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.hints import compare_hint, configure_hint, copy_hint
+from lakelog.model.limits import BROADCAST_MAX_KEYS
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import UNUSED_FIELD, build_size_sql, format_ddl
 from lakelog.model.results import Appended, Taken
@@ -174,7 +174,7 @@ def apply_read(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
     if plan.is_first and reader.has_unique_key_in(list_names("key", topic.types.key)) and not source.mapping.select:
         appended = topic.append(rows, token=token, epoch=plan.epoch, **source.mapping.arguments())
         return _build_result(topic, source, plan, appended, {})
-    narrow = functools.partial(sync.restrict_to_listed_keys, broadcast=plan.extent.rows <= BROADCAST_MAX_RECORDS)
+    narrow = functools.partial(sync.restrict_to_listed_keys, broadcast=plan.extent.rows <= BROADCAST_MAX_KEYS)
     synced, difference = sync.sync_rows(
         topic._context,
         rows,

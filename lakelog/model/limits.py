@@ -1,0 +1,17 @@
+"""The sizes up to which Spark gets a cheaper plan. They affect speed and memory, never results."""
+
+# Statements over at most this many records run without code generation.
+INTERPRETED_MAX_ROWS = 10_000
+
+# Up to this many records are written or ranked by a single task, without a shuffle.
+SINGLE_TASK_MAX_RECORDS = 100_000
+# The cleaner writes segments up to this total size in a single task, one file per segment.
+SINGLE_TASK_MAX_BYTES = 8 << 20
+
+# One side of a join is broadcast up to these sizes. Above them, both sides are shuffled.
+# The keys of a log tail, a merge or a read of a table:
+BROADCAST_MAX_KEYS = 500_000
+# The winners or losers of a merge's ranking:
+BROADCAST_MAX_ROWS = 1_000_000
+# Keys and values, where their size is known:
+BROADCAST_MAX_BYTES = 64 << 20
