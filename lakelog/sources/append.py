@@ -1,16 +1,17 @@
-"""Append from a topic's sources, in the order listed."""
+"""Append from a topic's sources, in the order listed, and choose the writer of each batch."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidRequest, LakelogError
-from lakelog.model.results import Taken
+from lakelog.errors import FencedEpoch, InvalidRequest, LakelogError
+from lakelog.model.results import Appended, Taken
 from lakelog.sources.protocol import ProgressCallback, Source, ignore_progress
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
+    from lakelog.log.ledger import SourceToken
 
 
 def append_from(
@@ -47,3 +48,28 @@ def append_from(
         error.details = {**error.details, "sources": [result.to_dict() for result in results]}
         raise
     return results
+
+
+def try_append(
+    topic: Topic, records: Any, token: SourceToken | None, epoch: int, *, sync: bool = False, **options: Any
+) -> Appended | None:
+    """Append records that the ledger did not list in ``epoch``. With ``sync``, they are a full dump.
+
+    A plain Parquet file that needs no mapping is written by delta-rs, and everything else by Spark.
+
+    Returns:
+        None if another process appended some of them or the log was restored. The caller must reread the ledger.
+    """
+    from lakelog.sources.native_files import append_parquet
+
+    result = None
+    if token is not None and not sync and not any(value for name, value in options.items() if name != "file_order"):
+        result = append_parquet(topic, records, token, epoch)
+    try:
+        if sync:
+            result = topic.sync(records, token=token, epoch=epoch, **options).appended
+        elif result is None:
+            result = topic.append(records, token=token, epoch=epoch, **options)
+    except FencedEpoch:
+        return None
+    return None if result is None or result.repeated else result

@@ -28,6 +28,7 @@ from lakelog.model.names import resolve_folder
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.text import format_count
 from lakelog.model.toml_tables import NonEmpty, SettingType
+from lakelog.sources.append import try_append
 from lakelog.sources.listing import File, Fingerprint, fingerprint_file, is_unchanged, list_files
 from lakelog.sources.protocol import (
     Backlog,
@@ -37,7 +38,6 @@ from lakelog.sources.protocol import (
     build_result,
     ignore_progress,
     list_identities,
-    try_append,
 )
 
 if TYPE_CHECKING:

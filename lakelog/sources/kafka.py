@@ -32,11 +32,12 @@ from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.spark_functions import F
 from lakelog.sources import kafka_compaction, offsets, secrets
 from lakelog.sources import kafka_reader as kafka
+from lakelog.sources.append import try_append
 from lakelog.sources.kafka_reader import Connection
 from lakelog.sources.kafka_resync import Resynced, resync
 from lakelog.sources.kafka_source import KafkaSource
 from lakelog.sources.offsets import OffsetBatch
-from lakelog.sources.protocol import ProgressCallback, build_batch, build_result, ignore_progress, try_append
+from lakelog.sources.protocol import ProgressCallback, build_batch, build_result, ignore_progress
 from lakelog.storage import tables
 
 # How far back from an end offset to search for the last message. Transaction markers occupy offsets too.

@@ -12,7 +12,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import Field, asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from lakelog.errors import FencedEpoch
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import to_local_path
 from lakelog.model.results import Appended, Taken, TakenBatch
@@ -22,7 +21,6 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.topic import Topic
-    from lakelog.log.ledger import SourceToken
 
 # Called after each append with the work done and the total, in the source's own unit.
 ProgressCallback = Callable[[int, int], None]
@@ -133,29 +131,6 @@ class Source(ABC):
         Raises:
             LakelogError: Earlier batches stay in the log, and ``details["taken"]`` lists them.
         """
-
-
-def try_append(
-    topic: Topic, records: Any, token: SourceToken | None, epoch: int, *, sync: bool = False, **options: Any
-) -> Appended | None:
-    """Append records that the ledger did not list in ``epoch``. With ``sync``, they are a full dump.
-
-    Returns:
-        None if another process appended some of them or the log was restored. The caller must reread the ledger.
-    """
-    from lakelog.sources.native_files import append_parquet
-
-    result = None
-    if token is not None and not sync and not any(value for name, value in options.items() if name != "file_order"):
-        result = append_parquet(topic, records, token, epoch)
-    try:
-        if sync:
-            result = topic.sync(records, token=token, epoch=epoch, **options).appended
-        elif result is None:
-            result = topic.append(records, token=token, epoch=epoch, **options)
-    except FencedEpoch:
-        return None
-    return None if result is None or result.repeated else result
 
 
 def build_batch(names: Sequence[str], result: Appended, size_bytes: int = 0) -> TakenBatch:

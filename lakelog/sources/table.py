@@ -20,6 +20,7 @@ from lakelog.model.names import TableRef, resolve_root
 from lakelog.model.results import Taken, TakenBatch
 from lakelog.model.spark_functions import F
 from lakelog.model.toml_tables import SettingType
+from lakelog.sources.append import try_append
 from lakelog.sources.protocol import (
     Backlog,
     ProgressCallback,
@@ -28,7 +29,6 @@ from lakelog.sources.protocol import (
     build_result,
     ignore_progress,
     list_identities,
-    try_append,
 )
 from lakelog.storage import change_feed, history, tables
 from lakelog.storage.deltars.stores import explain_unreadable

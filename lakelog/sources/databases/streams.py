@@ -25,6 +25,7 @@ from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Taken, TakenBatch
 from lakelog.model.retry import MAX_ATTEMPTS
 from lakelog.model.text import format_count
+from lakelog.sources.append import try_append
 from lakelog.sources.databases.chunks import Chunk
 from lakelog.sources.databases.config import Database
 from lakelog.sources.databases.feed import Feed
@@ -33,15 +34,7 @@ from lakelog.sources.databases.index import StreamIndex
 from lakelog.sources.databases.kafka_feed import KafkaFeed
 from lakelog.sources.databases.readers import DatabaseReader, DatabaseSource, Lakes
 from lakelog.sources.kafka_source import KafkaSource
-from lakelog.sources.protocol import (
-    Backlog,
-    ProgressCallback,
-    Source,
-    build_batch,
-    build_result,
-    ignore_progress,
-    try_append,
-)
+from lakelog.sources.protocol import Backlog, ProgressCallback, Source, build_batch, build_result, ignore_progress
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic

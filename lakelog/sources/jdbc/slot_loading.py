@@ -15,11 +15,11 @@ from lakelog.ingest.messages import pgoutput
 from lakelog.model.names import quote_identifier
 from lakelog.model.results import Appended
 from lakelog.model.spark_functions import F
+from lakelog.sources.append import try_append
 from lakelog.sources.jdbc import following
 from lakelog.sources.jdbc.reading import JdbcTableReader
 from lakelog.sources.jdbc.slot import LoggedTable, Server, format_position
 from lakelog.sources.jdbc.state import ReadState, describe_columns, hash_layout
-from lakelog.sources.protocol import try_append
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
