@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest
-from lakelog.ingest.messages.events import Table
+from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.spark_decoder import PROGRESS_SQL, list_progress
 from lakelog.ingest.messages.tables import TableChoice, list_tables, parse_origin
 from lakelog.ingest.request import Request
@@ -37,8 +37,8 @@ from lakelog.model.origins import (
     CLOCK_TOLERANCE_MS,
     REMEMBERED_RESTARTS,
     ChangeSummary,
-    Progress,
     Restart,
+    ServerProgress,
     find_overtaken,
     format_restarts,
     may_have_restarted,
@@ -65,7 +65,7 @@ class StoredChange:
     """What the headers of a stored record say. ``arrival`` is the time of its append and its offset."""
 
     origin: str | None
-    progress: Progress
+    progress: ServerProgress
     restarts: list[Restart]
     arrival: tuple[int, int]
 
@@ -77,7 +77,9 @@ class StoredChange:
         origin = headers[ORIGIN_HEADER].decode(errors="replace") if ORIGIN_HEADER in headers else None
         # A tombstone that was made from a TRUNCATE may have the timestamp of the row that it deletes.
         seen_at = numbers.get(SEEN_HEADER, None if TRUNCATE_HEADER in headers else row["ms"])
-        progress = Progress(parse_origin(origin)[1], max(numbers.get(name, -1) for name in POSITION_HEADERS), seen_at)
+        progress = ServerProgress(
+            parse_origin(origin)[1], max(numbers.get(name, -1) for name in POSITION_HEADERS), seen_at
+        )
         return cls(origin, progress, parse_restarts(headers.get(RESTARTS_HEADER)), (row["appended_ms"], row["offset"]))
 
 
@@ -153,7 +155,7 @@ def _require_one_table(
     return replace(request, warnings={**request.warnings, warning: 0})
 
 
-def _is_same_table(first: Table, second: Table) -> bool:
+def _is_same_table(first: TableName, second: TableName) -> bool:
     """Compare the parts that both names have. Flattened messages may lack the database and the schema."""
     return all(not one or not other or one.lower() == other.lower() for one, other in zip(first, second, strict=True))
 
@@ -161,7 +163,7 @@ def _is_same_table(first: Table, second: Table) -> bool:
 def _follow_restarts(
     log: TopicLog,
     request: Request,
-    origins: Mapping[str, Sequence[Progress]],
+    origins: Mapping[str, Sequence[ServerProgress]],
     stored: Sequence[StoredChange],
     find_lost: FindLostChange,
     *,
@@ -246,7 +248,7 @@ def _build_position_sql() -> str:
     return f"greatest({', '.join(map(read_header_sql, (POSITION_HEADER, SNAPSHOT_HEADER, TRUNCATE_HEADER)))})"
 
 
-def _summarize_batch(rows: DataFrame) -> dict[str, list[Progress]]:
+def _summarize_batch(rows: DataFrame) -> dict[str, list[ServerProgress]]:
     position = f"if(problem IS NULL, {_build_position_sql()}, NULL) AS position"
     groups = (
         rows.filter("origin IS NOT NULL")

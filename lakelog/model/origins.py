@@ -19,7 +19,7 @@ REMEMBERED_RESTARTS = 4
 
 
 @dataclass(frozen=True)
-class Progress:
+class ServerProgress:
     """How far the changes from one server reach.
 
     Attributes:
@@ -51,7 +51,7 @@ class ChangeSummary:
     """
 
     settings: Mapping[str, str]
-    origins: Mapping[str, Sequence[Progress]]
+    origins: Mapping[str, Sequence[ServerProgress]]
     filtered: bool = False
     keeps_origins: bool = False
 
@@ -70,7 +70,9 @@ class Restart(NamedTuple):
     shift: int
 
 
-def find_overtaken(stored: Sequence[Progress], batch: Sequence[Progress]) -> tuple[Progress, Progress] | None:
+def find_overtaken(
+    stored: Sequence[ServerProgress], batch: Sequence[ServerProgress]
+) -> tuple[ServerProgress, ServerProgress] | None:
     """Return the highest progress and a newer one at lower positions, or None if positions did not restart.
 
     A redelivered change, or one from a slower Kafka partition, also has a lower position, but it is not newer.
@@ -88,7 +90,7 @@ def find_overtaken(stored: Sequence[Progress], batch: Sequence[Progress]) -> tup
     return None
 
 
-def may_have_restarted(stored: Sequence[Progress], batch: Sequence[Progress]) -> bool:
+def may_have_restarted(stored: Sequence[ServerProgress], batch: Sequence[ServerProgress]) -> bool:
     """Return whether inexact times suggest a restart. A long statement or a local clock can have the same effect."""
     highest = max((*stored, *batch), key=lambda progress: (progress.position, progress.seen_at or 0), default=None)
     return highest is not None and any(
@@ -96,7 +98,7 @@ def may_have_restarted(stored: Sequence[Progress], batch: Sequence[Progress]) ->
     )
 
 
-def _is_newer_and_lower(progress: Progress, highest: Progress, *, margin_ms: int) -> bool:
+def _is_newer_and_lower(progress: ServerProgress, highest: ServerProgress, *, margin_ms: int) -> bool:
     if progress.committed_at is None or progress.committed_position is None or highest.seen_at is None:
         return False
     is_newer = progress.committed_at + margin_ms > highest.seen_at + CLOCK_TOLERANCE_MS

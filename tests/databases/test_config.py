@@ -3,7 +3,7 @@
 import pytest
 
 from lakelog.errors import InvalidConfig
-from lakelog.ingest.messages.events import Table
+from lakelog.ingest.messages.events import TableName
 from lakelog.job.replicate import Draft, build_section, choose_name
 from lakelog.job.settings import load
 
@@ -61,7 +61,7 @@ def test_patterns_overrides_and_names(tmp_path):
         tables."ord*" = {cursor = false, connections = 2}
         """,
     )
-    orders, ordinals = Table(None, "public", "orders"), Table(None, "public", "ordinals")
+    orders, ordinals = TableName(None, "public", "orders"), TableName(None, "public", "ordinals")
     assert database.resolve(orders) == {
         "cursor": "changed",
         "connections": 2,
@@ -69,10 +69,10 @@ def test_patterns_overrides_and_names(tmp_path):
     }
     assert database.build_jdbc_source(ordinals).cursor is None
     names = [("public", "tmp_a"), ("hr", "staff"), ("public", "TMP_a")]
-    assert [database.includes(Table(None, *name)) for name in names] == [False, False, True]
+    assert [database.includes(TableName(None, *name)) for name in names] == [False, False, True]
     topics = {"Café Menu": "cafe_menu", "1st": "t_1st", "event_log": "event_log_table", "lakelog_a": "t_lakelog_a"}
-    assert {name: database.name_topic(Table("d", "s", name), is_default=True) for name in topics} == topics
-    assert database.name_topic(Table("d", "Sales", "a"), is_default=False) == "sales_a"
+    assert {name: database.name_topic(TableName("d", "s", name), is_default=True) for name in topics} == topics
+    assert database.name_topic(TableName("d", "Sales", "a"), is_default=False) == "sales_a"
 
 
 def test_options_go_to_kafka_or_to_the_driver(tmp_path):

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from lakelog.ingest.inputs.tabular import EXTRA, TabularInput
-from lakelog.ingest.messages.events import Table
+from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.messages.tables import format_origin, parse_origin
 from lakelog.ingest.request import RecordSource
@@ -57,7 +57,7 @@ def restrict_inference(source: RecordSource, mapping: RowMapping) -> RecordSourc
         return source
     spark = source.frame.sparkSession
 
-    def choose_tables(tables: Collection[Table], columns: Collection[str]) -> Collection[Table]:
+    def choose_tables(tables: Collection[TableName], columns: Collection[str]) -> Collection[TableName]:
         origins = spark.range(1).select(
             F.explode(F.lit([format_origin(table, None) for table in tables])).alias(f"{EXTRA}origin")
         )

@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from lakelog.ingest.messages.events import ChangeEvent, Table
+from lakelog.ingest.messages.events import ChangeEvent, TableName
 from lakelog.ingest.messages.format import MessageFormat
 from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.messages.reader import EventReader
@@ -65,7 +65,7 @@ class RecordDecoder:
         names = getattr(key_type, "names", ()), getattr(value_type, "names", ())
         self._reader = EventReader(form, options, *names, self._warnings.append, lines=lines, raw_keys=raw_keys)
         self._rows = RowConverter(self._reader.format, key_type, value_type)
-        self._table: Table | None = None
+        self._table: TableName | None = None
         self._server: str | None = None
         self._origin: str | None = None
         self._last_delete: tuple[ChangeEvent, Record] | None = None

@@ -9,7 +9,7 @@ from lakelog.ingest.values.converter import NO_SCHEMA as NO_SCHEMA
 from lakelog.ingest.values.converter import Schema as Schema
 
 
-class Table(NamedTuple):
+class TableName(NamedTuple):
     """A source table. A database that has no schemas, or a tool that does not name the database, leaves that None."""
 
     database: str | None
@@ -46,7 +46,7 @@ class ChangeEvent:
     """
 
     operation: str
-    table: Table | None = None
+    table: TableName | None = None
     row: Any = None
     key: Any = None
     previous: Any = None

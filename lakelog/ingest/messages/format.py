@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any, ClassVar
 
 from lakelog.ingest.messages.debezium.values import DebeziumConverters
-from lakelog.ingest.messages.events import ChangeEvent, Schema, Table
+from lakelog.ingest.messages.events import ChangeEvent, Schema, TableName
 from lakelog.ingest.messages.options import Choices, DecodeOptions
 from lakelog.ingest.messages.parsing import read_field
 from lakelog.ingest.messages.values import InvalidMessage, MessageConverters
@@ -52,7 +52,7 @@ class MessageFormat(ABC):
         warn: Callable[[str], None],
     ) -> None:
         self.options, self.key_columns, self.columns, self.warn = options, key_columns, columns, warn
-        self._tables: dict[tuple[Any, Any, Any], Table | None] = {}
+        self._tables: dict[tuple[Any, Any, Any], TableName | None] = {}
 
     @abstractmethod
     def read(self, key: Any, value: Any) -> Sequence[ChangeEvent]:
@@ -92,13 +92,13 @@ class MessageFormat(ABC):
             value = int(value)
         return value if type(value) is int and 0 <= value < 2**63 else None
 
-    def find_table(self, database: Any, schema: Any, name: Any) -> Table | None:
+    def find_table(self, database: Any, schema: Any, name: Any) -> TableName | None:
         """Return the table that the fields of a message name, or None if ``name`` is missing."""
         names = database, schema, name
         try:
             return self._tables[names]
         except KeyError:
             database, schema, name = (part if type(part) is str and part else None for part in names)
-            return self._tables.setdefault(names, Table(database, schema, name) if name else None)
+            return self._tables.setdefault(names, TableName(database, schema, name) if name else None)
         except TypeError:
             return None

@@ -12,7 +12,7 @@ from lakelog.errors import InvalidRequest
 from lakelog.ingest.columns import fold_name, is_struct
 from lakelog.ingest.messages import text_keys, wire
 from lakelog.ingest.messages.decoding import SIDES, Decoding
-from lakelog.ingest.messages.events import Table
+from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.messages.shapes import VOID, Shape, convert_to_shape, convert_to_type, merge_shapes
 from lakelog.ingest.messages.spark_decoder import collect_tables, decode_messages
@@ -64,7 +64,7 @@ class KafkaRecords(RecordSource):
     files: Request | None = None
     partial: bool = False
     mapped: bool = False
-    choose_tables: Callable[[Collection[Table], Collection[str]], Collection[Table]] | None = None
+    choose_tables: Callable[[Collection[TableName], Collection[str]], Collection[TableName]] | None = None
 
     @classmethod
     def from_lines(cls, files: Request, decoding: Decoding) -> KafkaRecords:

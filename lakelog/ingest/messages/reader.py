@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
-from lakelog.ingest.messages.events import ChangeEvent, Table
+from lakelog.ingest.messages.events import ChangeEvent, TableName
 from lakelog.ingest.messages.format import MessageFormat
 from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.messages.parsing import MessageParser, SeveralValues, read_field
@@ -49,11 +49,11 @@ class EventReader:
             text_keys="key" not in settings and len(key_columns) == 1,
         )
         self._lines = lines
-        self._choice, self._chosen = TableChoice(settings.get("table", "")), dict[Table, bool]()
+        self._choice, self._chosen = TableChoice(settings.get("table", "")), dict[TableName, bool]()
         self._position_field, self._timestamp_field = settings.get("position.field"), settings.get("timestamp.field")
         self._has_options = bool(self._choice.is_selective or self._position_field or self._timestamp_field)
         self._reads_keys, self._warn = form.reads_keys, warn
-        self._delete: tuple[Any, Table | None] | None = None
+        self._delete: tuple[Any, TableName | None] | None = None
 
     def read(self, key: bytes | None, value: bytes | None) -> Sequence[ChangeEvent]:
         """Return the events of a message, or raise `InvalidMessage`."""

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from lakelog.ingest.messages.decoder import read_columns
-from lakelog.ingest.messages.events import Table
+from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.format import MessageFormat
 from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.messages.shapes import convert_to_type
@@ -41,7 +41,7 @@ class TableRouter(TypeCollector):
     def __init__(self, form: type[MessageFormat], options: DecodeOptions, known: Collection[str], *, lines: bool):
         super().__init__(form, options, {}, lines=lines)
         self._known, self._lines = known, lines
-        self._origins: dict[Table | None, str] = {None: NAMELESS}
+        self._origins: dict[TableName | None, str] = {None: NAMELESS}
 
     def route(self, key: bytes | None, value: bytes | None, problem: str | None, topic: str) -> list[Route]:
         """Return one route for each table that a message changes."""
@@ -65,11 +65,11 @@ class TableRouter(TypeCollector):
             return [(None, False, False, str(error).encode(errors="backslashreplace").decode(), None)]
         return [(origin, len(truncated) > 1, truncates, None, None) for origin, truncates in truncated.items()]
 
-    def _name_by_topic(self, topic: str) -> Table:
+    def _name_by_topic(self, topic: str) -> TableName:
         """Name the table of a flattened message by its Kafka topic, which Debezium calls PREFIX.SCHEMA.TABLE."""
         if self._lines:
             raise InvalidMessage("value does not name its table; set add.fields=table in ExtractNewRecordState")
-        return Table(None, None, topic.rpartition(".")[2])
+        return TableName(None, None, topic.rpartition(".")[2])
 
     def describe_tables(self) -> list[Route]:
         """Return a route for each table that has types, as JSON."""

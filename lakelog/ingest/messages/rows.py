@@ -6,7 +6,7 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.ingest.columns import fold_name
-from lakelog.ingest.messages.events import NO_SCHEMA, ChangeEvent, Schema, Table
+from lakelog.ingest.messages.events import NO_SCHEMA, ChangeEvent, Schema, TableName
 from lakelog.ingest.messages.format import MessageFormat
 from lakelog.ingest.messages.values import KEY_DIFFERS, InvalidMessage, UnavailableValue
 from lakelog.ingest.values.converter import Converter, index_fields
@@ -45,7 +45,7 @@ class RowConverter:
         self._key_columns = self._key_names
         self._converters: dict[str, tuple[Schema | None, Converter]] = {}
         self._uses_row_key = False
-        self._schemas: dict[Table | None, Schema] = {}
+        self._schemas: dict[TableName | None, Schema] = {}
 
     def convert_change(self, event: ChangeEvent) -> tuple[Any, Any, Any, list[str] | None, str | None]:
         """Convert an insert, an update or a snapshot row.

@@ -13,7 +13,7 @@ import lakelog.ingest.messages
 import lakelog.ingest.values
 from lakelog.errors import InvalidConfig
 from lakelog.ingest.messages.decoder import PASSED_COLUMNS, RecordDecoder, decode_batches
-from lakelog.ingest.messages.events import Table
+from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.format import MessageFormat
 from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.messages.shapes import Shape, convert_to_shape, merge_shapes
@@ -32,7 +32,7 @@ from lakelog.model.changes import (
     build_header_sql,
 )
 from lakelog.model.mirroring import MirroredRanges
-from lakelog.model.origins import ChangeSummary, Progress
+from lakelog.model.origins import ChangeSummary, ServerProgress
 from lakelog.model.records import HEADERS, Types, build_schema, find_timestamp_problem, from_ms
 from lakelog.storage import frames, tables
 
@@ -159,10 +159,10 @@ def _summarize(rows: DataFrame) -> list[Row]:
     return groups.agg(F.expr("count(*) AS records"), *map(F.expr, PROGRESS_SQL)).collect()
 
 
-def list_progress(group: Row) -> list[Progress]:
+def list_progress(group: Row) -> list[ServerProgress]:
     """Return the progress in a row with ``origin`` and the columns of `PROGRESS_SQL`, if it has a position."""
     numbers = [group[name] for name in ("position", "seen_at", "committed_at", "committed_position", "has_margin")]
-    return [] if numbers[0] is None else [Progress(parse_origin(group["origin"])[1], *numbers)]
+    return [] if numbers[0] is None else [ServerProgress(parse_origin(group["origin"])[1], *numbers)]
 
 
 def _list_events(groups: Sequence[Row]) -> set[str]:
@@ -191,7 +191,7 @@ def _count_warnings(groups: Sequence[Row], choice: TableChoice) -> dict[str, int
 
 
 def _summarize_origins(groups: Sequence[Row], options: DecodeOptions) -> ChangeSummary:
-    origins: dict[str, list[Progress]] = {}
+    origins: dict[str, list[ServerProgress]] = {}
     for group in groups:
         if group["event"] != SKIPPED and group["origin"] is not None:
             origins.setdefault(group["origin"], []).extend(list_progress(group) if group["valid"] else ())
@@ -227,7 +227,7 @@ def collect_tables(
     *,
     lines: bool,
     key_columns: Collection[str] = (),
-) -> dict[Table | None, dict[str, Shape]]:
+) -> dict[TableName | None, dict[str, Shape]]:
     """Derive the types of each table's ``key`` and ``value`` from all messages, in one Spark job."""
     from pyspark.sql.types import StructType
 
@@ -238,7 +238,7 @@ def collect_tables(
         ),
         "origin STRING, types STRING",
     )
-    found: dict[Table | None, list[Shape]] = {}
+    found: dict[TableName | None, list[Shape]] = {}
     with tables.translate_errors("the messages"), tables.translate_input_errors():
         for origin, types in per_task.collect():
             shapes = convert_to_shape(StructType.fromJson(json.loads(types)))

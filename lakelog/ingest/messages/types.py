@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.messages.debezium.values import TIMESTAMP_UNITS
 from lakelog.ingest.messages.decoder import read_columns
-from lakelog.ingest.messages.events import NO_SCHEMA, ChangeEvent, Schema, Table
+from lakelog.ingest.messages.events import NO_SCHEMA, ChangeEvent, Schema, TableName
 from lakelog.ingest.messages.format import MessageFormat
 from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.messages.reader import EventReader
@@ -85,8 +85,8 @@ class TypeCollector:
         self._reader = EventReader(form, options, key_columns, declared, lambda warning: None, lines=lines)
         self._declared, self._spellings = declared, {fold_name(name): name for name in declared}
         self._fold_name = functools.lru_cache(maxsize=10_000)(fold_name)
-        self.tables: dict[Table | None, TableTypes] = {}
-        self.skipped: set[Table] = set()
+        self.tables: dict[TableName | None, TableTypes] = {}
+        self.skipped: set[TableName] = set()
 
     def add(self, key: bytes | None, value: bytes | None) -> None:
         """Include a message, or raise `InvalidMessage`."""

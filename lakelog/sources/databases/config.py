@@ -20,7 +20,7 @@ from lakelog.sources.jdbc.source import READ_SETTINGS, JdbcSource, Replica, pars
 from lakelog.sources.kafka_source import KafkaSource
 
 if TYPE_CHECKING:
-    from lakelog.ingest.messages.events import Table
+    from lakelog.ingest.messages.events import TableName
 
 # The topic setting that ties a topic to its table.
 REPLICA_OF = "replica.of"
@@ -76,7 +76,7 @@ class Database:
         """The name under which the stream's position is stored. A new one reads the stream again."""
         return str(self.section.get("name", self.name))
 
-    def includes(self, table: Table) -> bool:
+    def includes(self, table: TableName) -> bool:
         """Return whether ``include`` and ``exclude`` choose a table."""
         is_included = any(matches(pattern, table) for pattern in self.section.get("include", ["*"]))
         return is_included and not any(matches(pattern, table) for pattern in self.section.get("exclude", ()))
@@ -85,12 +85,12 @@ class Database:
         """List the names and patterns that are meant to match a table."""
         return [*self.section.get("include", ()), *self.section.get("tables", ())]
 
-    def find_overrides(self, table: Table) -> list[Mapping[str, Any]]:
+    def find_overrides(self, table: TableName) -> list[Mapping[str, Any]]:
         """List the sections under ``tables`` that match a table: patterns in file order, then its exact names."""
         found = [item for item in self.section.get("tables", {}).items() if matches(item[0], table)]
         return [section for _, section in sorted(found, key=lambda item: item[0] in _list_names(table))]
 
-    def resolve(self, table: Table) -> dict[str, Any]:
+    def resolve(self, table: TableName) -> dict[str, Any]:
         """Return a table's settings: the database's, replaced by its own."""
         shared = {**SHARED_TYPES, **KIND_TYPES[self.kind][1]}
         options = {name: value for name, value in self.section.items() if name in shared}
@@ -98,7 +98,7 @@ class Database:
             options |= {**section, "settings": {**options["settings"], **section["settings"]}}
         return options
 
-    def name_topic(self, table: Table, *, is_default: bool) -> str:
+    def name_topic(self, table: TableName, *, is_default: bool) -> str:
         """Return the name of a table's topic. A table outside the default schema has that schema in its name."""
         if chosen := self.resolve(table).get("topic"):
             return str(chosen)
@@ -110,16 +110,16 @@ class Database:
             name = f"t_{name}"
         return f"{name}_table" if name.endswith(RESERVED_SUFFIXES) else name
 
-    def label(self, table: Table) -> str:
+    def label(self, table: TableName) -> str:
         """Return the value of ``replica.of`` for a table."""
         return f"{self.name}/{table}"
 
-    def format_section(self, table: Table) -> str:
+    def format_section(self, table: TableName) -> str:
         """Return the header of a table's section in lakelog.toml."""
         name = str(table).replace("\\", "\\\\").replace('"', '\\"')
         return f'[databases.{self.name}.tables."{name}"]'
 
-    def build_jdbc_source(self, table: Table) -> JdbcSource:
+    def build_jdbc_source(self, table: TableName) -> JdbcSource:
         """Return the source that reads a table through `connection`."""
         assert self.connection is not None
         options, name = self.resolve(table), ".".join(filter(None, (table.schema or table.database, table.name)))
@@ -129,12 +129,12 @@ class Database:
         return JdbcSource(self.connection, name, f"{self.identity}/{name}", mapping=mapping, replica=replica, **fields)
 
 
-def matches(pattern: str, table: Table) -> bool:
+def matches(pattern: str, table: TableName) -> bool:
     """Return whether a name or a shell pattern fits a table, with or without its schema. Case matters."""
     return any(name == pattern or fnmatch.fnmatchcase(name, pattern) for name in _list_names(table))
 
 
-def _list_names(table: Table) -> list[str]:
+def _list_names(table: TableName) -> list[str]:
     parts = [part for part in table if part]
     return [".".join(parts[start:]) for start in range(len(parts))]
 

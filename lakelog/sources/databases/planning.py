@@ -23,7 +23,7 @@ from lakelog.errors import (
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.inference import combine_settings
 from lakelog.ingest.inputs.tabular import flatten_type
-from lakelog.ingest.messages.events import Table
+from lakelog.ingest.messages.events import TableName
 from lakelog.model.config import did_you_mean, parse
 from lakelog.model.databases import DatabaseReport
 from lakelog.model.declarations import TopicDeclaration
@@ -112,7 +112,7 @@ class DatabasePlan:
     ) -> None:
         self.database, self._lakes, self._owners, self._declared = database, lakes, owners, declared
         self._defaults, self._reader = defaults, READERS[database.kind](database, lakes)
-        self.topics: dict[Table, str] = {}
+        self.topics: dict[TableName, str] = {}
         self.declarations: dict[str, TopicDeclaration] = {}
         self._created: list[str] = []
         self._skipped: dict[str, str] = {}
@@ -131,7 +131,7 @@ class DatabasePlan:
         self._warn_of_leftovers()
 
     def prepare(
-        self, only: Collection[str] | None, on_created: Callable[[Table, str], None], *, writes: bool
+        self, only: Collection[str] | None, on_created: Callable[[TableName, str], None], *, writes: bool
     ) -> dict[str, Source]:
         """Create the missing topics, and return the source of each topic.
 
@@ -160,7 +160,7 @@ class DatabasePlan:
         errors |= {name: self._find_key_change(table, name) for table, name in self.topics.items()}
         return sources | {name: FailedSource(error, self.database.name) for name, error in errors.items() if error}
 
-    def _find_key_change(self, table: Table, name: str) -> InvalidConfig | None:
+    def _find_key_change(self, table: TableName, name: str) -> InvalidConfig | None:
         """Return the error for ``key_columns`` that differ from the key of an existing topic."""
         options = self.database.resolve(table)
         if name not in self._owners or not options.get("key_columns"):
@@ -216,7 +216,7 @@ class DatabasePlan:
                 self._skipped.pop(str(table), None)
                 self.topics[table] = name
 
-    def _require_access(self, table: Table, name: str) -> None:
+    def _require_access(self, table: TableName, name: str) -> None:
         try:
             self._reader.require_access(table)
         except InvalidRequest as error:
@@ -225,7 +225,7 @@ class DatabasePlan:
             self._unreadable[name] = InvalidRequest(f"{error} Until then, the topic {name} keeps its last rows.")
             raise self._unreadable[name] from None
 
-    def _require_free(self, table: Table, name: str, rivals: list[Table]) -> None:
+    def _require_free(self, table: TableName, name: str, rivals: list[TableName]) -> None:
         label, owner = self.database.label(table), self._owners.get(name)
         remedy = f'Set topic = "NAME" under {self._reader.format_section(table)}'
         try:
@@ -245,7 +245,7 @@ class DatabasePlan:
                 f" prefix. If that topic is meant to hold this table, run {takeover}."
             )
 
-    def _build_settings(self, table: Table) -> dict[str, Any]:
+    def _build_settings(self, table: TableName) -> dict[str, Any]:
         own = self.database.resolve(table)["settings"]
         return {
             **TOPIC_DEFAULTS,
@@ -255,7 +255,7 @@ class DatabasePlan:
             REPLICA_OF: self.database.label(table),
         }
 
-    def _declare(self, table: Table, name: str) -> TopicDeclaration:
+    def _declare(self, table: TableName, name: str) -> TopicDeclaration:
         """Derive a new topic, and make the checks of its creation."""
         derived, options, lake = self._reader.describe(table), self.database.resolve(table), self._lakes.start_spark()
         overrides, sides, columns = options.get("types", {}), {}, list[str]()
@@ -288,7 +288,7 @@ class DatabasePlan:
         self._reader.warnings |= {f"{table}: {warning}": None for warning in derived.warnings}
         return declaration
 
-    def _create(self, table: Table, name: str) -> None:
+    def _create(self, table: TableName, name: str) -> None:
         lake, declared, label = self._lakes.start_spark(), self.declarations[name], self.database.label(table)
         try:
             apply_declarations(lake, {name: declared}, dry_run=False)

@@ -14,7 +14,7 @@ from lakelog.ingest.columns import clean_name
 from lakelog.ingest.files.detection import DMS_OPERATION
 from lakelog.ingest.inputs.inference import infer_topic
 from lakelog.ingest.inputs.opening import detect_format
-from lakelog.ingest.messages.events import Table
+from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.model.mapping import DMS, RowMapping
 from lakelog.model.names import quote_identifier
@@ -76,26 +76,26 @@ class DatabaseReader(ABC):
         self.warnings: dict[str, None] = {}
 
     @abstractmethod
-    def list_tables(self) -> list[Table]:
+    def list_tables(self) -> list[TableName]:
         """List the tables that are known so far, including excluded ones."""
 
-    def is_default(self, table: Table) -> bool:
+    def is_default(self, table: TableName) -> bool:
         """Return whether a table is in the default schema."""
         return table.schema in DEFAULT_SCHEMAS
 
     @abstractmethod
-    def describe(self, table: Table) -> DerivedTopic:
+    def describe(self, table: TableName) -> DerivedTopic:
         """Derive the topic for a table, or raise an `Invalid` error that says how to fix the table's settings."""
 
     @abstractmethod
-    def open_source(self, table: Table, topic: str) -> Source:
+    def open_source(self, table: TableName, topic: str) -> Source:
         """Return the source that loads a table into its topic."""
 
-    def require_access(self, table: Table) -> None:
+    def require_access(self, table: TableName) -> None:
         """Raise an `Invalid` error if the source would hide some of a table."""
         return
 
-    def list_comments(self, table: Table) -> dict[str, str]:
+    def list_comments(self, table: TableName) -> dict[str, str]:
         """Return the comments of a table's columns, by their names in the topic."""
         return {}
 
@@ -103,14 +103,14 @@ class DatabaseReader(ABC):
         """Return why the source has something of this name that is not among its tables, or None."""
         return None
 
-    def discover(self, topics: Mapping[Table, str], *, writes: bool) -> Iterator[None]:
+    def discover(self, topics: Mapping[TableName, str], *, writes: bool) -> Iterator[None]:
         """Yield each time that more tables may be known.
 
         ``topics`` are those to load, and may grow in between. Without ``writes``, nothing is loaded or stored.
         """
         yield
 
-    def choose_key(self, table: Table, primary_key: Sequence[str] = ()) -> list[str]:
+    def choose_key(self, table: TableName, primary_key: Sequence[str] = ()) -> list[str]:
         """Return the configured key columns, or else the source's, or else those that JDBC reports."""
         key = self.database.resolve(table).get("key_columns") or primary_key
         if not key and self.database.stream is not None and self.database.connection is not None:
@@ -124,7 +124,7 @@ class DatabaseReader(ABC):
             )
         return [clean_name(name) for name in key]
 
-    def format_section(self, table: Table) -> str:
+    def format_section(self, table: TableName) -> str:
         """Return the header of a table's section in lakelog.toml."""
         return self.database.format_section(table)
 
@@ -135,7 +135,7 @@ class JdbcReader(DatabaseReader):
     SETTINGS: ClassVar[Mapping[str, str]] = REPLICA_SETTINGS
 
     @cached_property
-    def _tables(self) -> dict[Table, catalog.SourceTable]:
+    def _tables(self) -> dict[TableName, catalog.SourceTable]:
         spark, connection = self.lakes.start_spark().spark, self.database.connection
         assert connection is not None
         found = catalog.list_tables(spark, connection)
@@ -149,19 +149,19 @@ class JdbcReader(DatabaseReader):
             found = [catalog.find_table(spark, connection, name) for name in names]
         return {item.table: item for item in found}
 
-    def list_tables(self) -> list[Table]:
+    def list_tables(self) -> list[TableName]:
         """List the tables in the catalog."""
         return list(self._tables)
 
-    def is_default(self, table: Table) -> bool:
+    def is_default(self, table: TableName) -> bool:
         """Return whether a table is in PostgreSQL's public schema, or in the database of a MySQL URL."""
         return self._tables[table].is_default
 
-    def require_access(self, table: Table) -> None:
+    def require_access(self, table: TableName) -> None:
         """Check the user's privileges and row-level security."""
         access.require_access(self.open_table(table), self._tables[table])
 
-    def list_comments(self, table: Table) -> dict[str, str]:
+    def list_comments(self, table: TableName) -> dict[str, str]:
         """Return the comments in the catalog."""
         columns = JdbcTableReader(self.lakes.start_spark().spark, self.open_table(table)).columns
         return {column.name: column.described.comment for column in columns if column.described.comment}
@@ -177,7 +177,7 @@ class JdbcReader(DatabaseReader):
             " with a JDBC source of its own (see docs/guides/databases.md#one-table-or-view)."
         )
 
-    def describe(self, table: Table) -> DerivedTopic:
+    def describe(self, table: TableName) -> DerivedTopic:
         """Derive the topic from the catalog."""
         try:
             reader = JdbcTableReader(self.lakes.start_spark().spark, self.open_table(table))
@@ -208,11 +208,11 @@ class JdbcReader(DatabaseReader):
         )
         return DerivedTopic(key_ddl, value_ddl, {}, (warning,) if misfits else ())
 
-    def open_source(self, table: Table, topic: str) -> Source:
+    def open_source(self, table: TableName, topic: str) -> Source:
         """Return the source that queries the table."""
         return self.open_table(table)
 
-    def open_table(self, table: Table) -> JdbcSource:
+    def open_table(self, table: TableName) -> JdbcSource:
         """Return a JDBC source. A table without the database's cursor column is read whole."""
         source, described = self.database.build_jdbc_source(table), self._tables[table]
         is_shared = not any("cursor" in section for section in self.database.find_overrides(table))
@@ -225,9 +225,9 @@ class DmsReader(DatabaseReader):
     """Finds the folders ``SCHEMA/TABLE`` that AWS DMS writes. Each is an ordinary directory source."""
 
     @cached_property
-    def _folders(self) -> dict[Table, tuple[str, list[str]]]:
+    def _folders(self) -> dict[TableName, tuple[str, list[str]]]:
         """The folder and the file names of each table."""
-        root, folders = self._root, dict[Table, tuple[str, list[str]]]()
+        root, folders = self._root, dict[TableName, tuple[str, list[str]]]()
         for file in list_files(root.directory, recursive=True):
             if not root.takes(file.name) or root.is_unfinished(file.name) or not file.size:
                 continue
@@ -238,7 +238,7 @@ class DmsReader(DatabaseReader):
             if not parts:
                 self.warnings[f"Files directly in {root.directory} belong to no table, and were not loaded."] = None
             elif not parts[-1].startswith("awsdms_"):
-                table = Table(None, parts[-2] if len(parts) > 1 else None, parts[-1])
+                table = TableName(None, parts[-2] if len(parts) > 1 else None, parts[-1])
                 folders.setdefault(table, ("/".join([root.directory, *parts]), []))[1].append(file.path)
         return folders
 
@@ -247,11 +247,11 @@ class DmsReader(DatabaseReader):
         assert isinstance(self.database.stream, DirectorySource)
         return self.database.stream
 
-    def list_tables(self) -> list[Table]:
+    def list_tables(self) -> list[TableName]:
         """List the tables that have files."""
         return list(self._folders)
 
-    def describe(self, table: Table) -> DerivedTopic:
+    def describe(self, table: TableName) -> DerivedTopic:
         """Derive the topic from the files of the full load, or else from the first change file."""
         key, source, spark = self.choose_key(table), self.open_source(table, ""), self.lakes.start_spark().spark
         paths = sort_names(self._folders[table][1], source)
@@ -264,7 +264,7 @@ class DmsReader(DatabaseReader):
         value = {field.name: field.dataType for field in fields if field.name != DMS_OPERATION}
         return replace(derived, value=format_ddl(build_struct(value)) if value else f"{UNUSED_FIELD} BOOLEAN")
 
-    def open_source(self, table: Table, topic: str) -> DirectorySource:
+    def open_source(self, table: TableName, topic: str) -> DirectorySource:
         """Return the source for the table's folder."""
         options = self.database.resolve(table)
         source = replace(

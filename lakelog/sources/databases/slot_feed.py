@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from lakelog.errors import Conflict, Invalid, InvalidRecords, LakelogError
 from lakelog.ingest.columns import clean_name, list_names
 from lakelog.ingest.messages import pgoutput
-from lakelog.ingest.messages.events import Table
+from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.spark_decoder import ship_decoder
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.mapping import RowMapping
@@ -102,7 +102,7 @@ class SlotReader(JdbcReader):
 
     def __init__(self, database: Database, lakes: Lakes) -> None:
         super().__init__(database, lakes)
-        self._loads: dict[Table, _Load] = {}
+        self._loads: dict[TableName, _Load] = {}
         self._checkpoint: Checkpoint | None = None
         self._lock = threading.Lock()
         self._retained_bytes: int | None = None
@@ -125,7 +125,7 @@ class SlotReader(JdbcReader):
     def _warn(self, text: str) -> None:
         self.warnings[text] = None
 
-    def discover(self, topics: Mapping[Table, str], *, writes: bool) -> Iterator[None]:
+    def discover(self, topics: Mapping[TableName, str], *, writes: bool) -> Iterator[None]:
         """Check the server, let the topics be created, and then append their changes and advance the slot."""
         # The end of the log is read before the catalog, so that no change up to it has a newer layout.
         server = self._slot.read_server()
@@ -164,7 +164,7 @@ class SlotReader(JdbcReader):
 
     def _plan_loads(
         self, server: Server, logged: Mapping[int, LoggedTable], topics: Mapping[tuple[str, str], Topic] | None
-    ) -> dict[Table, _Load]:
+    ) -> dict[TableName, _Load]:
         """Choose the tables that the log can serve: those that have one of the topics, or else those that would."""
         loads = {}
         for table in filter(self.database.includes, self.list_tables()):
@@ -347,7 +347,7 @@ class SlotReader(JdbcReader):
                 f" run {self._slot.format_removal()}"
             )
 
-    def open_source(self, table: Table, topic: str) -> Source:
+    def open_source(self, table: TableName, topic: str) -> Source:
         """Return the source that reports a table's changes or reads it in full, or else an ordinary JDBC source."""
         load = self._loads.get(table)
         if load is None:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import UNSUPPORTED_FEATURE, Conflict, InvalidRecords, InvalidRequest, LakelogError, NotReady
 from lakelog.ingest.columns import clean_name
 from lakelog.ingest.messages.decoding import Decoding
-from lakelog.ingest.messages.events import Table
+from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.kafka import DerivedTopic, describe_table
 from lakelog.ingest.messages.shapes import VOID, Shape, convert_to_shape, convert_to_type, merge_shapes
 from lakelog.ingest.messages.tables import format_origin, parse_origin
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 class _Load:
     """One topic's progress. ``demand`` is current only if ``is_known``."""
 
-    table: Table
+    table: TableName
     topic: str
     batches: list[TakenBatch] = field(default_factory=list)
     error: LakelogError | None = None
@@ -62,7 +62,7 @@ class StreamReader(DatabaseReader):
     def __init__(self, database: Database, lakes: Lakes) -> None:
         super().__init__(database, lakes)
         self._chunk: Chunk | None = None
-        self._loads: dict[Table, _Load] = {}
+        self._loads: dict[TableName, _Load] = {}
         # The chunk belongs to one session, whose settings an append changes.
         self._lock = threading.Lock()
 
@@ -79,11 +79,11 @@ class StreamReader(DatabaseReader):
             return KafkaFeed(stream, self._index, self.lakes, warn, accepts_loss=accepts_loss)
         return FileFeed(stream, self._index, self.lakes, warn)
 
-    def list_tables(self) -> list[Table]:
+    def list_tables(self) -> list[TableName]:
         """List the tables that have had messages."""
         return [table for origin in self._index["table"] if (table := parse_origin(origin)[0])]
 
-    def discover(self, topics: Mapping[Table, str], *, writes: bool) -> Iterator[None]:
+    def discover(self, topics: Mapping[TableName, str], *, writes: bool) -> Iterator[None]:
         """Read chunks until the last one has everything that the topics still need."""
         feed = self._feed
         yield
@@ -109,7 +109,7 @@ class StreamReader(DatabaseReader):
         if writes and self.lakes.started is not None:
             self._index.save(self.lakes.started)
 
-    def _list_pending(self, topics: Mapping[Table, str]) -> list[_Load]:
+    def _list_pending(self, topics: Mapping[TableName, str]) -> list[_Load]:
         for table, topic in topics.items():
             self._refresh(self._loads.setdefault(table, _Load(table, topic)))
         return [load for load in self._loads.values() if load.error is None and load.demand is not None]
@@ -155,7 +155,7 @@ class StreamReader(DatabaseReader):
             entry = tables[group["origin"]]
             entry["types"] = _combine_types(entry.get("types"), json.loads(group["types"]))
 
-    def describe(self, table: Table) -> DerivedTopic:
+    def describe(self, table: TableName) -> DerivedTopic:
         """Derive the topic from the types in the index."""
         found = self._index["table"][str(format_origin(table, None))].get("types")
         if found is None:
@@ -166,7 +166,7 @@ class StreamReader(DatabaseReader):
         types = TableTypes(shapes, found["positioned"], found["schemaless"], too_precise=set(found["too_precise"]))
         return describe_table(types, Decoding(self.database.stream.decode), () if has_key else self.choose_key(table))
 
-    def open_source(self, table: Table, topic: str) -> Source:
+    def open_source(self, table: TableName, topic: str) -> Source:
         """Return the source that takes the table's part of the last chunk."""
         mapping = RowMapping.of(where=self.database.resolve(table).get("where"))
         return TableOfStream(

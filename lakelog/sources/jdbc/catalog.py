@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lakelog.errors import NotFound
-from lakelog.ingest.messages.events import Table
+from lakelog.ingest.messages.events import TableName
 from lakelog.sources.jdbc.catalog_queries import ColumnRow, KeyRow
 from lakelog.sources.jdbc.connection import JdbcConnection
 from lakelog.sources.jdbc.dialects import ColumnType
@@ -49,7 +49,7 @@ class SourceTable:
         storage: A value that changes when the table is truncated or rewritten, if the database has one.
     """
 
-    table: Table
+    table: TableName
     is_default: bool
     columns: tuple[SourceColumn, ...]
     keys: tuple[tuple[str, ...], ...] = ()
@@ -73,7 +73,7 @@ def list_tables(spark: SparkSession, connection: JdbcConnection, name: str | Non
         column_rows = sorted(ColumnRow(*row) for row in connection.read(spark, queries.columns).collect())
         keys = _group_keys(KeyRow(*row) for row in connection.read(spark, queries.keys).collect())
     tables = []
-    for table, group in itertools.groupby(column_rows, lambda row: Table(None, row.schema, row.table)):
+    for table, group in itertools.groupby(column_rows, lambda row: TableName(None, row.schema, row.table)):
         rows = list(group)
         columns = tuple(
             SourceColumn(
@@ -102,15 +102,15 @@ def list_tables(spark: SparkSession, connection: JdbcConnection, name: str | Non
     return tables
 
 
-def _group_keys(rows: Iterable[KeyRow]) -> dict[Table, list[tuple[str, ...]]]:
+def _group_keys(rows: Iterable[KeyRow]) -> dict[TableName, list[tuple[str, ...]]]:
     """Return the usable keys of each table, the best first."""
     grouped = itertools.groupby(sorted(rows), lambda row: (row.schema, row.table, row.index_name))
     indexes = [list(parts) for _, parts in grouped]
-    keys: dict[Table, list[tuple[str, ...]]] = {}
+    keys: dict[TableName, list[tuple[str, ...]]] = {}
     for parts in sorted(indexes, key=lambda parts: (not parts[0].is_primary, len(parts))):
         if all(part.column is not None for part in parts):
             columns = tuple(dict.fromkeys(str(part.column) for part in parts))
-            keys.setdefault(Table(None, parts[0].schema, parts[0].table), []).append(columns)
+            keys.setdefault(TableName(None, parts[0].schema, parts[0].table), []).append(columns)
     return keys
 
 
@@ -137,7 +137,7 @@ def find_table(spark: SparkSession, connection: JdbcConnection, name: str) -> So
     return best[0]
 
 
-def build_table_sql(connection: JdbcConnection, table: Table) -> str:
+def build_table_sql(connection: JdbcConnection, table: TableName) -> str:
     """Return a table's quoted name."""
     return ".".join(connection.dialect.quote(part) for part in table if part)
 
@@ -148,7 +148,7 @@ def _ask_spark(spark: SparkSession, connection: JdbcConnection, name: str) -> So
 
     schema, _, rest = name.rpartition(".")
     database, _, schema = schema.rpartition(".")
-    table = Table(database or None, schema or None, rest)
+    table = TableName(database or None, schema or None, rest)
     columns = []
     for field in connection.read(spark, f"SELECT * FROM {build_table_sql(connection, table)}").schema:
         text = field.dataType.simpleString()

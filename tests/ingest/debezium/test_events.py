@@ -6,11 +6,11 @@ import pytest
 
 from lakelog import InvalidRequest
 from lakelog.ingest.messages.decoding import Decoding
-from lakelog.ingest.messages.events import Table
+from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.kafka import collect_sample, derive_topic, describe_table
 from lakelog.ingest.messages.tables import TableChoice, format_origin, parse_origin
 from lakelog.model.changes import POSITION_ORDERING
-from lakelog.model.origins import Progress, Restart, find_overtaken, format_restarts, parse_restarts
+from lakelog.model.origins import Restart, ServerProgress, find_overtaken, format_restarts, parse_restarts
 from tests.ingest.debezium.captures import CONCURRENT, decode_lines
 from tests.ingest.debezium.streams import build_event, mysql, postgresql, van
 
@@ -50,11 +50,13 @@ def summarize(records):
 )
 def test_table_option_matches_whole_names(option, chosen):
     tables = [("a", "public", "orders"), ("a", "old", "ORDERS"), ("b", None, "orders"), ("b", None, "orders_1")]
-    assert [str(table) for table in map(Table._make, tables) if TableChoice(option).matches(table)] == chosen.split()
+    assert [
+        str(table) for table in map(TableName._make, tables) if TableChoice(option).matches(table)
+    ] == chosen.split()
 
 
 def test_origin_keeps_any_name():
-    table = Table('a."b', None, "ü\n")
+    table = TableName('a."b', None, "ü\n")
     assert parse_origin(format_origin(table, "depot/11")) == (table, "depot/11")
     assert {parse_origin(text) for text in (None, "", "7", "[1]", "x")} == {(None, None)}
 
@@ -160,21 +162,21 @@ def test_risk_in_the_connector_gets_a_warning(messages, options, warning):
     assert warning in warnings if warning else not warnings
 
 
-STORED = Progress("depot/11", 900, seen_at=10_000)
+STORED = ServerProgress("depot/11", 900, seen_at=10_000)
 
 
 @pytest.mark.parametrize(
     ("batch", "is_restart"),
     [
-        (Progress("depot/11", 950, 60_000, 60_000, 950), False),
-        (Progress("depot/11", 800, 60_000, 9000, 800), False),  # redelivered
-        (Progress("depot/10", 800, 60_000, 9000, 800), False),  # from an earlier primary, through a replica
-        (Progress("depot/11", 800, 60_000, 11_000, 800), False),  # a clock was adjusted
-        (Progress("depot/11", 950, 20_000, 60_000, 950), False),  # a long snapshot at one position
-        (Progress("depot/11", 800, None), False),
-        (Progress("depot/11", 800, 60_000, 60_000, 800), True),
-        (Progress("depot/11", 950, 11_000, 60_000, 5), True),  # within the batch
-        (Progress("depot/12", 800, None), True),
+        (ServerProgress("depot/11", 950, 60_000, 60_000, 950), False),
+        (ServerProgress("depot/11", 800, 60_000, 9000, 800), False),  # redelivered
+        (ServerProgress("depot/10", 800, 60_000, 9000, 800), False),  # from an earlier primary, through a replica
+        (ServerProgress("depot/11", 800, 60_000, 11_000, 800), False),  # a clock was adjusted
+        (ServerProgress("depot/11", 950, 20_000, 60_000, 950), False),  # a long snapshot at one position
+        (ServerProgress("depot/11", 800, None), False),
+        (ServerProgress("depot/11", 800, 60_000, 60_000, 800), True),
+        (ServerProgress("depot/11", 950, 11_000, 60_000, 5), True),  # within the batch
+        (ServerProgress("depot/12", 800, None), True),
     ],
 )
 def test_only_newer_changes_at_lower_positions_are_a_restart(batch, is_restart):

@@ -12,7 +12,7 @@ from lakelog.ingest.messages.debezium.envelopes import is_envelope
 from lakelog.ingest.messages.debezium.options import OPTIONS, DebeziumOptions
 from lakelog.ingest.messages.debezium.positions import read_position
 from lakelog.ingest.messages.debezium.values import ISO_MICROS, DebeziumConverters
-from lakelog.ingest.messages.events import NO_SCHEMA, ChangeEvent, Schema, Table
+from lakelog.ingest.messages.events import NO_SCHEMA, ChangeEvent, Schema, TableName
 from lakelog.ingest.messages.format import MessageFormat
 from lakelog.ingest.messages.options import Choices, DecodeOptions
 from lakelog.ingest.messages.parsing import read_field, split_schema
@@ -58,7 +58,7 @@ class DebeziumFormat(MessageFormat):
         self._doubtful_defaults: list[tuple[str, Any]] = []
         self._may_replace_nulls = options.settings.get("replace.null.with.default") != "false"
         self._source_names: tuple[Any, ...] = ()
-        self._table: Table | None = None
+        self._table: TableName | None = None
         self._server: str | None = None
 
     def read(self, key: Any, value: Any) -> Sequence[ChangeEvent]:
