@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api.configuration import require_publishable
 from lakelog.api.context import TopicContext
 from lakelog.errors import Conflict, InvalidConfig, InvalidRequest, LakelogError
-from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.inputs.drift import parse_with_drift
 from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, list_paths, mark_partial, open_input
@@ -172,11 +171,7 @@ def _keep_later_loads(context: TopicContext, paths: list[str], options: AppendOp
 
     def rewrite_and_place(log: TopicLog, parsed: Request, end: LogEnd, now: int) -> Request:
         request = rewrite(log, parsed, end, now)
-        # Every revert starts an epoch.
-        if not end.epoch and token is None:
-            return request
-        files = [normalize_path(path) for named in paths for path in expand_glob(named)]
-        found = correction.find_correction(log, end, files, token)
+        found = correction.find_correction(log, end, paths, token)
         if found is None:
             return request
         with tables.translate_errors(log.name), tables.translate_input_errors():

@@ -10,7 +10,7 @@ from lakelog.api.append import create_append_gate, flag_redeliveries, open_sourc
 from lakelog.api.context import TopicContext
 from lakelog.errors import Refused
 from lakelog.ingest.files.file_order import BY_CHARACTER, sort_paths
-from lakelog.ingest.identity import InputIdentity, expand_glob, normalize_path
+from lakelog.ingest.identity import InputIdentity
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, list_paths
 from lakelog.log import bulk
@@ -74,11 +74,7 @@ def load_files(
 
 def _reject_correction(context: TopicContext, source: str | Sequence[str], end: LogEnd) -> None:
     """Raise `Refused` for a corrected file, whose chunks would undo the loads that came after the reverted one."""
-    # Every revert starts an epoch.
-    if not end.epoch:
-        return
-    files = [normalize_path(path) for named in list_paths(source) for path in expand_glob(named)]
-    if found := find_correction(context.log, end, files, None):
+    if found := find_correction(context.log, end, list_paths(source), None):
         raise Refused(
             f"{context.name}: {found.paths[0]} was reverted, and a bulk load of it would undo the loads that came after"
             " it. Nothing was written. Append it in one batch, or rename it to load it as the newest.",

@@ -13,6 +13,7 @@ from urllib.parse import unquote
 
 from lakelog.errors import Refused
 from lakelog.ingest.files.file_order import format_file_path
+from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging.spark import validate_records
 from lakelog.latest.ordering_sql import build_from_offsets_sql
@@ -88,13 +89,16 @@ class Correction:
 def find_correction(log: TopicLog, end: LogEnd, paths: Sequence[str], token: SourceToken | None) -> Correction | None:
     """Find the reverted files among these files or below these directories. Return None if nothing followed them.
 
-    ``token`` is that of a source which knows that its one file is a correction.
+    ``paths`` may be patterns. ``token`` is that of a source which knows that its one file is a correction.
 
     Raises:
         Refused: Other loads came between the reverted files (WOULD_OVERWRITE).
     """
+    # Every revert starts an epoch.
+    if not end.epoch and token is None:
+        return None
     order = LoadOrder(Appends(log, end.version))
-    named = [unquote(path) for path in paths]
+    named = [unquote(normalize_path(path)) for pattern in paths for path in expand_glob(pattern)]
     reverted = {
         path: part
         for path, part in order.list_uncorrected().items()
