@@ -16,6 +16,7 @@ from lakelog.api.lake import Lake
 from lakelog.job import runs
 from lakelog.job.lease import HUNG_AFTER_MS, Lease, get_session, read_newest
 from lakelog.model.names import to_local_path
+from lakelog.model.waiting import run_in_background
 from lakelog.storage.deltars.stores import explain_unwritable
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.location import resolve_local_path
@@ -33,14 +34,8 @@ def keep_alive(lake: Lake, lease: Lease, *, lease_ms: int) -> Iterator[None]:
     if remote or explain_unwritable(lake.root):
         yield
         return
-    ended = threading.Event()
-    thread = threading.Thread(target=_renew_until_stopped, args=(lake, lease, lease_ms, ended), daemon=True)
-    thread.start()
-    try:
+    with run_in_background(lambda ended: _renew_until_stopped(lake, lease, lease_ms, ended)):
         yield
-    finally:
-        ended.set()
-        thread.join(2)
 
 
 def _renew_until_stopped(lake: Lake, lease: Lease, lease_ms: int, ended: threading.Event) -> None:

@@ -1,13 +1,17 @@
-"""Waiting in a way that lets the main thread handle signals."""
+"""Waiting in a way that lets the main thread handle signals, and background work that accompanies a block."""
 
 from __future__ import annotations
 
+import contextlib
 import math
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 # The longest delay, in seconds, before a signal is handled.
 STEP_SECONDS = 0.1
+# How long the end of a block waits for its background work.
+JOIN_SECONDS = 2.0
 
 
 def wait_in_steps(wait: Callable[[float], object], timeout: float = math.inf) -> bool:
@@ -21,3 +25,16 @@ def wait_in_steps(wait: Callable[[float], object], timeout: float = math.inf) ->
         if time.monotonic() >= deadline:
             return False
     return True
+
+
+@contextlib.contextmanager
+def run_in_background(work: Callable[[threading.Event], None]) -> Iterator[None]:
+    """Run ``work`` in a daemon thread during the block. It receives an event that is set when the block ends."""
+    ended = threading.Event()
+    thread = threading.Thread(target=work, args=(ended,), daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join(JOIN_SECONDS)

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.model.text import format_count, format_size
+from lakelog.model.waiting import run_in_background
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -59,22 +60,16 @@ def read_activity(watched: Watched) -> Activity | None:
     return activity if stages else None
 
 
-@contextlib.contextmanager
-def poll_activity(watched: Watched, seconds: float, show: Callable[[Activity | None], None]) -> Iterator[None]:
+def poll_activity(
+    watched: Watched, seconds: float, show: Callable[[Activity | None], None]
+) -> contextlib.AbstractContextManager[None]:
     """Pass the activity to ``show`` at intervals, from another thread, while the block runs."""
-    ended = threading.Event()
 
-    def poll() -> None:
+    def poll(ended: threading.Event) -> None:
         while not ended.wait(seconds):
             show(read_activity(watched))
 
-    thread = threading.Thread(target=poll, daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        ended.set()
-        thread.join(2)
+    return run_in_background(poll)
 
 
 @contextlib.contextmanager

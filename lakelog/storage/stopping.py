@@ -1,4 +1,4 @@
-"""Monitor, cancel and stop a Spark session."""
+"""Cancel and stop a Spark session."""
 
 from __future__ import annotations
 
@@ -11,18 +11,6 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
-
-
-def count_running_tasks(spark: SparkSession) -> tuple[int, int] | None:
-    """Count the (completed, total) tasks of the active stages. Return None if idle or over Spark Connect."""
-    try:
-        tracker = spark.sparkContext.statusTracker()
-        stages = [stage for stage in map(tracker.getStageInfo, tracker.getActiveStageIds()) if stage is not None]
-    except Exception:
-        return None
-    return (
-        (sum(stage.numCompletedTasks for stage in stages), sum(stage.numTasks for stage in stages)) if stages else None
-    )
 
 
 def stop_session(spark: SparkSession, *, patience: float) -> None:

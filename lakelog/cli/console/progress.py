@@ -1,4 +1,4 @@
-"""A progress bar for long commands, shown only on a terminal."""
+"""The progress of long commands: a bar on a terminal, and occasional lines elsewhere."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
-from lakelog.storage.stopping import count_running_tasks
+from lakelog.storage.activity import Activity, poll_activity, print_activity
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -24,7 +24,7 @@ def show_progress(
 ) -> Iterator[Tell]:
     """Show a progress bar while the block runs, and yield a ``(done, total)`` callback that updates it.
 
-    The bar counts Spark tasks until the callback is first called.
+    The bar follows Spark's tasks until the callback is first called. Spark's bytes and rows are always shown.
 
     Args:
         description: The label of the bar.
@@ -32,7 +32,8 @@ def show_progress(
         of: The unit that the callback counts.
     """
     if not sys.stderr.isatty():
-        yield lambda done, total: None
+        with print_activity(description, spark):
+            yield lambda done, total: None
         return
     from rich.console import Console
     from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
@@ -42,32 +43,23 @@ def show_progress(
         TextColumn("{task.description}"),
         BarColumn(bar_width=24),
         TextColumn("{task.fields[counts]}"),
+        TextColumn("{task.fields[activity]}"),
         TimeElapsedColumn(),
     ]
     with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
-        task = progress.add_task(description, total=None, counts="")
-        ended, counted, lock = threading.Event(), threading.Event(), threading.Lock()
+        task = progress.add_task(description, total=None, counts="", activity="")
+        counted, lock = threading.Event(), threading.Lock()
 
         def report(done: int, total: int) -> None:
             with lock:
                 counted.set()
                 progress.update(task, completed=done, total=total, counts=f"{done:,} of {total:,} {of}")
 
-        def watch() -> None:
-            while not ended.wait(POLL_SECONDS):
-                session = spark() if callable(spark) else spark
-                tasks = None if counted.is_set() or session is None else count_running_tasks(session)
-                with lock:
-                    # The callback may have run while Spark was being polled; keep its counts.
-                    if tasks is not None and not counted.is_set():
-                        progress.update(
-                            task, completed=tasks[0], total=tasks[1], counts=f"{tasks[0]} of {tasks[1]} tasks"
-                        )
+        def show(activity: Activity | None) -> None:
+            with lock:
+                progress.update(task, activity="" if activity is None else activity.describe())
+                if activity is not None and not counted.is_set():
+                    progress.update(task, completed=activity.finished_tasks, total=activity.tasks)
 
-        watcher = threading.Thread(target=watch, daemon=True)
-        watcher.start()
-        try:
+        with poll_activity(spark, POLL_SECONDS, show):
             yield report
-        finally:
-            ended.set()
-            watcher.join(2)
