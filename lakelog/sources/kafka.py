@@ -35,7 +35,7 @@ from lakelog.sources import kafka_reader as kafka
 from lakelog.sources.append import try_append
 from lakelog.sources.kafka_reader import Connection
 from lakelog.sources.kafka_resync import Resynced, resync
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka_settings import KafkaSettings
 from lakelog.sources.offsets import OffsetBatch
 from lakelog.sources.protocol import ProgressCallback, build_batch, build_result, ignore_progress
 from lakelog.storage import tables
@@ -71,7 +71,7 @@ class KafkaPosition:
     caught_up_ms: int | None
 
 
-def find_position(topic: Topic, source: KafkaSource) -> KafkaPosition:
+def find_position(topic: Topic, source: KafkaSettings) -> KafkaPosition:
     """Find the read position and the end offsets of a Kafka source.
 
     Raises:
@@ -123,7 +123,7 @@ def find_position(topic: Topic, source: KafkaSource) -> KafkaPosition:
     )
 
 
-def _record_start_offsets(topic: Topic, source: KafkaSource, firsts: Mapping[int, int], epoch: int) -> bool:
+def _record_start_offsets(topic: Topic, source: KafkaSettings, firsts: Mapping[int, int], epoch: int) -> bool:
     """Record the start offsets in the ledger, bypassing the quality gate.
 
     Return False if another process recorded them first, or if the log was restored.
@@ -140,7 +140,7 @@ def _record_start_offsets(topic: Topic, source: KafkaSource, firsts: Mapping[int
 
 
 def _prepare_mirror(
-    topic: Topic, source: KafkaSource, connection: Connection, ends: Mapping[int, int]
+    topic: Topic, source: KafkaSettings, connection: Connection, ends: Mapping[int, int]
 ) -> dict[int, int]:
     """Return a mirror's end offsets. An empty log first becomes a mirror that starts where its source does."""
     offsets.require_same_partitions(topic.name, source, topic.partitions, ends)
@@ -163,7 +163,7 @@ def _prepare_mirror(
             return {index: tail.end for index, tail in sorted(read_log_end(topic.log).tails.items())}
 
 
-def _start_mirror(topic: Topic, source: KafkaSource, end: LogEnd, firsts: Mapping[int, int]) -> bool:
+def _start_mirror(topic: Topic, source: KafkaSettings, end: LogEnd, firsts: Mapping[int, int]) -> bool:
     """Mark an empty log as a mirror from the given offsets. Return False if the log has changed since ``end``."""
     require_writable(topic.log, end)
     identity = uuid.uuid4().hex
@@ -173,7 +173,7 @@ def _start_mirror(topic: Topic, source: KafkaSource, end: LogEnd, firsts: Mappin
     return change_state(topic.log, end, states, "mirror", now=topic.clock(), of_state=False) is not None
 
 
-def ingest(topic: Topic, source: KafkaSource, *, on_progress: ProgressCallback = ignore_progress) -> Taken:
+def ingest(topic: Topic, source: KafkaSettings, *, on_progress: ProgressCallback = ignore_progress) -> Taken:
     """Append the new messages of a Kafka topic, up to its current end offsets.
 
     Args:
@@ -226,7 +226,7 @@ def ingest(topic: Topic, source: KafkaSource, *, on_progress: ProgressCallback =
         raise
 
 
-def _require_same_topic(topic: Topic, source: KafkaSource, position: KafkaPosition) -> offsets.LastMessages:
+def _require_same_topic(topic: Topic, source: KafkaSettings, position: KafkaPosition) -> offsets.LastMessages:
     """Detect a recreated topic that has outgrown the read position, by reading the last consumed messages again.
 
     Spark does not expose Kafka's topic id. Messages that retention or compaction has removed cannot be compared.
@@ -247,7 +247,7 @@ def _require_same_topic(topic: Topic, source: KafkaSource, position: KafkaPositi
 
 
 def _check_tombstones(
-    topic: Topic, source: KafkaSource, position: KafkaPosition, last: offsets.LastMessages
+    topic: Topic, source: KafkaSettings, position: KafkaPosition, last: offsets.LastMessages
 ) -> Resynced:
     """Compare the topic's keys with Kafka's on request, or if Kafka may have removed unread tombstones."""
     connection, cleanup = position.connection, None
@@ -265,7 +265,7 @@ def _check_tombstones(
 
 
 def _append_step(
-    topic: Topic, source: KafkaSource, position: KafkaPosition, known: Mapping[int, int], step: OffsetBatch
+    topic: Topic, source: KafkaSettings, position: KafkaPosition, known: Mapping[int, int], step: OffsetBatch
 ) -> Appended | None:
     """Append one step. Return None if another process appended it first, or if the log was restored."""
     mirrored, token = None, None
@@ -290,7 +290,9 @@ def _append_step(
         raise _diagnose_data_loss(topic, source, position, step) from error
 
 
-def _diagnose_data_loss(topic: Topic, source: KafkaSource, position: KafkaPosition, step: OffsetBatch) -> LakelogError:
+def _diagnose_data_loss(
+    topic: Topic, source: KafkaSettings, position: KafkaPosition, step: OffsetBatch
+) -> LakelogError:
     """Find the missing offsets after a read failed with data loss, and build the error."""
     ends = kafka.fetch_end_offsets(topic.spark, position.connection)
     offsets.require_not_replaced(topic.name, source, {index: first for index, (first, _) in step.read.items()}, ends)
@@ -308,5 +310,5 @@ def _diagnose_data_loss(topic: Topic, source: KafkaSource, position: KafkaPositi
     )
 
 
-def _build_result(topic: str, source: KafkaSource, done: list[TakenBatch], at: Mapping[int, int]) -> Taken:
+def _build_result(topic: str, source: KafkaSettings, done: list[TakenBatch], at: Mapping[int, int]) -> Taken:
     return build_result(topic, source, done, kind="range", ends=dict(sorted(at.items())))

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from lakelog.api.topic import Topic
     from lakelog.ingest.messages.decoding import Decoding
     from lakelog.sources.kafka_reader import Connection
-    from lakelog.sources.kafka_source import KafkaSource
+    from lakelog.sources.kafka_settings import KafkaSettings
 
 
 @dataclass(frozen=True)
@@ -43,7 +43,7 @@ class Resynced:
 
 
 def resync(
-    topic: Topic, source: KafkaSource, connection: Connection, decoding: Decoding, cleanup: Cleanup | None
+    topic: Topic, source: KafkaSettings, connection: Connection, decoding: Decoding, cleanup: Cleanup | None
 ) -> Resynced:
     """Compare the topic's live keys with Kafka's, and delete or report the missing ones as the source's settings say.
 
@@ -92,7 +92,7 @@ def resync(
     return Resynced(warnings=hazards.apply_policy(topic.config, {warning: 0}))
 
 
-def _find_missing_rows(topic: Topic, source: KafkaSource, connection: Connection, decoding: Decoding) -> DataFrame:
+def _find_missing_rows(topic: Topic, source: KafkaSettings, connection: Connection, decoding: Decoding) -> DataFrame:
     """Return the ``partition`` and ``offset`` of each live row whose key is in no message, not even a tombstone."""
     # The rows are pinned first, so that Kafka is read at least as far as any of them came from.
     rows = read_fresh_rows(topic.log, read_topic_state(topic.log)).filter("NOT tombstone AND key IS NOT NULL")

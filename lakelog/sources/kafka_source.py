@@ -1,19 +1,19 @@
-"""A Kafka source and its settings. `lakelog.sources.kafka` reads it."""
+"""A Kafka source: parse its settings, and pass them to `lakelog.sources.kafka`, which reads it."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, ClassVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig
 from lakelog.ingest.messages.credentials import require_references
 from lakelog.ingest.messages.decoding import normalize_decode
-from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Taken
-from lakelog.model.toml_tables import NonEmpty, SettingType, flatten_table
-from lakelog.sources.protocol import ProgressCallback, Source, ignore_progress
+from lakelog.model.toml_tables import flatten_table
+from lakelog.sources.kafka_settings import KafkaSettings
+from lakelog.sources.protocol import ProgressCallback, ignore_progress
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
@@ -24,48 +24,8 @@ RESERVED_OPTIONS = ("kafka.bootstrap.servers", "kafka.auto.offset.reset", "kafka
 
 
 @dataclass(frozen=True)
-class KafkaSource(Source):
-    """A Kafka topic whose messages are appended exactly once.
-
-    Attributes:
-        topic: The Kafka topic.
-        bootstrap_servers: Comma-separated ``HOST:PORT`` pairs.
-        name: The source's name in the ledger. Defaults to ``topic``.
-        mirror: Keep each message's partition, offset and timestamp.
-        decode: The formats of ``key`` and ``value`` (json, avro, protobuf, debezium), and decoder options.
-        options: Kafka client options, such as ``kafka.security.protocol``. Secrets are given by reference.
-        starting_offsets: The lowest offset to read, by partition.
-        max_offsets: The maximum number of offsets in one append.
-        mapping: The ``select``, ``where`` and ``delete_when`` expressions to apply after decoding.
-        missing_keys: Whether to ``report``, ``delete`` or ``keep`` the keys that Kafka no longer has, if it may have
-            removed their tombstones before they were read.
-        resync: Look for such keys in any case, and delete them.
-    """
-
-    KIND: ClassVar[str] = "kafka"
-    SETTINGS: ClassVar[Mapping[str, SettingType]] = {
-        "bootstrap_servers": NonEmpty,
-        "mirror": bool,
-        "decode": (str, dict),
-        "options": dict,
-        "starting_offsets": dict,
-        "max_offsets": int,
-        "missing_keys": NonEmpty,
-        "resync": bool,
-    }
-    CONNECTORS: ClassVar[tuple[str, ...]] = ("kafka",)
-
-    topic: str
-    bootstrap_servers: str
-    name: str | None = None
-    mirror: bool = False
-    decode: Mapping[str, str] = field(default_factory=dict)
-    options: Mapping[str, str] = field(default_factory=dict)
-    starting_offsets: Mapping[int, int] = field(default_factory=dict)
-    max_offsets: int = 1_000_000
-    mapping: RowMapping = RowMapping()
-    missing_keys: str = "report"
-    resync: bool = False
+class KafkaSource(KafkaSettings):
+    """A Kafka topic whose messages are appended exactly once."""
 
     @classmethod
     def parse(cls, settings: Mapping[str, Any], where: str, folder: Any) -> KafkaSource:
@@ -76,14 +36,6 @@ class KafkaSource(Source):
     def parse_location(cls, text: str, folder: Any) -> KafkaSource | None:
         """Return the source of a ``kafka://`` URI."""
         return parse_uri(text) if text.startswith("kafka:") else None
-
-    @property
-    def identity(self) -> str:
-        """The source's identifier in the ledger and in a mirror's log state."""
-        return f"kafka {self.name or self.topic}"
-
-    def __str__(self) -> str:
-        return f"kafka://{self.bootstrap_servers}/{self.topic}"
 
     def check(self, topic: Topic) -> None:
         """Check the broker and the read position. The first call records the start offsets."""

@@ -9,7 +9,7 @@ from typing import Any
 from lakelog.errors import InvalidConfig, InvalidRequest, Refused
 from lakelog.log.ledger import LedgerEntry
 from lakelog.model.text import choose_hint, format_count
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka_settings import KafkaSettings
 
 Offsets = Mapping[int, int]
 # The offset and timestamp (ms) of the last message, by partition.
@@ -29,7 +29,7 @@ class OffsetBatch:
         return [f"{topic}-{index} [{first}, {end})" for index, (first, end) in sorted(self.spans.items())]
 
 
-def require_same_partitions(topic: str, source: KafkaSource, partitions: int, ends: Offsets) -> None:
+def require_same_partitions(topic: str, source: KafkaSettings, partitions: int, ends: Offsets) -> None:
     """Require a mirror to have the same partitions as its source.
 
     Raises:
@@ -51,7 +51,7 @@ def find_past_end(at: Offsets, ends: Offsets) -> dict[int, int]:
     return {index: offset for index, offset in sorted(at.items()) if ends.get(index, -1) < offset}
 
 
-def require_not_replaced(topic: str, source: KafkaSource, at: Offsets, ends: Offsets) -> None:
+def require_not_replaced(topic: str, source: KafkaSettings, at: Offsets, ends: Offsets) -> None:
     """Reject a source that ends before the read position, because it was recreated or lost its newest messages.
 
     Raises:
@@ -74,7 +74,7 @@ def require_not_replaced(topic: str, source: KafkaSource, at: Offsets, ends: Off
         )
 
 
-def require_same_messages(topic: str, source: KafkaSource, expected: LastMessages, actual: LastMessages) -> None:
+def require_same_messages(topic: str, source: KafkaSettings, expected: LastMessages, actual: LastMessages) -> None:
     """Reject a source that now has a different message at an offset that was already consumed.
 
     Raises:
@@ -93,7 +93,7 @@ def require_same_messages(topic: str, source: KafkaSource, expected: LastMessage
             )
 
 
-def _advise_reload(source: KafkaSource) -> str:
+def _advise_reload(source: KafkaSettings) -> str:
     if source.mirror:
         return "Mirror it into a new topic."
     resync = choose_hint("resync=True", "--resync")
@@ -102,7 +102,7 @@ def _advise_reload(source: KafkaSource) -> str:
     )
 
 
-def validate_start_offsets(topic: str, source: KafkaSource, starts: Offsets, ends: Offsets) -> None:
+def validate_start_offsets(topic: str, source: KafkaSettings, starts: Offsets, ends: Offsets) -> None:
     """Reject mirror start offsets past the source's end, because a log's origin cannot be changed later.
 
     Raises:
@@ -117,7 +117,7 @@ def validate_start_offsets(topic: str, source: KafkaSource, starts: Offsets, end
             )
 
 
-def build_data_loss_error(topic: str, source: KafkaSource, missing: Mapping[int, tuple[int, int]]) -> Refused:
+def build_data_loss_error(topic: str, source: KafkaSettings, missing: Mapping[int, tuple[int, int]]) -> Refused:
     """Build the error for unread offsets that Kafka has deleted, given as a range per partition."""
     ranges = ", ".join(
         f"offsets [{first}, {end}) of partition {index}" for index, (first, end) in sorted(missing.items())
@@ -133,7 +133,7 @@ def build_data_loss_error(topic: str, source: KafkaSource, missing: Mapping[int,
     )
 
 
-def plan_next_step(source: KafkaSource, at: Offsets, ends: Offsets) -> OffsetBatch | None:
+def plan_next_step(source: KafkaSettings, at: Offsets, ends: Offsets) -> OffsetBatch | None:
     """Plan the next append, or return None if the source is fully consumed.
 
     Args:

@@ -16,7 +16,8 @@ from lakelog.model.names import RESERVED_SUFFIXES, check_topic_name
 from lakelog.model.toml_tables import NonEmpty, SettingType, flatten_table, validate_table
 from lakelog.sources.directory import DirectorySource
 from lakelog.sources.jdbc.connection import CONNECTION_SETTINGS, JdbcConnection
-from lakelog.sources.jdbc.source import READ_SETTINGS, JdbcSource, Replica, parse_read_settings
+from lakelog.sources.jdbc.settings import READ_SETTINGS, Replica
+from lakelog.sources.jdbc.source import JdbcSource, parse_read_settings
 from lakelog.sources.kafka_source import KafkaSource
 
 if TYPE_CHECKING:

@@ -25,7 +25,8 @@ from lakelog.sources.databases.config import FILE_TYPES, Database, matches
 from lakelog.sources.directory import DirectorySource, sort_names
 from lakelog.sources.jdbc import access, catalog
 from lakelog.sources.jdbc.reading import JdbcTableReader
-from lakelog.sources.jdbc.source import REPLICA_SETTINGS, JdbcSource
+from lakelog.sources.jdbc.settings import REPLICA_SETTINGS
+from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.sources.listing import list_files
 from lakelog.sources.protocol import Source
 from lakelog.storage import frames

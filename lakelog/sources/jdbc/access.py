@@ -10,10 +10,10 @@ from lakelog.sources.jdbc.catalog import SourceTable, build_table_sql
 from lakelog.sources.jdbc.failures import ROW_SECURITY_ADVICE
 
 if TYPE_CHECKING:
-    from lakelog.sources.jdbc.source import JdbcSource
+    from lakelog.sources.jdbc.settings import JdbcSettings
 
 
-def require_access(source: JdbcSource, table: SourceTable) -> None:
+def require_access(source: JdbcSettings, table: SourceTable) -> None:
     """Raise `InvalidRequest` if a column that is not excluded is denied, or if hidden rows would look deleted."""
     section = "" if source.replica is None else f" The table's settings are under {source.replica.section}."
     denied = [column.name for column in table.columns if not column.is_readable]

@@ -21,7 +21,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.widening import build_struct, find_common_type, plan_type_changes
 from lakelog.sources.jdbc import rebuild
 from lakelog.sources.jdbc.reading import JdbcColumn, JdbcTableReader
-from lakelog.sources.jdbc.source import REPLICA_SETTINGS
+from lakelog.sources.jdbc.settings import REPLICA_SETTINGS
 from lakelog.sources.jdbc.state import ReadState, hash_layout
 from lakelog.storage import frames
 

@@ -28,7 +28,7 @@ from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.sources.jdbc import following
 from lakelog.sources.jdbc.reading import Extent, JdbcColumn, JdbcTableReader
-from lakelog.sources.jdbc.source import JdbcSource
+from lakelog.sources.jdbc.settings import JdbcSettings
 from lakelog.sources.jdbc.state import ReadState, describe_columns, hash_layout, read_last_state
 from lakelog.sources.protocol import build_batch, build_result
 
@@ -68,7 +68,7 @@ class ReadPlan:
     warnings: Mapping[str, int]
 
 
-def load_table(topic: Topic, source: JdbcSource, *, log: Mapping[str, Any] | None = None) -> Taken:
+def load_table(topic: Topic, source: JdbcSettings, *, log: Mapping[str, Any] | None = None) -> Taken:
     """Follow the table's columns, read all rows or the cursor's window, and append the differences in one commit.
 
     ``log`` is the position in a replication slot at which the topic continues afterwards.
@@ -198,7 +198,7 @@ def apply_read(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
 
 
 def _build_result(
-    topic: Topic, source: JdbcSource, plan: ReadPlan, appended: Appended, compared: dict[str, int]
+    topic: Topic, source: JdbcSettings, plan: ReadPlan, appended: Appended, compared: dict[str, int]
 ) -> Taken:
     warnings = {**appended.warnings, **plan.warnings}
     if compared.get("missed"):

@@ -21,7 +21,7 @@ from lakelog.model.text import format_count
 from lakelog.sources.jdbc import catalog
 from lakelog.sources.jdbc.access import require_access
 from lakelog.sources.jdbc.dialects import INTEGERS, MAX_FETCH_ROWS, TIMES, ColumnType, fill
-from lakelog.sources.jdbc.source import JdbcSource
+from lakelog.sources.jdbc.settings import JdbcSettings
 from lakelog.storage.change_feed import FEED_COLUMNS
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ class JdbcTableReader:
             may not read all of the table.
     """
 
-    def __init__(self, spark: SparkSession, source: JdbcSource) -> None:
+    def __init__(self, spark: SparkSession, source: JdbcSettings) -> None:
         self.spark, self.source, self._dialect = spark, source, source.connection.dialect
         self.table = source.described or catalog.find_table(spark, source.connection, source.table)
         require_access(source, self.table)

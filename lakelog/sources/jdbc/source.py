@@ -1,95 +1,25 @@
-"""A JDBC source and its settings. `lakelog.sources.jdbc.loading` reads it."""
+"""A JDBC source: parse its settings, and pass them to `lakelog.sources.jdbc.loading`, which reads it."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field, replace
-from typing import TYPE_CHECKING, Any, ClassVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest
-from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Taken
 from lakelog.model.snapshot_id import parse_duration_ms
-from lakelog.model.toml_tables import NonEmpty, SettingType
-from lakelog.sources.jdbc.connection import CONNECTION_SETTINGS, JdbcConnection
-from lakelog.sources.protocol import ProgressCallback, Source, ignore_progress
+from lakelog.sources.jdbc.connection import JdbcConnection
+from lakelog.sources.jdbc.settings import READ_SETTINGS, JdbcSettings
+from lakelog.sources.protocol import ProgressCallback, ignore_progress
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
-    from lakelog.sources.jdbc.catalog import SourceTable
-
-# The settings that say how to read one table.
-READ_SETTINGS: Mapping[str, SettingType] = {
-    "cursor": (str, bool),
-    "overlap": (str, int),
-    "compare_every": NonEmpty,
-    "connections": int,
-    "exclude_columns": list,
-    "rename_columns": dict,
-    "allow_row_security": bool,
-}
-# A replica's topic takes rows of any size that a database sends.
-REPLICA_SETTINGS = {"max.message.bytes": str(1 << 30)}
 
 
 @dataclass(frozen=True)
-class Replica:
-    """What a table's source knows of its database's section in lakelog.toml.
-
-    Attributes:
-        section: The header of the table's own section, for advice.
-        types: The types that the user chose for some columns.
-    """
-
-    section: str
-    types: Mapping[str, str] = field(default_factory=dict)
-
-
-@dataclass(frozen=True)
-class JdbcSource(Source):
-    """A database table. Each load appends the rows that differ from the topic's.
-
-    Attributes:
-        table: ``TABLE`` or ``SCHEMA.TABLE``, without quotes.
-        name: The source's name in the ledger. Defaults to the URL and the table.
-        cursor: A time or integer column that rises with each change. Without one, each load reads the whole table.
-        overlap: How far before the highest cursor value to reread: a duration, or a number for an integer column.
-        compare_every: With a cursor, how often to read the whole table.
-        connections: The most parallel connections for a large table.
-        exclude_columns: The columns not to read.
-        rename_columns: The names that some columns have in the topic.
-        allow_row_security: Copy the rows that row-level security shows, instead of failing.
-        replica: Set if the source is one of the tables of a database, whose topics lakelog manages.
-        described: The table's columns, if they have just been read.
-    """
-
-    KIND: ClassVar[str] = "jdbc"
-    SETTINGS: ClassVar[Mapping[str, SettingType]] = {
-        "table": NonEmpty,
-        **{name: expected for name, expected in CONNECTION_SETTINGS.items() if name != "jdbc"},
-        **READ_SETTINGS,
-    }
-
-    connection: JdbcConnection
-    table: str
-    name: str | None = None
-    cursor: str | None = None
-    overlap: str | int | None = None
-    compare_every: str = "1 day"
-    connections: int = 4
-    exclude_columns: tuple[str, ...] = ()
-    rename_columns: Mapping[str, str] = field(default_factory=dict)
-    mapping: RowMapping = RowMapping()
-    described: SourceTable | None = field(default=None, compare=False, repr=False)
-    allow_row_security: bool = False
-    replica: Replica | None = None
-
-    def __post_init__(self) -> None:
-        if self.mapping.partial or self.mapping.preset:
-            raise InvalidConfig(
-                f"{self}: a JDBC source reads whole rows, so it cannot be combined with preset, partial or"
-                " ignore_nulls. Remove that setting."
-            )
+class JdbcSource(JdbcSettings):
+    """A database table. Each load appends the rows that differ from the topic's."""
 
     @classmethod
     def parse(cls, settings: Mapping[str, Any], where: str, folder: Any) -> JdbcSource:
@@ -98,18 +28,6 @@ class JdbcSource(Source):
         if "table" not in settings:
             raise InvalidConfig(f'{where} needs a table, such as table = "public.orders".', setting=where)
         return cls(connection, settings["table"], settings.get("name"), **parse_read_settings(settings, where))
-
-    @property
-    def identity(self) -> str:
-        """The source's key in the ledger. A new key only causes a full comparison."""
-        return f"{self.KIND} {self.name or self}"
-
-    def __str__(self) -> str:
-        return f"{self.connection} {self.table}"
-
-    def describe_settings(self) -> dict[str, Any]:
-        """Return the settings, without the table's description."""
-        return asdict(replace(self, described=None))
 
     def check(self, topic: Topic) -> None:
         """Check that the table exists and that its columns can be read."""

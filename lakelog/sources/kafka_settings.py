@@ -1,0 +1,64 @@
+"""The settings of a Kafka source, which are all that the code that reads it needs."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import ClassVar
+
+from lakelog.model.mapping import RowMapping
+from lakelog.model.toml_tables import NonEmpty, SettingType
+from lakelog.sources.protocol import Source
+
+
+@dataclass(frozen=True)
+class KafkaSettings(Source):
+    """What to read from a Kafka topic, and how. `KafkaSource` adds the operations.
+
+    Attributes:
+        topic: The Kafka topic.
+        bootstrap_servers: Comma-separated ``HOST:PORT`` pairs.
+        name: The source's name in the ledger. Defaults to ``topic``.
+        mirror: Keep each message's partition, offset and timestamp.
+        decode: The formats of ``key`` and ``value`` (json, avro, protobuf, debezium), and decoder options.
+        options: Kafka client options, such as ``kafka.security.protocol``. Secrets are given by reference.
+        starting_offsets: The lowest offset to read, by partition.
+        max_offsets: The maximum number of offsets in one append.
+        mapping: The ``select``, ``where`` and ``delete_when`` expressions to apply after decoding.
+        missing_keys: Whether to ``report``, ``delete`` or ``keep`` the keys that Kafka no longer has, if it may have
+            removed their tombstones before they were read.
+        resync: Look for such keys in any case, and delete them.
+    """
+
+    KIND: ClassVar[str] = "kafka"
+    SETTINGS: ClassVar[Mapping[str, SettingType]] = {
+        "bootstrap_servers": NonEmpty,
+        "mirror": bool,
+        "decode": (str, dict),
+        "options": dict,
+        "starting_offsets": dict,
+        "max_offsets": int,
+        "missing_keys": NonEmpty,
+        "resync": bool,
+    }
+    CONNECTORS: ClassVar[tuple[str, ...]] = ("kafka",)
+
+    topic: str
+    bootstrap_servers: str
+    name: str | None = None
+    mirror: bool = False
+    decode: Mapping[str, str] = field(default_factory=dict)
+    options: Mapping[str, str] = field(default_factory=dict)
+    starting_offsets: Mapping[int, int] = field(default_factory=dict)
+    max_offsets: int = 1_000_000
+    mapping: RowMapping = RowMapping()
+    missing_keys: str = "report"
+    resync: bool = False
+
+    @property
+    def identity(self) -> str:
+        """The source's identifier in the ledger and in a mirror's log state."""
+        return f"kafka {self.name or self.topic}"
+
+    def __str__(self) -> str:
+        return f"kafka://{self.bootstrap_servers}/{self.topic}"
