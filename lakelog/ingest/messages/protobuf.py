@@ -22,7 +22,7 @@ STANDARD_PACKAGES = {
 }
 
 
-def load_reader(text: str, where: str, *, framed: bool) -> ProtobufReader:
+def load_reader(text: str, where: str, *, framed: bool, truncates: bool = False) -> ProtobufReader:
     """Return the reader for ``FILE#MESSAGE``, or for ``FILE`` if its last schema declares one message type.
 
     Raises:
@@ -45,7 +45,7 @@ def load_reader(text: str, where: str, *, framed: bool) -> ProtobufReader:
     try:
         if not name and len(candidates) != 1:
             raise KeyError(name)
-        return _build_reader(files, framed=framed, name=name or candidates[0])
+        return _build_reader(files, framed=framed, name=name or candidates[0], truncates=truncates)
     except KeyError:
         problem = f"has no message type {name}" if name else f"has {len(candidates)} message types"
         raise InvalidConfig(
@@ -58,7 +58,7 @@ def load_reader(text: str, where: str, *, framed: bool) -> ProtobufReader:
         ) from None
 
 
-def build_registered_reader(texts: Sequence[str], imports: Sequence[str]) -> ProtobufReader:
+def build_registered_reader(texts: Sequence[str], imports: Sequence[str], *, truncates: bool) -> ProtobufReader:
     """Return the reader for the last of ``texts``. The others are its references, and ``imports`` are their names.
 
     Raises:
@@ -77,10 +77,10 @@ def build_registered_reader(texts: Sequence[str], imports: Sequence[str]) -> Pro
     # A registry names a file after its subject, not after the path under which others import it.
     for file, name in zip(files, [*imports, "registered schema"], strict=True):
         file.name = name
-    return _build_reader(files, framed=True, name=None)
+    return _build_reader(files, framed=True, name=None, truncates=truncates)
 
 
-def _build_reader(files: Iterable[Any], *, framed: bool, name: str | None) -> ProtobufReader:
+def _build_reader(files: Iterable[Any], *, framed: bool, name: str | None, truncates: bool) -> ProtobufReader:
     given = {file.name: file for file in files}
     ordered: dict[str, bytes] = {}
 
@@ -95,7 +95,7 @@ def _build_reader(files: Iterable[Any], *, framed: bool, name: str | None) -> Pr
 
     for path in given:
         add(path, ())
-    reader = ProtobufReader(list(ordered.values()), framed=framed, name=name)
+    reader = ProtobufReader(list(ordered.values()), framed=framed, name=name, truncates=truncates)
     try:
         reader.build_class()
     except (TypeError, IndexError) as error:

@@ -25,10 +25,14 @@ class ProtobufReader:
         files: Serialized ``FileDescriptorProto``s, each after those that it imports.
         framed: Each message starts with the indexes by which a Schema Registry serializer names its type.
         name: The full name of the message type. Without it, the indexes select a type of the last file.
+        truncates: Cut timestamps to microseconds.
     """
 
-    def __init__(self, files: Sequence[bytes], *, framed: bool, name: str | None = None) -> None:
+    def __init__(
+        self, files: Sequence[bytes], *, framed: bool, name: str | None = None, truncates: bool = False
+    ) -> None:
         self._files, self._framed, self._name = list(files), framed, name
+        self._truncates = truncates
         # Message classes cannot be pickled, so each task builds them when it first reads.
         self._classes: dict[tuple[int, ...], Any] = {}
 
@@ -58,7 +62,10 @@ class ProtobufReader:
         except IndexError:
             return None, "does not name a message type of its Protobuf schema"
         try:
-            document = _convert_message(self._classes[indexes].FromString(bytes(payload[start:])))
+            message = self._classes[indexes].FromString(bytes(payload[start:]))
+            if self._truncates:
+                _truncate_timestamps(message)
+            document = _convert_message(message)
         except (DecodeError, ValueError) as error:
             return None, f"cannot be read with its Protobuf schema: {str(error)[:100]}"
         return json.dumps(document, ensure_ascii=False, separators=(",", ":")), None
@@ -83,6 +90,20 @@ def _read_indexes(payload: bytes) -> tuple[tuple[int, ...], int]:
             raise IndexError("negative index")
         numbers.append(number >> 1)
     return tuple(numbers[1:]) or (0,), position
+
+
+def _truncate_timestamps(message: Any) -> None:
+    """Cut the timestamps at every depth of a message to microseconds."""
+    if message.DESCRIPTOR.full_name == "google.protobuf.Timestamp":
+        message.nanos -= message.nanos % 1000
+    for field, value in message.ListFields():
+        if field.message_type is None:
+            continue
+        items = [value] if field.has_presence else value
+        if field.message_type.GetOptions().map_entry:
+            items = value.values() if field.message_type.fields_by_name["value"].message_type else ()
+        for item in items:
+            _truncate_timestamps(item)
 
 
 def _convert_message(message: Any) -> Any:

@@ -17,6 +17,7 @@ from lakelog.ingest.messages import avro, avro_reader, protobuf, protobuf_reader
 from lakelog.ingest.messages.avro_reader import AvroReader
 from lakelog.ingest.messages.protobuf_reader import ProtobufReader
 from lakelog.ingest.messages.schema_registry import RegisteredSchema, SchemaRegistry
+from lakelog.ingest.messages.values import NANOSECOND_OPTION
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -73,26 +74,34 @@ def build_readers(decode: Mapping[str, str], where: str) -> dict[str, WireReader
     validate(decode, where)
     options = {name: text for name, text in decode.items() if is_option(name)}
     registry = SchemaRegistry(options, where) if options else None
+    truncates = decode.get(NANOSECOND_OPTION) == "truncate"
     readers = {}
     for side in ("key", "value"):
         form, _, files = decode.get(side, "").partition(":")
         if files and form == "protobuf":
-            plain, framed = (protobuf.load_reader(files, f"{where}.{side}", framed=flag) for flag in (False, True))
+            plain, framed = (
+                protobuf.load_reader(files, f"{where}.{side}", framed=flag, truncates=truncates)
+                for flag in (False, True)
+            )
             readers[side] = WireReader(form, {avro.UNFRAMED: plain, ANY_ID: framed})
         elif files:
             readers[side] = WireReader(form, avro.load_readers(files, f"{where}.{side}", connect=form == "debezium"))
         elif form and registry:
-            readers[side] = WireReader(form, registry=registry)
+            readers[side] = WireReader(form, registry=registry, truncates=truncates)
     return readers
 
 
 @dataclass(frozen=True)
 class WireReader:
-    """Converts one side of messages to JSON, with schemas from ``files`` (by id) or from a ``registry``."""
+    """Converts one side of messages to JSON, with schemas from ``files`` (by id) or from a ``registry``.
+
+    With ``truncates``, a registered Protobuf schema's timestamps are cut to microseconds.
+    """
 
     form: str
     files: Mapping[str, Reader] = field(default_factory=dict)
     registry: SchemaRegistry | None = None
+    truncates: bool = False
 
     def to_json(self, rows: DataFrame, side: str) -> Column:
         """Return a STRUCT of ``json`` and ``problem``. One of them is set, or neither if the side is NULL.
@@ -154,7 +163,7 @@ class WireReader:
             raise ValueError(f"it is {schema.schema_type}, and only Avro, Protobuf and JSON are supported")
         if self.form != "protobuf":
             raise ValueError(f"it is PROTOBUF, which only the format protobuf reads, not {self.form}")
-        return protobuf.build_registered_reader(schema.texts, schema.imports)
+        return protobuf.build_registered_reader(schema.texts, schema.imports, truncates=self.truncates)
 
 
 def _build_result(json: Column | None = None, problem: Column | str | None = None) -> Column:

@@ -108,6 +108,16 @@ def test_what_a_newer_producer_adds_is_not_lost(reader):
     assert document["undeclared_field_15"] == "5"
 
 
+@pytest.mark.parametrize(("mode", "fraction"), [("fail", "123456789"), ("truncate", "123456")])
+def test_nanoseconds_are_dropped_only_on_request(descriptor, mode, fraction):
+    decode = {"value": f"protobuf:{descriptor}#shop.Order", "nanosecond.handling.mode": mode}
+    reader = Decoding.of(normalize_decode(decode, "decode"), "decode").readers["value"].files[""]
+    order = Order.FromString(FULL.SerializeToString())
+    order.placed_at.nanos = 123_456_789
+    expected = json.loads(reader.read(FULL.SerializeToString())[0]) | {"placed_at": f"1970-01-02T00:00:00.{fraction}Z"}
+    assert json.loads(reader.read(order.SerializeToString())[0]) == expected
+
+
 @pytest.mark.parametrize(
     "data", [FULL.SerializeToString()[:-1], b"\xff", Order(placed_at={"nanos": -1}).SerializeToString()]
 )

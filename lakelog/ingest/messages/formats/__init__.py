@@ -10,12 +10,12 @@ from lakelog.ingest.messages.formats.dynamodb import DynamoDbFormat
 from lakelog.ingest.messages.formats.maxwell import MaxwellFormat
 from lakelog.ingest.messages.formats.mongodb import MongoDbFormat
 from lakelog.ingest.messages.formats.ogg import GoldenGateFormat
-from lakelog.ingest.messages.formats.plain import PlainFormat
+from lakelog.ingest.messages.formats.plain import PlainFormat, ProtobufFormat
 
 FORMATS: dict[str, type[MessageFormat]] = {
     "json": PlainFormat,
     "avro": PlainFormat,
-    "protobuf": PlainFormat,
+    "protobuf": ProtobufFormat,
     "debezium": DebeziumFormat,
     "mongodb": MongoDbFormat,
     "maxwell": MaxwellFormat,

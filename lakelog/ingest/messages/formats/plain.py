@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, ClassVar
 
 from lakelog.ingest.messages.events import ChangeEvent
 from lakelog.ingest.messages.format import MessageFormat
+from lakelog.ingest.messages.options import CHANGE_OPTIONS, Choices
 from lakelog.ingest.messages.parsing import split_schema
+from lakelog.ingest.messages.values import NANOSECOND_OPTION
 from lakelog.model.changes import CHANGE
 
 
@@ -20,3 +22,9 @@ class PlainFormat(MessageFormat):
         """Return the message as one event."""
         key, key_schema = split_schema(key)
         return [ChangeEvent(CHANGE, row=value, key=key, key_schema=key_schema)]
+
+
+class ProtobufFormat(PlainFormat):
+    """Protobuf's timestamps have nanoseconds, which producers in Go and Java fill from their clocks."""
+
+    own_options: ClassVar[Choices] = {NANOSECOND_OPTION: CHANGE_OPTIONS[NANOSECOND_OPTION]}
