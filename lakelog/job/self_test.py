@@ -305,7 +305,7 @@ class SelfTest:
         try:
             appended = self.topic.append([_build_record(2, "bob"), _build_record(2, "invalid", -1)])
         finally:
-            self.topic.configure({"quality.suites": ""})
+            self.topic.configure({name: SETTINGS[name].default for name in ("quality.suites", "quality.on.failure")})
         _expect((appended.records, appended.quarantined), (1, 1))
         return "quarantined a record that violates an expectation"
 
