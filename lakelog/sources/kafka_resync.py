@@ -16,10 +16,11 @@ from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging import hazards
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
-from lakelog.log import ledger
+from lakelog.log.loads import Appends
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import build_schema
 from lakelog.model.results import Appended
+from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources import kafka_reader
 from lakelog.sources.kafka_compaction import Cleanup
@@ -66,9 +67,9 @@ def resync(
         count = missing.count()
     if not count:
         return Resynced()
-    # Keys also go missing through retention, and another source may have written them.
+    # Keys also go missing through retention, and another source, a backfill or an adoption may have written them.
     is_only_compacted = cleanup is not None and cleanup.policy == "compact"
-    is_certain = is_only_compacted and ledger.list_sources(topic.log) == [source.identity]
+    is_certain = is_only_compacted and _are_loaded_from(topic, source, missing)
     if source.resync or (deletes and is_certain):
         return Resynced(deletes=_delete_rows(topic, missing))
     problem = (
@@ -104,6 +105,19 @@ def _find_missing_rows(topic: Topic, source: KafkaSettings, connection: Connecti
             keys = _decode(topic, KafkaRecords(messages, decoding, partial=source.mapping.partial), source.mapping)
         rows = rows.join(keys.rows.select("key"), "key", "left_anti")
     return frames.checkpoint_lazily(rows.select("partition", "offset"))
+
+
+def _are_loaded_from(topic: Topic, source: KafkaSettings, rows: DataFrame) -> bool:
+    """Return whether a source's loads appended all the rows at these partitions and offsets."""
+    spans = [
+        (index, first, end)
+        for load in Appends(topic.log).list_loads()
+        if load.source != source.identity
+        for index, (first, end) in load.offsets.items()
+    ]
+    foreign = frames.create_local_frame(topic.spark, "load_partition INT, load_first BIGINT, load_end BIGINT", spans)
+    is_inside = F.expr("`partition` = load_partition AND `offset` >= load_first AND `offset` < load_end")
+    return rows.join(foreign.hint("broadcast"), is_inside, "left_semi").isEmpty()
 
 
 def _decode(topic: Topic, messages: KafkaRecords, mapping: RowMapping) -> Request:
