@@ -157,7 +157,9 @@ def plan_changes(
             changes.widened[found] = string
         else:
             changes.widened.pop(name, None)
-            changes.retyped[name] = string
+            changes.retyped.pop(name, None)
+            if types[name] != string:
+                changes.retyped[name] = string
     return changes
 
 
@@ -177,6 +179,9 @@ def _follows_new_type(
     earlier = {fold_name(other): entry["type"] for other, entry in (last.columns or {}).items()}.get(fold_name(name))
     if earlier == column.type.ddl:
         return False
+    # A new column has the name of one that was dropped, and the topic still has that one's type.
+    if earlier is None and last.columns is not None and reader.source.replica is not None and not is_key:
+        return True
     ddl = format_ddl(stored)
     # Text holds every key, and another type might not hold those that were deleted.
     if ddl == "string" and is_key:

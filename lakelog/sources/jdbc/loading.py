@@ -112,8 +112,7 @@ def plan_read(
     source = reader.source
     now = topic.clock()
     end = read_log_end(topic.log)
-    layout = hash_layout(reader)
-    known = last if last is not None and last.layout == layout and last.topic in (None, topic.uuid) else None
+    known = last if last is not None and last.has_columns_of(reader) and last.topic in (None, topic.uuid) else None
     warnings = {} if known else _warn_of_dropped_columns(topic, reader)
     key = list_names("key", topic.types.key)
     _require_key_columns(topic, reader, key)
@@ -139,7 +138,7 @@ def plan_read(
     warnings |= {_describe_substitution(reader, column): count for column, count in extent.substituted.items()}
     state = ReadState(
         number=1 if last is None else last.number + 1,
-        layout=layout,
+        layout=hash_layout(reader),
         cursor=known.cursor if known and not is_due and extent.cursor is None else extent.cursor,
         compared=known.compared if known and not is_due else now,
         label="all rows" if is_due else f"rows with a recent {source.cursor}",

@@ -53,6 +53,10 @@ class ReadState:
     highest_key: int | None = None
     log: Mapping[str, Any] | None = None
 
+    def has_columns_of(self, reader: JdbcTableReader) -> bool:
+        """Return whether the table still has the columns that were read, and not others of the same names and types."""
+        return self.layout == hash_layout(reader) and self.columns in (None, describe_columns(reader))
+
     def build_token(self, source: str) -> SourceToken:
         """Return the token that stores this entry with an append."""
         return SourceToken.of(source, [LedgerEntry(f"read {self.number}", 0, "", more=asdict(self))])
