@@ -38,13 +38,21 @@ def prepare_databases(
 ) -> tuple[Settings, list[DatabasePlan]]:
     """Create the topics of new tables, and return settings that have the sources of all the databases' topics.
 
-    With ``only``, nothing is created, and the result has just those of the databases' topics.
+    With ``only``, nothing is created, and the result has just those of the databases' topics. An interrupted
+    rebuild is finished first. If that fails, only its own topic does.
     """
+    unfinished = {}
     if writes and settings.databases and rebuild.list_interrupted(engines.cheapest):
-        rebuild.finish_interrupted(engines.start_spark())
+        unfinished = rebuild.finish_interrupted(engines.start_spark())
+    # Such a topic may not exist at present, so no database would claim it.
+    for name in only or ():
+        if error := rebuild.find_failure(name, unfinished):
+            raise error
     plans, sources = list_plans(settings, engines, only), dict(settings.sources)
     for plan in plans:
-        prepared = plan.prepare(only, lambda table, topic: say(f"{topic}: created for {table}"), writes=writes)
+        prepared = plan.prepare(
+            only, lambda table, topic: say(f"{topic}: created for {table}"), writes=writes, unfinished=unfinished
+        )
         sources |= {topic: (source,) for topic, source in prepared.items()}
     return replace(settings, sources=sources), plans
 
@@ -53,8 +61,9 @@ def apply_settings(lake: Lake, settings: Settings, topic: str | None, *, dry_run
     """Create or update the declared topics and those of the databases, or only one of them."""
     if not settings.databases or topic in settings.topics:
         return apply_declarations(lake, settings.select_topics(topic), dry_run=dry_run)
-    if not dry_run:
-        rebuild.finish_interrupted(lake)
+    unfinished = {} if dry_run else rebuild.finish_interrupted(lake)
+    if error := next(iter(unfinished.values()), None) if topic is None else rebuild.find_failure(topic, unfinished):
+        raise error
     plans, declarations = list_plans(settings, Engines.of(lake)), dict(settings.topics)
     for plan in plans:
         plan.discover()

@@ -117,6 +117,7 @@ class DatabasePlan:
         self._created: list[str] = []
         self._skipped: dict[str, str] = {}
         self._unreadable: dict[str, LakelogError] = {}
+        self._unfinished: Mapping[str, LakelogError] = {}
         self._error: LakelogError | None = None
 
     def discover(self) -> None:
@@ -131,13 +132,20 @@ class DatabasePlan:
         self._warn_of_leftovers()
 
     def prepare(
-        self, only: Collection[str] | None, on_created: Callable[[TableName, str], None], *, writes: bool
+        self,
+        only: Collection[str] | None,
+        on_created: Callable[[TableName, str], None],
+        *,
+        writes: bool,
+        unfinished: Mapping[str, LakelogError],
     ) -> dict[str, Source]:
         """Create the missing topics, and return the source of each topic.
 
         With ``only``, return just those topics and create none. If the database cannot be read, the sources of its
         existing topics raise that error. Without ``writes``, a stream's sources have nothing to load.
+        ``unfinished`` are the rebuilds that failed. Their tables are left out, and fail the run after the others.
         """
+        self._unfinished = unfinished
         try:
             for _ in self._reader.discover(self.topics, writes=writes):
                 self._assign_topics(only)
@@ -150,7 +158,7 @@ class DatabasePlan:
             return {name: FailedSource(error, self.database.name) for name in self._list_own_topics(only)}
         if only is None:
             self._warn_of_leftovers()
-            if not self.topics and self.database.stream is None:
+            if not self.topics and self.database.stream is None and self._error is None:
                 self._error = InvalidConfig(
                     f"{self.database.name}: no table of {self.database.connection} can be replicated. Follow the"
                     " warnings, or check the URL, the user's privileges, include and exclude. Then run again."
@@ -169,6 +177,15 @@ class DatabasePlan:
         actual = list_names("key", self._lakes.cheapest.topic(name).types.key)
         if {*map(fold_name, wanted)} == {*map(fold_name, actual)}:
             return None
+        # After a key column is renamed, the setting or the topic has the old name. The load follows the rename.
+        if not self._reader.has_columns(table, actual):
+            return None
+        if not self._reader.has_columns(table, wanted):
+            self._reader.warnings[
+                f"{table} lacks a column of key_columns ({', '.join(wanted)}), so the topic {name} keeps its key"
+                f" ({', '.join(actual)}). Correct key_columns under {self._reader.format_section(table)}."
+            ] = None
+            return None
         return InvalidConfig(
             f"{name}: its key ({', '.join(actual)}) cannot change to key_columns ({', '.join(wanted)}). Nothing was"
             f' written. To load the table into a new topic, set topic = "NEW_NAME" under'
@@ -177,7 +194,7 @@ class DatabasePlan:
 
     @property
     def error(self) -> LakelogError | None:
-        """Why the database could not be read."""
+        """Why the database could not be read, or a topic could not be rebuilt."""
         return self._error
 
     def build_report(self) -> DatabaseReport:
@@ -202,6 +219,10 @@ class DatabasePlan:
         names = {table: database.name_topic(table, is_default=reader.is_default(table)) for table in tables}
         for table, name in names.items():
             if table in self.topics or (only is not None and (name not in only or name not in self._owners)):
+                continue
+            if failure := rebuild.find_failure(name, self._unfinished):
+                self._skipped[str(table)] = str(failure)
+                self._error = failure
                 continue
             try:
                 self._require_free(table, name, [other for other in tables if other != table and names[other] == name])

@@ -10,7 +10,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar, Protocol
 
 from lakelog.errors import InvalidConfig, InvalidRequest
-from lakelog.ingest.columns import clean_name
+from lakelog.ingest.columns import clean_name, fold_name
 from lakelog.ingest.files.detection import DMS_OPERATION
 from lakelog.ingest.inputs.inference import infer_topic
 from lakelog.ingest.inputs.opening import detect_format
@@ -96,6 +96,10 @@ class DatabaseReader(ABC):
         """Raise an `Invalid` error if the source would hide some of a table."""
         return
 
+    def has_columns(self, table: TableName, names: Sequence[str]) -> bool:
+        """Return False if a table is known to lack one of these columns of its topic."""
+        return True
+
     def list_comments(self, table: TableName) -> dict[str, str]:
         """Return the comments of a table's columns, by their names in the topic."""
         return {}
@@ -161,6 +165,12 @@ class JdbcReader(DatabaseReader):
     def require_access(self, table: TableName) -> None:
         """Check the user's privileges and row-level security."""
         access.require_access(self.open_table(table), self._tables[table])
+
+    def has_columns(self, table: TableName, names: Sequence[str]) -> bool:
+        """Look the columns up in the catalog."""
+        renamed = self.open_table(table).rename_columns
+        present = {fold_name(renamed.get(column.name, column.name)) for column in self._tables[table].columns}
+        return present.issuperset(map(fold_name, names))
 
     def list_comments(self, table: TableName) -> dict[str, str]:
         """Return the comments in the catalog."""

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api import copying
 from lakelog.api.lake import Lake
 from lakelog.api.topic import Topic
-from lakelog.errors import Invalid, InvalidRequest, NotFound
+from lakelog.errors import Invalid, InvalidRequest, LakelogError, NotFound
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.ingest.values.texts import is_number
 from lakelog.maintenance.delete import read_topic_uuid
@@ -85,7 +85,9 @@ def rebuild_topic(
             f' new topic, set topic = "NEW" under {section}. The cause is: {error}'
         ) from error
     table_properties.change(topic.spark, copy.bronze, {PLAN: json.dumps(_build_plan(topic))})
-    finish_interrupted(lake, only=temporary)
+    # Another run may be at work on it too, and finish first.
+    with contextlib.suppress(NotFound):
+        _finish(lake, temporary)
     topic._context.cached_end = None
     topic._context.refresh()
 
@@ -95,12 +97,26 @@ def list_interrupted(lake: Lake) -> list[str]:
     return [name for name in (lake.topics() if lake.is_lake() else []) if TEMPORARY_NAME.fullmatch(name)]
 
 
-def finish_interrupted(lake: Lake, only: str | None = None) -> None:
-    """Finish the rebuilds that have made their first copy. The next load repeats one that has not."""
-    for temporary in list_interrupted(lake) if only is None else [only]:
-        # Another run may be at work on it too, and finish first.
-        with contextlib.suppress(NotFound):
-            _finish(lake, temporary)
+def finish_interrupted(lake: Lake) -> dict[str, LakelogError]:
+    """Finish the rebuilds that have made their first copy. The next load repeats one that has not.
+
+    Returns:
+        The error of each rebuild that failed again, by the name of its temporary topic. See `find_failure`.
+    """
+    failures = {}
+    for temporary in list_interrupted(lake):
+        try:
+            with contextlib.suppress(NotFound):
+                _finish(lake, temporary)
+        except LakelogError as error:
+            error.args = (f"The rebuild from {temporary} is unfinished, and each run tries it again. {error}",)
+            failures[temporary] = error
+    return failures
+
+
+def find_failure(name: str, failures: Mapping[str, LakelogError]) -> LakelogError | None:
+    """Return a topic's error in the result of `finish_interrupted`, if it has one."""
+    return next((error for temporary, error in failures.items() if is_in_progress(name, [temporary])), None)
 
 
 def is_in_progress(name: str, topics: Collection[str]) -> bool:
