@@ -8,6 +8,7 @@ import typer
 
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, register_command
+from lakelog.job.flags import ApplyFlags
 
 if TYPE_CHECKING:
     from lakelog.model.declarations import Applied
@@ -19,7 +20,8 @@ commands = typer.Typer()
 def apply(
     call: CommandContext,
     topic: Annotated[str | None, typer.Argument(metavar="TOPIC", help="Topic name. Default: all in the file.")] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the changes without making them.")] = False,
+    *,
+    flags: ApplyFlags,
 ) -> None:
     """Create or update topics to match lakelog.toml.
 
@@ -32,7 +34,7 @@ def apply(
     lake = call.lake(creating=True, sources=settings.list_streams(), brief=not settings.list_streams())
     from lakelog.job.databases import apply_settings
 
-    call.print_result(apply_settings(lake, settings, topic, dry_run=dry_run), print_applied)
+    call.print_result(apply_settings(lake, settings, topic, dry_run=flags.dry_run), print_applied)
 
 
 def print_applied(result: Applied) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -11,10 +11,7 @@ from lakelog.cli.console import output, reports
 from lakelog.cli.console.context import CommandContext, TopicArgument, register_command
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.errors import InvalidRequest
-
-if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
-    from lakelog.model.results import Cleaned
+from lakelog.job.flags import CleanFlags
 
 commands = typer.Typer()
 
@@ -24,38 +21,23 @@ def clean(
     call: CommandContext,
     topic: Topics = None,
     all: All = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be removed from each segment.")] = False,
-    force: Annotated[
-        bool, typer.Option("--force", help="Ignore the dirty ratio. min.compaction.lag.ms still applies.")
-    ] = False,
-    roll: Annotated[
-        bool, typer.Option("--roll", help="Close the active segments first, so that they are cleaned too.")
-    ] = False,
-    max_bytes: Annotated[
-        int | None,
-        typer.Option(
-            "--max-bytes",
-            metavar="N",
-            min=1,
-            help="Maximum bytes of dirty segments to clean, dirtiest partitions first.",
-        ),
-    ] = None,
+    *,
+    flags: CleanFlags,
 ) -> None:
     """Compact the log and apply retention.
 
     Merges first, then removes superseded records, expired tombstones and segments past retention.
     """
-    if dry_run and roll:
-        raise InvalidRequest("--dry-run cannot be combined with --roll, which writes to the log. Use one of them.")
-
-    def operate(target: Topic) -> Cleaned:
-        if roll:
-            target.roll()
-        return target.clean(dry_run=dry_run, force=force, max_bytes=max_bytes, roll_idle=True)
-
-    activity = "planning" if dry_run else "cleaning"
+    activity = "planning" if flags.dry_run else "cleaning"
     run_on_topics(
-        call, topic, all, operate, reports.print_cleaned, activity=activity, json_key="cleaned", writing=not dry_run
+        call,
+        topic,
+        all,
+        flags.clean,
+        reports.print_cleaned,
+        activity=activity,
+        json_key="cleaned",
+        writing=not flags.dry_run,
     )
 
 

@@ -10,6 +10,7 @@ import typer
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, register_command
 from lakelog.errors import InvalidRequest
+from lakelog.job.flags import CompareFlags
 from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
@@ -99,16 +100,8 @@ def compare(
     call: CommandContext,
     topic: Annotated[str | None, typer.Argument(metavar="TOPIC", help="Topic name.")] = None,
     all: Annotated[bool, typer.Option("--all", help="Compare every topic that has a table in lakelog.toml.")] = False,
-    repair: Annotated[bool, typer.Option("--repair", help="Append the differences.")] = False,
-    confirm: Annotated[
-        bool, typer.Option("--confirm", help="Let the repair delete more than sync.max.delete.ratio of the rows.")
-    ] = False,
-    no_load: Annotated[
-        bool, typer.Option("--no-load", help="Do not load pending changes first. They then count as differences.")
-    ] = False,
-    settle: Annotated[
-        float, typer.Option(metavar="SECONDS", help="How long a change may take to reach Kafka or the directory.")
-    ] = 10.0,
+    *,
+    flags: CompareFlags,
 ) -> None:
     """Compare a topic with its source table over JDBC.
 
@@ -116,15 +109,16 @@ def compare(
     table. Exits with code 3 if any remain.
     """
     from lakelog.cli.console.progress import show_progress
-    from lakelog.job.compare import CompareOptions, compare_topics
+    from lakelog.job.compare import compare_topics
 
     if all == (topic is not None):
         raise InvalidRequest("Specify either a TOPIC or --all.")
     settings = call.settings()
-    lake = call.lake([topic] if topic else (), writing=repair or not no_load, sources=settings.list_all_sources())
+    lake = call.lake(
+        [topic] if topic else (), writing=flags.repair or not flags.no_load, sources=settings.list_all_sources()
+    )
     with show_progress(f"{topic or 'all topics'}: comparing", lake.spark):
-        options = CompareOptions(repair, confirm, not no_load, settle)
-        outcomes = compare_topics(lake, settings, topic, options, output.print_message)
+        outcomes = compare_topics(lake, settings, topic, flags.to_options(), output.print_message)
     if topic is not None and not outcomes.results:
         raise outcomes.errors[topic]
     if call.json:

@@ -9,7 +9,8 @@ import typer
 
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, Engine, TopicArgument, register_command
-from lakelog.cli.console.republish import NoPublish, announce_publish, publish_and_report
+from lakelog.cli.console.republish import announce_publish, publish_and_report
+from lakelog.job.flags import RevertFlags
 from lakelog.model.loads import SHORT_ID_LENGTH, Load, Reverted
 from lakelog.model.text import format_count
 
@@ -48,31 +49,29 @@ def revert(
     names: Annotated[
         list[str], typer.Argument(metavar="LOAD...", help="An id from lakelog loads, or the name of a loaded file.")
     ],
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Show counts and sample rows, and change nothing.")
-    ] = False,
-    no_publish: NoPublish = False,
+    *,
+    flags: RevertFlags,
 ) -> None:
     """Undo a load, and keep the later ones.
 
     Asks for confirmation. The latest table becomes what it would be had the load never been appended. Its records move
     to the quarantine. A topic with a published table is then audited and published, as in a run.
     """
-    lake = call.lake([topic], writing=not dry_run)
+    lake = call.lake([topic], writing=not flags.dry_run)
     target = lake.topic(topic)
-    if dry_run or not call.yes:
+    if flags.dry_run or not call.yes:
         with output.show_spinner(f"{topic}: comparing"):
             planned = target.revert(*names, dry_run=True)
-        if dry_run:
+        if flags.dry_run:
             call.print_result(planned, _print_reverted)
-            return announce_publish(lake, [topic], no_publish=no_publish)
+            return announce_publish(lake, [topic], no_publish=flags.no_publish)
         if not planned.repeated:
             _print_reverted(planned, line=output.print_message)
-            announce_publish(lake, [topic], no_publish=no_publish)
+            announce_publish(lake, [topic], no_publish=flags.no_publish)
             call.confirm(f"Revert {', '.join(names)} in {topic}")
     with output.show_spinner(f"{topic}: reverting"):
         result = target.revert(*names)
-    return publish_and_report(call, lake, [result], _print_reverted, no_publish=no_publish)
+    return publish_and_report(call, lake, [result], _print_reverted, no_publish=flags.no_publish)
 
 
 def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.print_line) -> None:

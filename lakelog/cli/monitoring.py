@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -17,14 +16,14 @@ from lakelog.cli.console.context import (
 )
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.errors import InvalidRequest
-from lakelog.job.placeholders import fill_topic
+from lakelog.job.flags import CheckFlags, VerifyFlags
 from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
     from lakelog.api.lake import Lake
     from lakelog.api.topic import Topic
     from lakelog.job.freshness import Freshness
-    from lakelog.model.results import Result, TopicStatus
+    from lakelog.model.results import TopicStatus
 
 commands = typer.Typer()
 
@@ -113,9 +112,8 @@ def check(
     folder: Annotated[
         str | None, typer.Option(metavar="DIRECTORY", help="Output directory for --init. Default: quality.suites.")
     ] = None,
-    page: Annotated[
-        str | None, typer.Option(metavar="FILE", help="Write the most recent check results to this HTML file.")
-    ] = None,
+    *,
+    flags: CheckFlags,
 ) -> None:
     """Audit the latest table against the topic's expectations.
 
@@ -123,7 +121,7 @@ def check(
     """
     if folder is not None and not init:
         raise InvalidRequest("--folder requires --init. An audit reads the directory set in quality.suites.")
-    if page is not None and (all or len(topic or ()) > 1):
+    if flags.page is not None and (all or len(topic or ()) > 1):
         raise InvalidRequest("--page shows one topic. Name that topic, or use `lakelog status --html` for all.")
     if init:
         return run_on_topics(
@@ -140,7 +138,7 @@ def check(
         call,
         topic,
         all,
-        lambda target: target.check(page=page),
+        lambda target: target.check(page=flags.page),
         reports.print_verdict,
         activity="auditing",
         json_key="verdicts",
@@ -152,34 +150,20 @@ def verify(
     call: CommandContext,
     topic: Topics = None,
     all: All = False,
-    repair: Annotated[
-        bool, typer.Option("--repair", help="Fix problems: start a new log epoch and rebuild the latest table.")
-    ] = False,
-    sample: Annotated[
-        float, typer.Option(metavar="FRACTION", help="Fraction of the keys to recompute, above 0 and at most 1.")
-    ] = 1.0,
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="With --repair, show the steps without taking them.")
-    ] = False,
+    *,
+    flags: VerifyFlags,
 ) -> None:
     """Check a topic's integrity by recomputing it from the log.
 
     Detects commits made outside lakelog, invalid offsets and incorrect rows in the latest table.
     """
-    if dry_run and not repair:
-        raise InvalidRequest("--dry-run requires --repair. Without it, verify never writes.")
-
-    def operate(target: Topic) -> Result:
-        result = target.repair(dry_run=dry_run) if repair else target.verify(sample=sample)
-        return replace(result, problems=[fill_topic(problem, target.name) for problem in result.problems])
-
     run_on_topics(
         call,
         topic,
         all,
-        operate,
-        output.print_repaired if repair else output.print_verified,
-        activity="verifying and repairing" if repair and not dry_run else "verifying",
-        json_key="repaired" if repair else "verified",
+        flags.verify,
+        output.print_repaired if flags.repair else output.print_verified,
+        activity="verifying and repairing" if flags.repair and not flags.dry_run else "verifying",
+        json_key=flags.json_key,
         writing=False,
     )

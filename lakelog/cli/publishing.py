@@ -11,6 +11,7 @@ from lakelog.cli.console.context import CommandContext, TopicArgument, register_
 from lakelog.cli.console.input import parse_settings
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.cli.topics import Settings
+from lakelog.job.flags import PublishFlags
 from lakelog.model.config import parse
 from lakelog.model.names import check_topic_name
 from lakelog.model.text import format_count
@@ -26,9 +27,8 @@ def publish(
     call: CommandContext,
     topic: Topics = None,
     all: All = False,
-    overwrite: Annotated[
-        bool, typer.Option("--overwrite", help="Compare all rows, and discard the changes of other writers.")
-    ] = False,
+    *,
+    flags: PublishFlags,
 ) -> None:
     """Update the plain Delta table named by publish.table.
 
@@ -40,7 +40,7 @@ def publish(
         call,
         topic,
         all,
-        lambda target: target.publish(overwrite=overwrite),
+        lambda target: target.publish(overwrite=flags.overwrite),
         print_published,
         activity="publishing",
         json_key="published",

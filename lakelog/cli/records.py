@@ -17,6 +17,7 @@ from lakelog.cli.console.context import CommandContext, InputOptions, Inputs, To
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.options import FILE_OPTIONS, INPUT_OPTIONS, KAFKA_OPTIONS
+from lakelog.job.flags import MergeFlags
 from lakelog.model.names import TOPIC_NAME
 from lakelog.model.text import format_count
 
@@ -144,40 +145,12 @@ def merge(
     call: CommandContext,
     topic: Topics = None,
     all: All = False,
-    max_records: Annotated[int | None, typer.Option(min=1, help="Record limit, rounded up to whole batches.")] = None,
-    rebuild: Annotated[
-        bool, typer.Option(help="Rebuild from the whole log; needed after changing the ordering rule.")
-    ] = False,
-    expected_version: Annotated[
-        int | None, typer.Option(min=0, help="Fail unless the latest table is at this version.")
-    ] = None,
-    accept: Annotated[
-        str | None, typer.Option(metavar="RUN", help="Accept the changes that this quality run rejected.")
-    ] = None,
-    reason: Annotated[str | None, typer.Option(help="The reason to record for --accept.")] = None,
-    if_due: Annotated[
-        bool, typer.Option("--if-due", help="Merge only past the topic's merge.due.records or merge.due.ms.")
-    ] = False,
+    *,
+    flags: MergeFlags,
 ) -> None:
     """Merge new log records into the latest table."""
-    if accept is not None and (len(topic or ()) != 1 or not (reason or "").strip()):
-        raise InvalidRequest("--accept requires exactly one topic and a --reason.")
-    run_on_topics(
-        call,
-        topic,
-        all,
-        lambda target: target.merge(
-            max_records=max_records,
-            rebuild=rebuild,
-            expected_version=expected_version,
-            if_due=if_due,
-            accept=accept,
-            reason=reason,
-        ),
-        output.print_merged,
-        activity="merging",
-        json_key="merged",
-    )
+    flags.check_accept(has_one_topic=len(topic or ()) == 1)
+    run_on_topics(call, topic, all, flags.merge, output.print_merged, activity="merging", json_key="merged")
 
 
 def _parse_offsets(arguments: Sequence[str]) -> dict[int, int]:

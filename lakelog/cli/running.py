@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -11,6 +10,7 @@ import typer
 from lakelog.cli.console import output, reports
 from lakelog.cli.console.context import CommandContext, Inputs, register_command
 from lakelog.errors import InvalidRequest
+from lakelog.job.flags import RunFlags
 from lakelog.job.source_options import select_sources
 from lakelog.model.text import format_count
 
@@ -45,14 +45,6 @@ def append_from(call: CommandContext, topic: str, locations: Sequence[str], inpu
     return None
 
 
-Wait = Annotated[
-    str | None,
-    typer.Option(
-        metavar="TIME", help="How long to wait for another run to finish, such as '10 minutes'. Default: exit with 75."
-    ),
-]
-
-
 @register_command(commands, example="lakelog run orders")
 def run(
     call: CommandContext,
@@ -60,25 +52,9 @@ def run(
     all_topics: Annotated[
         bool, typer.Option("--all", help="Run every topic and database in lakelog.toml, continuing after one fails.")
     ] = False,
-    every: Annotated[
-        str | None,
-        typer.Option(metavar="TIME", help="Keep running, and repeat the run this often, such as '10 seconds'."),
-    ] = None,
+    *,
+    flags: RunFlags,
     source: From = None,
-    report: Annotated[Path | None, typer.Option(metavar="FILE", help="Write the run report to this JSON file.")] = None,
-    metrics_file: Annotated[
-        Path | None,
-        typer.Option(metavar="FILE", help="Write Prometheus metrics for node_exporter's textfile collector."),
-    ] = None,
-    wait: Wait = None,
-    parallel: Annotated[int, typer.Option(metavar="N", help="With --all: run up to N topics at a time.")] = 1,
-    snapshot: Annotated[
-        str | None,
-        typer.Option(metavar="NAME", help="With --all: then snapshot every topic that has no snapshot of this name."),
-    ] = None,
-    keep: Annotated[
-        str | None, typer.Option(metavar="DURATION", help="How long to keep those snapshots, such as '90 days'.")
-    ] = None,
     quiet: Annotated[bool, typer.Option("--quiet", "-q", help="Do not print progress.")] = False,
 ) -> None:
     """Append from sources, merge, snapshot, clean, check and maintain.
@@ -89,26 +65,17 @@ def run(
     """
     from lakelog.cli.console.run_progress import TerminalCaller
     from lakelog.job.settings import get_root_override
-    from lakelog.job.start import RunOptions, list_runs, start_run
+    from lakelog.job.start import list_runs, start_run
 
     if all_topics == (topic is not None):
         raise InvalidRequest("Specify either a TOPIC or --all.")
     if all_topics and source:
         raise InvalidRequest("--from requires a TOPIC. With --all, the sources come from lakelog.toml.")
-    options = RunOptions(
-        topic=topic,
-        directories=source or (),
-        report=report,
-        metrics=metrics_file,
-        wait=wait,
-        parallel=parallel,
-        snapshot=snapshot,
-        keep=keep,
-        root=get_root_override(call.root),
-        every=every,
+    options = flags.to_options(topic, get_root_override(call.root), source or ())
+    result = start_run(
+        call.settings, options, TerminalCaller(call, quiet=quiet, bars=flags.parallel == 1, terse=all_topics)
     )
-    result = start_run(call.settings, options, TerminalCaller(call, quiet=quiet, bars=parallel == 1, terse=all_topics))
-    if every is not None:
+    if flags.every is not None:
         # Each cycle has shown its own warnings and errors.
         return report_run(call, result, [])
     if not (quiet or call.json):

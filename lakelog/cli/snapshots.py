@@ -8,8 +8,9 @@ import typer
 
 from lakelog.cli.console import output, reports
 from lakelog.cli.console.context import CommandContext, Engine, FormatOption, Limit, TopicArgument, register_command
-from lakelog.cli.console.republish import NoPublish, announce_publish, publish_and_report
+from lakelog.cli.console.republish import announce_publish, publish_and_report
 from lakelog.errors import InvalidRequest
+from lakelog.job.flags import RestoreFlags, SnapshotFlags
 from lakelog.model.snapshot_id import check_name, parse_duration_ms
 from lakelog.model.text import format_count, format_size
 
@@ -31,15 +32,8 @@ POINT_HELP = "A snapshot's name or id, a table version, a time, or now."
 def create(
     call: CommandContext,
     topic: OptionalTopic = None,
-    name: Annotated[str | None, typer.Option(help="Snapshot name. Retention may remove unnamed snapshots.")] = None,
-    keep: Annotated[
-        str | None,
-        typer.Option(metavar="DURATION", help="How long to keep a named snapshot: '90 days', '12 hours' or forever."),
-    ] = None,
-    note: Annotated[str | None, typer.Option(help="A comment to store with the snapshot.")] = None,
-    at: Annotated[
-        str | None, typer.Option(metavar="VERSION|TIME", help="Snapshot this earlier state, without merging.")
-    ] = None,
+    *,
+    flags: SnapshotFlags,
     all: Annotated[bool, typer.Option("--all", help="Snapshot every topic under the same name.")] = False,
 ) -> None:
     """Merge, then take a snapshot of the latest table."""
@@ -47,22 +41,27 @@ def create(
 
     if all == (topic is not None):
         raise InvalidRequest("Specify either one topic or --all.")
-    if all and name is None:
+    if all and flags.name is None:
         raise InvalidRequest("--all requires --name.")
-    if all and at is not None:
-        lake_snapshots.parse_time(at)
-    parse_duration_ms(keep)
-    if name is not None:
-        check_name(name)
+    if all and flags.at is not None:
+        lake_snapshots.parse_time(flags.at)
+    parse_duration_ms(flags.keep)
+    if flags.name is not None:
+        check_name(flags.name)
     lake = call.lake([topic] if topic else (), writing=True)
     skipped: dict[str, str] = {}
     with output.show_spinner("taking a snapshot"):
         if topic is None:
             results = lake_snapshots.snapshot_lake(
-                lake._context, str(name), keep=keep, note=note, at=at, on_skip=skipped.__setitem__
+                lake._context,
+                str(flags.name),
+                keep=flags.keep,
+                note=flags.note,
+                at=flags.at,
+                on_skip=skipped.__setitem__,
             )
         else:
-            results = [lake.topic(topic).snapshot(name, keep=keep, note=note, at=at)]
+            results = [lake.topic(topic).snapshot(flags.name, keep=flags.keep, note=flags.note, at=flags.at)]
     _print_skipped(skipped)
     if call.json:
         return output.print_json(
@@ -187,15 +186,9 @@ def import_topic(
 def restore(
     call: CommandContext,
     topic: OptionalTopic = None,
-    to: Annotated[
-        str, typer.Option("--to", metavar="POINT", help="A snapshot's name or id, a table version, or a time.")
-    ] = "",
-    log: Annotated[
-        str, typer.Option(metavar="truncate|keep", help="What to do with log records after the restore point.")
-    ] = "truncate",
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would change.")] = False,
+    *,
+    flags: RestoreFlags,
     all: Annotated[bool, typer.Option("--all", help="Restore every topic to this snapshot name or time.")] = False,
-    no_publish: NoPublish = False,
 ) -> None:
     """Restore a topic to a snapshot, version or time.
 
@@ -207,41 +200,42 @@ def restore(
 
     if all == (topic is not None):
         raise InvalidRequest("Specify either one topic or --all.")
-    if not to:
+    if not flags.to:
         raise InvalidRequest("No restore point was given. Pass --to with a snapshot name, a table version, or a time.")
-    if log not in ("truncate", "keep"):
-        raise InvalidRequest(f"--log {log}: must be one of truncate, keep.")
-    lake = call.lake([topic] if topic else (), writing=not dry_run)
+    if flags.log not in ("truncate", "keep"):
+        raise InvalidRequest(f"--log {flags.log}: must be one of truncate, keep.")
+    lake = call.lake([topic] if topic else (), writing=not flags.dry_run)
     skipped: dict[str, str] = {}
 
     def run(point: str, *, dry: bool) -> list[Any]:
         with output.show_spinner("comparing" if dry else "restoring"):
             if topic is not None:
-                return [lake.topic(topic).restore(point, log=log, dry_run=dry)]
+                return [lake.topic(topic).restore(point, log=flags.log, dry_run=dry)]
             results = lake_snapshots.restore_lake(
-                lake._context, point, log=log, dry_run=dry, on_skip=skipped.__setitem__
+                lake._context, point, log=flags.log, dry_run=dry, on_skip=skipped.__setitem__
             )
         _print_skipped(skipped)
         return results
 
-    if dry_run or not call.yes:
-        planned = run(to, dry=True)
-        if dry_run and call.json:
+    point = flags.to
+    if flags.dry_run or not call.yes:
+        planned = run(point, dry=True)
+        if flags.dry_run and call.json:
             return output.print_json(
                 {"restored": [result.to_dict() for result in planned], "skipped": skipped}
                 if all
                 else planned[0].to_dict()
             )
         for result in planned:
-            reports.print_restored(result, line=output.print_line if dry_run else output.print_message)
-        announce_publish(lake, [result.topic for result in planned if not result.repeated], no_publish=no_publish)
-        if dry_run:
+            reports.print_restored(result, line=output.print_line if flags.dry_run else output.print_message)
+        announce_publish(lake, [result.topic for result in planned if not result.repeated], no_publish=flags.no_publish)
+        if flags.dry_run:
             return None
-        if topic is not None and to.lower() in ("latest", "earliest"):
+        if topic is not None and point.lower() in ("latest", "earliest"):
             # Pin the previewed snapshot: "latest" may change while the user decides.
-            to = planned[0].id
-        call.confirm(f"Restore {topic or f'every topic of {lake.root}'} to {to}")
-    results = run(to, dry=False)
+            point = planned[0].id
+        call.confirm(f"Restore {topic or f'every topic of {lake.root}'} to {point}")
+    results = run(point, dry=False)
     return publish_and_report(
-        call, lake, results, reports.print_restored, no_publish=no_publish, skipped=skipped if all else None
+        call, lake, results, reports.print_restored, no_publish=flags.no_publish, skipped=skipped if all else None
     )

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import InvalidRequest, LakelogError, NotReady
 from lakelog.ingest.options import KAFKA_OPTIONS
 from lakelog.job.each_topic import TopicOutcomes, apply_to_topics, find_failure, list_topics
+from lakelog.job.flags import CleanFlags, CompareFlags, MergeFlags, RunFlags, VerifyFlags
 from lakelog.job.interrupt import Signals
 from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.job.republish import Republished, find_worst_error, republish
@@ -86,7 +87,7 @@ def build_failure(error: LakelogError, topic: str | None = None, report: str | N
 def _run(args: Namespace, signals: Signals) -> Outcome:
     """Run every step that is due. A run that cannot start also produces a report."""
     from lakelog.job.run import QUIET, Watcher
-    from lakelog.job.start import Caller, RunOptions, start_run
+    from lakelog.job.start import Caller, start_run
 
     class JobCaller(Caller):
         def convert_error(self, error: BaseException) -> LakelogError:
@@ -110,17 +111,7 @@ def _run(args: Namespace, signals: Signals) -> Outcome:
             sys.stdout.write(cycle.to_json() + "\n")
             sys.stdout.flush()
 
-    options = RunOptions(
-        topic=args.topic,
-        report=args.report,
-        metrics=args.metrics_file,
-        wait=args.wait,
-        parallel=args.parallel,
-        snapshot=args.snapshot,
-        keep=args.keep,
-        root=get_root_override(args.root),
-        every=args.every,
-    )
+    options = RunFlags.of(vars(args)).to_options(args.topic, get_root_override(args.root))
     report = start_run(lambda: load(root=args.root, config=args.config), options, JobCaller(signals))
     failure = report.error or {}
     return Outcome(report.to_json(), report.exit_code, str(failure.get("error", "")), str(failure.get("message", "")))
@@ -162,10 +153,10 @@ def _apply(work: JobContext) -> Outcome:
 
 
 def _compare(work: JobContext) -> Outcome:
-    from lakelog.job.compare import CompareOptions, compare_topics
+    from lakelog.job.compare import compare_topics
 
     args = work.given
-    options = CompareOptions(args.repair, args.confirm, not args.no_load, args.settle)
+    options = CompareFlags.of(vars(args)).to_options()
     outcomes = compare_topics(work.lake, work.settings, args.topic, options)
     if args.all:
         return _report_outcomes(outcomes, "compared")
@@ -194,12 +185,9 @@ def _report_outcomes(outcomes: TopicOutcomes, key: str) -> Outcome:
 
 
 def _merge(work: JobContext) -> Outcome:
-    args = work.given
-    return _run_on_topics(
-        work,
-        "merged",
-        lambda topic: topic.merge(max_records=args.max_records, rebuild=args.rebuild, if_due=args.if_due),
-    )
+    flags = MergeFlags.of(vars(work.given))
+    flags.check_accept(has_one_topic=not work.given.all)
+    return _run_on_topics(work, "merged", flags.merge)
 
 
 def _snapshot(work: JobContext) -> Outcome:
@@ -265,12 +253,7 @@ def _publish(work: JobContext) -> Outcome:
 
 
 def _clean(work: JobContext) -> Outcome:
-    args = work.given
-    return _run_on_topics(
-        work,
-        "cleaned",
-        lambda topic: topic.clean(dry_run=args.dry_run, force=args.force, max_bytes=args.max_bytes, roll_idle=True),
-    )
+    return _run_on_topics(work, "cleaned", CleanFlags.of(vars(work.given)).clean)
 
 
 def _maintain(work: JobContext) -> Outcome:
@@ -278,7 +261,8 @@ def _maintain(work: JobContext) -> Outcome:
 
 
 def _verify(work: JobContext) -> Outcome:
-    return _run_on_topics(work, "verified", lambda topic: topic.verify(sample=work.given.sample))
+    flags = VerifyFlags.of(vars(work.given))
+    return _run_on_topics(work, flags.json_key, flags.verify)
 
 
 def _doctor(work: JobContext) -> Outcome:

@@ -101,7 +101,8 @@ def test_main_prints_one_line_and_returns(
     monkeypatch.chdir(tmp_path)
     assert main(["merge", "--topic", "orders", "--max-records", "5"]) is None
     assert capsys.readouterr().out == '{"did": "merge"}\n'
-    assert topic.called["merge"] == ((), {"max_records": 5, "rebuild": False, "if_due": False})
+    unset = dict.fromkeys(("expected_version", "accept", "reason"))
+    assert topic.called["merge"] == ((), {"max_records": 5, "rebuild": False, "if_due": False, **unset})
     assert main(["append", "--topic=orders", "--token=t", "a.ndjson", "b.ndjson"]) is None
     assert topic.called["append"][0] == (["a.ndjson", "b.ndjson"],)
     for name in ("a.ndjson", "b.ndjson"):

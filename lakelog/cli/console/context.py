@@ -15,6 +15,7 @@ from typer.core import TyperCommand
 from lakelog.cli.console import output
 from lakelog.errors import UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
 from lakelog.ingest.options import INPUT_OPTIONS
+from lakelog.job.flags import Flag, Flags
 from lakelog.job.interrupt import Signals
 from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.job.source_options import parse_inputs
@@ -81,6 +82,17 @@ class InputOptions:
                 default=False if option.kind is bool else None,
                 annotation=Annotated[kind, declaration],
             )
+
+
+def _build_flag_parameter(flag: Flag) -> inspect.Parameter:
+    """Build the Typer parameter of an option that the command shares with its job."""
+    spelling = f"{flag.spelling}/--no-{flag.spelling[2:]}" if flag.negatable else flag.spelling
+    metavar = "|".join(flag.choices) or flag.metavar
+    declaration = typer.Option(spelling, metavar=metavar, help=flag.help, min=flag.minimum)
+    kind: Any = flag.kind | None if flag.default is None else flag.kind
+    return inspect.Parameter(
+        flag.name, inspect.Parameter.KEYWORD_ONLY, default=flag.default, annotation=Annotated[kind, declaration]
+    )
 
 
 @dataclass(frozen=True)
@@ -210,6 +222,7 @@ def register_command(
 
     The function takes a `CommandContext`, followed by the command's own parameters. The common options are added for
     it. If the command has its own ``--config NAME=VALUE``, then ``--config FILE`` must precede the command name.
+    A parameter ``flags`` stands for the options of its `Flags` class.
 
     ``example`` appears in the help. A test runs it against the topic ``orders`` and the file ``orders.ndjson``.
     """
@@ -225,10 +238,14 @@ def register_command(
         keyword = inspect.Parameter.KEYWORD_ONLY
         parameters: list[inspect.Parameter] = []
         inputs = InputOptions()
+        flags: type[Flags] | None = None
         for parameter in own:
             if parameter.name == "inputs":
                 (inputs,) = parameter.annotation.__metadata__
                 parameters += inputs.build_parameters()
+            elif parameter.name == "flags":
+                flags = parameter.annotation
+                parameters += map(_build_flag_parameter, parameter.annotation.declare())
             else:
                 parameters.append(parameter.replace(kind=keyword))
         parameters += [
@@ -245,6 +262,8 @@ def register_command(
             try:
                 if inputs.names:
                     arguments["inputs"] = parse_inputs({option: arguments.pop(option) for option in inputs.names})
+                if flags is not None:
+                    arguments["flags"] = flags.of({flag.name: arguments.pop(flag.name) for flag in flags.declare()})
                 try:
                     function(call, **arguments)
                 except NotReady as error:

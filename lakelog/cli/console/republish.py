@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Any
 
 import typer
 
@@ -15,10 +15,6 @@ if TYPE_CHECKING:
     from lakelog.job.republish import Republished
     from lakelog.model.loads import Reverted
     from lakelog.model.results import Restored
-
-NoPublish = Annotated[
-    bool, typer.Option("--no-publish", help="Leave the published table as it is until the next run or publish.")
-]
 
 
 def announce_publish(lake: Lake, topics: Sequence[str], *, no_publish: bool) -> None:

@@ -1,0 +1,268 @@
+"""The options that a command shares with the job of the same name. Both parsers are built from these classes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, fields, replace
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, get_args, get_type_hints
+
+from lakelog.errors import InvalidRequest
+from lakelog.job.placeholders import fill_topic
+
+if TYPE_CHECKING:
+    from lakelog.api.topic import Topic
+    from lakelog.job.compare import CompareOptions
+    from lakelog.job.start import RunOptions
+    from lakelog.model.results import Cleaned, Merged, Repaired, Verified
+
+F = TypeVar("F", bound="Flags")
+NO_PUBLISH = "Leave the published table as it is until the next run or publish."
+
+
+class Flag(NamedTuple):
+    """One option of a command and its job.
+
+    Attributes:
+        kind: ``bool``, ``int``, ``float`` or ``str``.
+        metavar: The placeholder for its value in the help.
+        minimum: The lowest value of a number.
+        choices: The only values that it takes, if there are few.
+        required: Whether a job needs it. A command reports that in its own words.
+        may_be_empty: Whether a job accepts an empty value, which a scheduler passes for an unset parameter.
+        negatable: Whether the command also has ``--no-NAME``.
+    """
+
+    name: str
+    kind: type
+    default: Any
+    help: str
+    metavar: str | None = None
+    minimum: int | None = None
+    choices: tuple[str, ...] = ()
+    required: bool = False
+    may_be_empty: bool = False
+    negatable: bool = False
+
+    @property
+    def spelling(self) -> str:
+        """The option's name on a command line."""
+        return f"--{self.name.replace('_', '-')}"
+
+
+def flag(default: Any, help: str, **attributes: Any) -> Any:
+    """Declare a field of `Flags`. ``attributes`` are further attributes of `Flag`."""
+    return field(default=default, metadata={"help": help, **attributes})
+
+
+@dataclass(frozen=True)
+class Flags:
+    """The values of a command's options. A subclass has one `flag` field for each."""
+
+    @classmethod
+    def declare(cls) -> list[Flag]:
+        """List the options, for a parser."""
+        hints = get_type_hints(cls)
+        # The kind of ``int | None`` is int.
+        kinds = {name: next(iter(get_args(hint)), hint) for name, hint in hints.items()}
+        return [Flag(item.name, kinds[item.name], item.default, **item.metadata) for item in fields(cls)]
+
+    @classmethod
+    def of(cls: type[F], parsed: Mapping[str, Any]) -> F:
+        """Pick the values out of what a parser returned. Raises `InvalidRequest` if they contradict each other."""
+        return cls(**{item.name: parsed[item.name] for item in fields(cls)})
+
+
+@dataclass(frozen=True)
+class RunFlags(Flags):
+    """The options of ``run``."""
+
+    every: str | None = flag(None, "Keep running, and repeat the run this often, such as '10 seconds'.", metavar="TIME")
+    report: str | None = flag(None, "Write the run report to this JSON file.", metavar="FILE")
+    metrics_file: str | None = flag(
+        None, "Write Prometheus metrics for node_exporter's textfile collector.", metavar="FILE"
+    )
+    wait: str | None = flag(
+        None, "How long to wait for another run to finish, such as '10 minutes'. Default: exit with 75.", metavar="TIME"
+    )
+    parallel: int = flag(1, "With --all: run up to N topics at a time.", metavar="N")
+    snapshot: str | None = flag(
+        None, "With --all: then snapshot every topic that has no snapshot of this name.", metavar="NAME"
+    )
+    keep: str | None = flag(None, "How long to keep those snapshots, such as '90 days'.", metavar="DURATION")
+
+    def to_options(self, topic: str | None, root: str, directories: Sequence[str] = ()) -> RunOptions:
+        """Build the options of a run of one topic, or of all."""
+        from lakelog.job.start import RunOptions
+
+        return RunOptions(
+            topic=topic,
+            directories=directories,
+            report=self.report,
+            metrics=self.metrics_file,
+            wait=self.wait,
+            parallel=self.parallel,
+            snapshot=self.snapshot,
+            keep=self.keep,
+            root=root,
+            every=self.every,
+        )
+
+
+@dataclass(frozen=True)
+class ApplyFlags(Flags):
+    """The options of ``apply``."""
+
+    dry_run: bool = flag(False, "Show the changes without making them.")
+
+
+@dataclass(frozen=True)
+class MergeFlags(Flags):
+    """The options of ``merge``."""
+
+    max_records: int | None = flag(None, "Record limit, rounded up to whole batches.", minimum=1)
+    rebuild: bool = flag(False, "Rebuild from the whole log; needed after changing the ordering rule.", negatable=True)
+    expected_version: int | None = flag(None, "Fail unless the latest table is at this version.", minimum=0)
+    accept: str | None = flag(None, "Accept the changes that this quality run rejected.", metavar="RUN")
+    reason: str | None = flag(None, "The reason to record for --accept.")
+    if_due: bool = flag(False, "Merge only past the topic's merge.due.records or merge.due.ms.")
+
+    def check_accept(self, *, has_one_topic: bool) -> None:
+        """Raise `InvalidRequest` if ``--accept`` lacks what it needs."""
+        if self.accept is not None and not (has_one_topic and (self.reason or "").strip()):
+            raise InvalidRequest("--accept requires exactly one topic and a --reason.")
+
+    def merge(self, topic: Topic) -> Merged:
+        """Merge a topic."""
+        return topic.merge(
+            max_records=self.max_records,
+            rebuild=self.rebuild,
+            expected_version=self.expected_version,
+            if_due=self.if_due,
+            accept=self.accept,
+            reason=self.reason,
+        )
+
+
+@dataclass(frozen=True)
+class SnapshotFlags(Flags):
+    """The options of ``snapshot create`` and the job ``snapshot``."""
+
+    name: str | None = flag(None, "Snapshot name. Retention may remove unnamed snapshots.")
+    keep: str | None = flag(
+        None,
+        "How long to keep a named snapshot: '90 days', '12 hours' or forever.",
+        metavar="DURATION",
+        may_be_empty=True,
+    )
+    note: str | None = flag(None, "A comment to store with the snapshot.", may_be_empty=True)
+    at: str | None = flag(None, "Snapshot this earlier state, without merging.", metavar="VERSION|TIME")
+
+
+@dataclass(frozen=True)
+class RestoreFlags(Flags):
+    """The options of ``restore``."""
+
+    to: str = flag("", "A snapshot's name or id, a table version, or a time.", metavar="POINT", required=True)
+    log: str = flag("truncate", "What to do with log records after the restore point.", choices=("truncate", "keep"))
+    dry_run: bool = flag(False, "Show what would change.")
+    no_publish: bool = flag(False, NO_PUBLISH)
+
+
+@dataclass(frozen=True)
+class RevertFlags(Flags):
+    """The options of ``revert``."""
+
+    dry_run: bool = flag(False, "Show counts and sample rows, and change nothing.")
+    no_publish: bool = flag(False, NO_PUBLISH)
+
+
+@dataclass(frozen=True)
+class CheckFlags(Flags):
+    """The options of ``check``."""
+
+    page: str | None = flag(
+        None, "Write the most recent check results to this HTML file.", metavar="FILE", may_be_empty=True
+    )
+
+
+@dataclass(frozen=True)
+class PublishFlags(Flags):
+    """The options of ``publish``."""
+
+    overwrite: bool = flag(False, "Compare all rows, and discard the changes of other writers.")
+
+
+@dataclass(frozen=True)
+class CleanFlags(Flags):
+    """The options of ``clean``."""
+
+    dry_run: bool = flag(False, "Show what would be removed from each segment.")
+    force: bool = flag(False, "Ignore the dirty ratio. min.compaction.lag.ms still applies.")
+    roll: bool = flag(False, "Close the active segments first, so that they are cleaned too.")
+    max_bytes: int | None = flag(
+        None, "Maximum bytes of dirty segments to clean, dirtiest partitions first.", metavar="N", minimum=1
+    )
+
+    def __post_init__(self) -> None:
+        if self.dry_run and self.roll:
+            raise InvalidRequest("--dry-run cannot be combined with --roll, which writes to the log. Use one of them.")
+
+    def clean(self, topic: Topic) -> Cleaned:
+        """Clean a topic."""
+        if self.roll:
+            topic.roll()
+        return topic.clean(dry_run=self.dry_run, force=self.force, max_bytes=self.max_bytes, roll_idle=True)
+
+
+@dataclass(frozen=True)
+class VerifyFlags(Flags):
+    """The options of ``verify``."""
+
+    repair: bool = flag(False, "Fix problems: start a new log epoch and rebuild the latest table.")
+    sample: float = flag(1.0, "Fraction of the keys to recompute, above 0 and at most 1.", metavar="FRACTION")
+    dry_run: bool = flag(False, "With --repair, show the steps without taking them.")
+
+    def __post_init__(self) -> None:
+        if self.dry_run and not self.repair:
+            raise InvalidRequest("--dry-run requires --repair. Without it, verify never writes.")
+
+    @property
+    def json_key(self) -> str:
+        """The JSON field that lists the results of several topics."""
+        return "repaired" if self.repair else "verified"
+
+    def verify(self, topic: Topic) -> Verified | Repaired:
+        """Verify or repair a topic."""
+        result = topic.repair(dry_run=self.dry_run) if self.repair else topic.verify(sample=self.sample)
+        return replace(result, problems=[fill_topic(problem, topic.name) for problem in result.problems])
+
+
+@dataclass(frozen=True)
+class CompareFlags(Flags):
+    """The options of ``compare``."""
+
+    repair: bool = flag(False, "Append the differences.")
+    confirm: bool = flag(False, "Let the repair delete more than sync.max.delete.ratio of the rows.")
+    no_load: bool = flag(False, "Do not load pending changes first. They then count as differences.")
+    settle: float = flag(10.0, "How long a change may take to reach Kafka or the directory.", metavar="SECONDS")
+
+    def to_options(self) -> CompareOptions:
+        """Build the options of a comparison."""
+        from lakelog.job.compare import CompareOptions
+
+        return CompareOptions(repair=self.repair, confirm=self.confirm, load=not self.no_load, settle=self.settle)
+
+
+JOB_FLAGS: Mapping[str, type[Flags]] = {
+    "run": RunFlags,
+    "apply": ApplyFlags,
+    "merge": MergeFlags,
+    "snapshot": SnapshotFlags,
+    "restore": RestoreFlags,
+    "revert": RevertFlags,
+    "check": CheckFlags,
+    "publish": PublishFlags,
+    "clean": CleanFlags,
+    "verify": VerifyFlags,
+    "compare": CompareFlags,
+}

@@ -1,0 +1,78 @@
+"""A job has the options of its command, and they do the same."""
+
+import json
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from lakelog.job.entry import run
+from lakelog.job.parameters import COMMANDS
+from lakelog.job.settings import Settings
+from lakelog.model.results import Repaired
+from tests.compatibility.surface import describe_commands
+
+TERMINAL_OPTIONS = {"--json", "--yes", "-y", "--debug"}
+COMMAND_ONLY = {
+    "run": {"--from", "--quiet", "-q"},
+    "append": {"--bulk", "--chunk", "--epoch", "--expected-offset", "--problems"},
+    "merge": {"--no-rebuild"},
+    "check": {"--init", "--folder"},
+    "doctor": {"--spark"},
+}
+
+
+@pytest.fixture(scope="module")
+def options():
+    return describe_commands()
+
+
+@pytest.fixture
+def topic(monkeypatch):
+    topic = Mock()
+    topic.name = "orders"
+    topic.merge.return_value = topic.clean.return_value = SimpleNamespace(to_json=lambda: "{}")
+    monkeypatch.setattr(Settings, "open_lake", lambda self: SimpleNamespace(topic=lambda name: topic))
+    return topic
+
+
+@pytest.mark.parametrize("job", COMMANDS)
+def test_job_has_the_options_of_its_command(options, job):
+    command = options["lakelog snapshot create" if job == "snapshot" else f"lakelog {job}"]
+
+    missing = set(command) - set(options[f"lakelog-job {job}"]) - TERMINAL_OPTIONS
+
+    assert missing == COMMAND_ONLY.get(job, set())
+
+
+def test_merge_job_accepts_a_rejected_run(topic):
+    assert run("merge", ["--topic=orders", "--accept=f00d", "--reason=a sale"]) == 0
+    assert topic.merge.call_args.kwargs.items() >= {"accept": "f00d", "reason": "a sale"}.items()
+
+
+def test_clean_job_rolls_first(topic):
+    assert run("clean", ["--topic=orders", "--roll"]) == 0
+    assert [call[0] for call in topic.method_calls] == ["roll", "clean"]
+
+
+def test_verify_job_repairs(topic, capsys):
+    topic.repair.return_value = Repaired("orders", ["a row is wrong"], ["rebuilt"], 1, {0: 3}, 3, 7)
+
+    assert run("verify", ["--topic=orders", "--repair"]) == 0
+    assert json.loads(capsys.readouterr().out)["done"] == ["rebuilt"]
+    topic.repair.assert_called_once_with(dry_run=False)
+
+
+@pytest.mark.parametrize(
+    ("job", "arguments", "message"),
+    [
+        ("merge", ["--topic=orders", "--accept=f00d"], "--accept requires"),
+        ("merge", ["--all", "--accept=f00d", "--reason=a sale"], "--accept requires"),
+        ("verify", ["--topic=orders", "--dry-run"], "--dry-run requires --repair"),
+        ("clean", ["--topic=orders", "--dry-run", "--roll"], "cannot be combined"),
+    ],
+)
+def test_contradicting_options_change_nothing(topic, capsys, job, arguments, message):
+    assert run(job, arguments) == 2
+    assert message in json.loads(capsys.readouterr().out)["message"]
+    assert topic.method_calls == []
