@@ -11,9 +11,12 @@ import json
 import shutil
 import statistics
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import NamedTuple
 
 from deltalake import DeltaTable
+from pyspark.sql import SparkSession
 
 from benchmarks.measure import measure_block
 from benchmarks.scheduled import run_job
@@ -27,16 +30,18 @@ from tests.databases.servers import PostgreSQL
 from tests.ingest.debezium.streams import postgresql
 
 TABLES, EVENTS_PER_TABLE = 20, 5_000
+SMALL_TABLE, SMALL_RUN, LARGE_TRANSACTION = 100_000, 1_000, 1_000_000
 DELETION_VECTORS = "delta.enableDeletionVectors = true"
 ORDERS = """
 CREATE TABLE orders (
-    id bigint PRIMARY KEY, customer text, status text, qty int, amount numeric(12, 2), ordered_on date,
+    id bigint, customer text, status text, qty int, amount numeric(12, 2), ordered_on date,
     updated_at timestamptz
 );
 INSERT INTO orders SELECT i, 'customer-' || abs(hashint8(i)) % 100000, (ARRAY['new', 'paid', 'shipped'])[1 + i % 3],
     i % 20, abs(hashint8(i + 1)) % 100000 / 100.0, date '2025-01-01' + (i % 365)::int,
     timestamptz '2026-01-01' + i * interval '1 second'
 FROM generate_series(1::bigint, {rows}) i;
+ALTER TABLE orders ADD PRIMARY KEY (id);
 VACUUM ANALYZE orders;
 """
 
@@ -117,41 +122,71 @@ def measure_streams(work: Path, repeats: int) -> None:
     show(f"{TABLES * EVENTS_PER_TABLE:,} change events", lines)
 
 
-def time_run(lake: Lake, toml: Path, changes: int) -> tuple[float, float]:
-    """Return the CPU and wall seconds of a run that must load, merge and publish this many changes."""
-    metrics = {}
-    with measure_block(toml.parent / "unmeasured", metrics):
-        (run,) = lake.run(toml)
-    if run.counts["appended"] != changes or run.counts["published"] != changes:
-        raise SystemExit(f"Expected {changes} changes, but the run reported {run.counts}.")
-    return metrics["cpu_s"], metrics["wall_s"]
+class SlotReplica(NamedTuple):
+    """A server whose table has this many rows, and the lake that follows it."""
+
+    rows: int
+    server: PostgreSQL
+    lake: Lake
+    toml: Path
+
+    def time_run(self, changes: int) -> tuple[float, float]:
+        """Return the CPU and wall seconds of a run that must load, merge and publish this many changes."""
+        metrics = {}
+        with measure_block(self.toml.parent / "unmeasured", metrics):
+            (run,) = self.lake.run(self.toml)
+        if run.counts.get("appended") != changes or run.counts.get("published") != changes:
+            raise SystemExit(f"Expected {changes} changes, but the run reported {run.counts}.")
+        return metrics["cpu_s"], metrics["wall_s"]
+
+    def time_update(self, changes: int, step: int) -> tuple[float, float]:
+        """Update every ``step``-th row from the newest on, in one transaction, and time the run that follows."""
+        keys = f"SELECT {self.rows} - {step} * i FROM generate_series(0, {changes - 1}) i"
+        self.server.execute(f"UPDATE orders SET qty = qty + 1 WHERE id IN ({keys})")
+        cost = self.time_run(changes)
+        (load,) = self.lake.topic("orders").loads(limit=1)
+        if not str(load.position).startswith("log "):
+            raise SystemExit(f"The run read {load.position}, and not the slot.")
+        return cost
+
+
+def load_replica(spark: SparkSession, work: Path, server: PostgreSQL, rows: int) -> SlotReplica:
+    """Load a table for the first time, and give its published table deletion vectors."""
+    replica = SlotReplica(rows, server, Lake(spark, work / f"slot{server.port}"), work / f"slot{server.port}.toml")
+    replica.toml.write_text(f'[databases.shop]\njdbc = "{server.url}"\nuser = "cdc"\nslot = "lakelog"\n')
+    show("First load through a slot", [Line(f"{rows:,} rows", *replica.time_run(rows))])
+    spark.sql(f"ALTER TABLE delta.`{replica.lake.root}/orders/published` SET TBLPROPERTIES ({DELETION_VECTORS})")
+    return replica
+
+
+def measure_small_runs(replicas: list[SlotReplica], repeats: int, *, scattered: bool) -> None:
+    """Alternate between the tables, so that the JVM is equally warm for both. The first round does not count."""
+    samples = [[] for _ in replicas]
+    for number in range(repeats + 1):
+        for index in sorted(range(len(replicas)), reverse=number % 2 == 1):
+            step = replicas[index].rows // SMALL_RUN if scattered else 1
+            samples[index].append(replicas[index].time_update(SMALL_RUN, step))
+    base = summarize(f"of {replicas[0].rows:,} rows", samples[0][1:])
+    lines = [base, summarize(f"of {replicas[1].rows:,} rows", samples[1][1:], base)]
+    show(f"A warm run after updates of {SMALL_RUN:,} {'scattered' if scattered else 'recent'} rows", lines)
 
 
 def measure_slot(work: Path, rows: int, repeats: int) -> None:
-    """Update the 1,000 newest rows of a table, or 1,000 scattered ones, and then all rows in one transaction."""
-    spark, lines, bases = local_session(), [], {}
-    for size in (100_000, rows):
-        with PostgreSQL() as server:
-            server.execute(ORDERS.format(rows=size))
-            toml, lake = work / f"slot{len(lines)}.toml", Lake(spark, work / f"slot{len(lines)}")
-            toml.write_text(f'[databases.shop]\njdbc = "{server.url}"\nuser = "cdc"\nslot = "lakelog"\n')
-            lake.run(toml)
-            spark.sql(f"ALTER TABLE delta.`{lake.root}/orders/published` SET TBLPROPERTIES ({DELETION_VECTORS})")
-            for name, chosen in {"newest": f"id > {size - 1000}", "scattered": f"id % {size // 1000} = 0"}.items():
-                samples = []
-                for _ in range(repeats + 1):
-                    server.execute(f"UPDATE orders SET qty = qty + 1 WHERE {chosen}")
-                    samples.append(time_run(lake, toml, 1000))
-                lines.append(summarize(f"1,000 {name} rows of {size:,}", samples[1:], bases.get(name)))
-                bases.setdefault(name, lines[-1])
-            if size == rows:
-                count = min(size, 1_000_000)
-                server.execute(f"UPDATE orders SET qty = qty + 1 WHERE id <= {count}")
-                cpu, wall = time_run(lake, toml, count)
-                lines.append(
-                    Line(f"One transaction of {count:,} rows", cpu, wall, more=f"{count / wall:,.0f} a second")
-                )
-    show("A warm run through a slot", lines)
+    """Follow a small and a large table in a session with the default heap. The servers' CPU time is left out."""
+    with PostgreSQL() as small, PostgreSQL() as large, ThreadPoolExecutor() as pool:
+        # The large table is filled while Spark starts and loads the small one.
+        filled = pool.submit(large.execute, ORDERS.format(rows=rows))
+        small.execute(ORDERS.format(rows=SMALL_TABLE))
+        spark = local_session()
+        replicas = [load_replica(spark, work, small, SMALL_TABLE)]
+        filled.result()
+        replicas.append(load_replica(spark, work, large, rows))
+        for scattered in (False, True):
+            measure_small_runs(replicas, repeats, scattered=scattered)
+        count = min(rows, LARGE_TRANSACTION)
+        cpu, wall = replicas[1].time_update(count, 1)
+        line = Line(f"{count:,} updates of {rows:,} rows", cpu, wall, more=f"{count / wall:,.0f} changes a second")
+        show("A run after one large transaction", [line])
 
 
 def main(rows: int, repeats: int, cases: list[str]) -> None:
