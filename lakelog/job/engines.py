@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from lakelog.api.lake import Lake
 from lakelog.api.lake_table import LakeTable
 from lakelog.errors import LakelogError
+from lakelog.job import lease, runs
+from lakelog.job.holder import LeaseHolder
 from lakelog.storage.deltars.stores import explain_uncoordinated, is_object_store
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.deltars.writing import find_unsupported_feature, supports_commits
 from lakelog.storage.local_tables import can_skip_spark
 from lakelog.storage.lock import is_locked, table_lock
+from lakelog.storage.reader import open_table
 from lakelog.storage.session import clone_session
 from lakelog.storage.table_properties import FORMAT
 
@@ -56,6 +59,13 @@ class Engines:
     def cheapest(self) -> Lake:
         """The lake without a session if possible, and otherwise on Spark."""
         return self.native or self.start_spark()
+
+    def list_running_elsewhere(self, topics: Collection[str]) -> list[str]:
+        """List those of the topics whose lease another process holds."""
+        lake = self.cheapest
+        leases = lease.read_latest(open_table(lease.get_session(lake), runs.get_runs_table(lake.root)), topics)
+        here = LeaseHolder.here()
+        return [name for name, held in leases.items() if held.holder != here and held.is_live(lake.clock())]
 
     def allow_restart(self) -> None:
         """Let the next call of `start_spark` try again after a failure."""

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from lakelog.ingest.messages.pgoutput import Decoder, Layout
+from lakelog.ingest.messages.pgoutput import Decoder, Layout, is_decodable
 from lakelog.sources.jdbc.dialects import PostgreSQL as Dialect
 from lakelog.sources.jdbc.dialects import fill
 from tests.databases.servers import PostgreSQL
@@ -22,6 +22,8 @@ VALUES = {
     "jsonb[]": "ARRAY['{\"a\": [1]}'::jsonb]",
     "uuid[]": "'{}'",
     "inet": "'10.0.0.1'",
+    "bpchar": "'padded  '",
+    "character(4)": "'ab'",
     "numeric": "1 / 3.0",
     "interval": "'1 year 2 days'",
     "date": "'0044-03-15 BC'",
@@ -54,6 +56,14 @@ def test_texts_are_those_of_a_query(server):
     ]
     expected = json.loads(server.execute(f"SELECT json_build_array({', '.join(selected)}) FROM kinds"))
     assert decode(server, "kinds", Layout(names, list(VALUES), [])) == [("insert", expected, None)]
+
+
+def test_xml_is_left_to_queries(server):
+    document = """'<?xml version="1.0" encoding="UTF-8"?><a/>'"""
+    server.execute(f"CREATE TABLE pages (body xml); INSERT INTO pages VALUES ({document})")
+    ((_, texts, _),) = decode(server, "pages", Layout(["body"], ["xml"], []))
+    assert texts != server.execute("SELECT body::text FROM pages").splitlines()
+    assert not is_decodable("xml")
 
 
 def test_changes(server):

@@ -38,8 +38,11 @@ class Layout(NamedTuple):
 
 
 def is_decodable(declared: str) -> bool:
-    """Return whether a type's text in the log determines what a query gives. That of money depends on a locale."""
-    return not (declared.startswith("money") or declared == "box[]" or declared.endswith("[][]"))
+    """Return whether a type's text in the log determines what a query gives.
+
+    That of money depends on a locale, and that of xml lacks the document's declaration.
+    """
+    return not (declared.removesuffix("[]") in ("money", "xml") or declared == "box[]" or declared.endswith("[][]"))
 
 
 def convert_array(text: str, convert: Callable[[str], str] | None = None) -> str:
@@ -61,6 +64,10 @@ def _convert_boolean(text: str) -> str:
     return "true" if text == "t" else "false"
 
 
+def _remove_padding(text: str) -> str:
+    return text.rstrip(" ")
+
+
 def _add_mask(address: str) -> str:
     return address if "/" in address else f"{address}/{128 if ':' in address else 32}"
 
@@ -68,10 +75,11 @@ def _add_mask(address: str) -> str:
 def _choose_converter(declared: str) -> Callable[[str], str] | None:
     """Return the function that turns a type's output into its cast to text, if the two differ."""
     if not declared.endswith("[]"):
-        return _convert_boolean if declared == "boolean" else None
+        # A query casts these to text. It selects character(n) as it is, with its padding.
+        return {"boolean": _convert_boolean, "bpchar": _remove_padding}.get(declared)
     converters: dict[str, Callable[[str], str]] = {
         "boolean": _convert_boolean,
-        **dict.fromkeys(("character", "bpchar"), lambda text: text.rstrip(" ")),
+        **dict.fromkeys(("character", "bpchar"), _remove_padding),
         "inet": _add_mask,
     }
     convert = converters.get(re.sub(r"\(.*\)|\[\]", "", declared))

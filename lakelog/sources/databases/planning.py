@@ -33,8 +33,8 @@ from lakelog.model.names import check_topic_name, quote_identifier, quote_litera
 from lakelog.model.records import format_ddl
 from lakelog.model.results import Taken
 from lakelog.sources.databases.config import REPLICA_OF, TOPIC_DEFAULTS, Database, matches
-from lakelog.sources.databases.readers import DatabaseReader, DatabaseSource, DmsReader, JdbcReader, Lakes
-from lakelog.sources.databases.slot_feed import SlotReader
+from lakelog.sources.databases.readers import DatabaseReader, DatabaseSource, DmsReader, Lakes
+from lakelog.sources.databases.slot_feed import open_jdbc_reader
 from lakelog.sources.databases.streams import StreamReader
 from lakelog.sources.jdbc import rebuild
 from lakelog.sources.protocol import ProgressCallback, Source, ignore_progress
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from lakelog.api.topic import Topic
 
 READERS: Mapping[str, Callable[[Database, Lakes], DatabaseReader]] = {
-    "jdbc": lambda database, lakes: (SlotReader if "slot" in database.section else JdbcReader)(database, lakes),
+    "jdbc": open_jdbc_reader,
     "kafka": StreamReader,
     "directory": StreamReader,
     DMS: DmsReader,

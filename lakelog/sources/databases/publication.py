@@ -31,7 +31,8 @@ def plan_statements(
     ``wanted`` are the tables to publish, and ``tables`` are all.
     """
     if server.publication is None:
-        return [slot.format_creation([table for table in wanted if table.is_owned])]
+        is_needed = wanted or server.has_slot
+        return [slot.format_creation([table for table in wanted if table.is_owned])] if is_needed else []
     statements = []
     missing = [table for table in wanted if table.membership is None]
     if allowed := [table for table in missing if table.is_owned and server.owns_publication]:

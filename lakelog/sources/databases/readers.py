@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar, Protocol
@@ -48,6 +48,9 @@ class Lakes(Protocol):
 
     def start_spark(self) -> Lake:
         """Return the lake on Spark."""
+
+    def list_running_elsewhere(self, topics: Collection[str]) -> list[str]:
+        """List those of the topics that another process is running."""
 
 
 class DatabaseSource(Source):

@@ -31,7 +31,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.text import format_size
 from lakelog.sources.databases import publication
 from lakelog.sources.databases.config import REPLICA_OF, Database
-from lakelog.sources.databases.index import StreamIndex
+from lakelog.sources.databases.former_slots import USED, PostgreSQLReader
 from lakelog.sources.databases.readers import DatabaseSource, JdbcReader, Lakes
 from lakelog.sources.jdbc import slot_loading
 from lakelog.sources.jdbc.loading import load_table
@@ -51,17 +51,25 @@ if TYPE_CHECKING:
 CHUNK_MESSAGES = 2_000_000
 # Without changes to its tables, the slot is advanced after this much log, the usual size of one log file.
 IDLE_ADVANCE_BYTES = 16 << 20
-# How long the slot keeps the changes of a topic that does not load them.
+# How long the slot keeps the changes of a topic that fails to load them.
 HOLD_MS = 3_600_000
 RETAINED_WARNING_BYTES = 1 << 30
 
 
 class Changed(NamedTuple):
-    """The positions of a table's last change in a chunk, of its last `RELOAD`, and of its last partial update."""
+    """The number of a table's changes in a chunk, and the position of the last one of each kind, or -1.
 
-    last: int
-    last_reload: int
-    last_partial: int
+    Attributes:
+        last_reload: A `RELOAD`.
+        last_partial: An update that leaves out an unchanged value.
+        last_infinite: A row that may have an infinite date or time.
+    """
+
+    changes: int = 0
+    last: int = -1
+    last_reload: int = -1
+    last_partial: int = -1
+    last_infinite: int = -1
 
 
 class Chunk(NamedTuple):
@@ -81,6 +89,7 @@ class _Load:
         entry: The table's part of the index. ``generation`` changes when its rows may have changed without the log.
             ``released`` is the last change that the slot has given up, and ``held_since`` when it began to wait.
         position: The topic's position, or None if it must read the whole table.
+        waiting: The number of changes that the slot keeps for the topic.
     """
 
     topic: str
@@ -90,14 +99,23 @@ class _Load:
     entry: dict[str, Any] = field(default_factory=dict)
     position: int | None = None
     batches: list[TakenBatch] = field(default_factory=list)
-    error: LakelogError | None = None
+    error: Exception | None = None
+    waiting: int = 0
 
     @property
     def stamp(self) -> str:
         return slot_loading.build_stamp(self.reader, self.entry["generation"])
 
 
-class SlotReader(JdbcReader):
+def open_jdbc_reader(database: Database, lakes: Lakes) -> JdbcReader:
+    """Return the reader for a database that has no stream."""
+    if "slot" in database.section:
+        return SlotReader(database, lakes)
+    is_postgresql = database.section["jdbc"].startswith("jdbc:postgresql:")
+    return (PostgreSQLReader if is_postgresql else JdbcReader)(database, lakes)
+
+
+class SlotReader(PostgreSQLReader):
     """Finds the tables in the catalog. Those that the log cannot serve are queried, as without a slot."""
 
     def __init__(self, database: Database, lakes: Lakes) -> None:
@@ -109,26 +127,30 @@ class SlotReader(JdbcReader):
 
     @cached_property
     def _slot(self) -> Slot:
-        assert self.database.connection is not None
-        return Slot(self.lakes.start_spark().spark, self.database.connection, self.database.section["slot"])
-
-    @cached_property
-    def _index(self) -> StreamIndex:
-        return StreamIndex(self.lakes.cheapest, f"slot {self.database.identity}")
+        return self._build_slot(self.database.section["slot"])
 
     @property
     def _state(self) -> dict[str, Any]:
-        """The index's only entry: the ``publication``, the position that was ``scanned``, and the ``tables``."""
+        """The slot's entry: the ``publication``, the position that was ``scanned``, and the ``tables``."""
         state: dict[str, Any] = self._index["slot"].setdefault("state", {})
         return state
-
-    def _warn(self, text: str) -> None:
-        self.warnings[text] = None
 
     def discover(self, topics: Mapping[TableName, str], *, writes: bool) -> Iterator[None]:
         """Check the server, let the topics be created, and then append their changes and advance the slot."""
         # The end of the log is read before the catalog, so that no change up to it has a newer layout.
         server = self._slot.read_server()
+        try:
+            logged = self._check_server(server, writes=writes)
+            yield from super().discover(topics, writes=writes)
+            if writes:
+                self._read_slot(server, logged, set(topics.values()))
+        except LakelogError:
+            # The slot keeps growing for as long as runs fail.
+            self._report_retained(server)
+            raise
+
+    def _check_server(self, server: Server, *, writes: bool) -> dict[int, LoggedTable]:
+        """Raise `InvalidConfig` if an administrator has to act first, and return the server's tables."""
         self._slot.require_usable(server)
         logged = self._slot.read_tables()
         if server.publication is None or not writes:
@@ -137,21 +159,26 @@ class SlotReader(JdbcReader):
             if not writes:
                 for statement in publication.plan_statements(self._slot, server, wanted, logged.values(), self._warn):
                     self._warn(f"The next run executes {statement}")
-        yield
-        if not writes:
-            return
+        return logged
+
+    def _read_slot(self, server: Server, logged: Mapping[int, LoggedTable], topics: set[str]) -> None:
+        """Bring the publication and the slot up to date, and append the changes of the given topics."""
         loads = self._plan_loads(server, logged, self._list_topics())
         wanted = [load.logged for load in loads.values()]
         if statements := publication.plan_statements(self._slot, server, wanted, logged.values(), self._warn):
             self._slot.execute("\n".join(statements))
             logged = self._slot.read_tables()
+        # A slot without a table would only fill the server's disk, as after a mistyped include.
+        if not loads and not server.has_slot:
+            return
         server = self._open_slot(server)
+        self._index[USED][self._slot.name] = {}
         for table, load in loads.items():
             load.logged = logged.get(load.logged.oid, load.logged)
             if load.logged.membership is not None:
                 self._loads[table] = load
         self._update_entries()
-        self._follow(server, set(topics.values()))
+        self._follow(server, topics)
 
     def _list_topics(self) -> dict[tuple[str, str], Topic]:
         """Return all topics by their ``replica.of`` and their name, including those that this command leaves out."""
@@ -238,14 +265,15 @@ class SlotReader(JdbcReader):
                 if load.error is None:
                     try:
                         self._load_changes(load, chunk, server, writes=load.topic in topics)
-                    except LakelogError as error:
+                    # The topic's run reports the error. One table must stop neither the others nor the slot.
+                    except Exception as error:
                         load.error = error
-            position = self._release(chunk, confirmed)
+            position = self._release(chunk, confirmed, topics)
             self._index.save(self.lakes.start_spark())
             if position > confirmed:
                 self._slot.advance(position)
                 confirmed = position
-            if chunk.is_last:
+            if chunk.is_last or position < chunk.end:
                 break
         self._report_retained(server if confirmed == server.confirmed else self._slot.read_server())
 
@@ -261,9 +289,11 @@ class SlotReader(JdbcReader):
             groups = (
                 rows.groupBy(F.expr(f"operation = '{pgoutput.END}' AS is_end"), "relation")
                 .agg(
+                    F.expr("count(*) AS changes"),
                     F.expr("max(position) AS last"),
                     F.expr(f"max(if(operation = '{pgoutput.RELOAD}', position, -1)) AS last_reload"),
                     F.expr("max(if(unchanged IS NULL, -1, position)) AS last_partial"),
+                    F.expr("max(if(contains(array_join(texts, ''), 'infinity'), position, -1)) AS last_infinite"),
                 )
                 .collect()
             )
@@ -283,7 +313,7 @@ class SlotReader(JdbcReader):
         if last is None or last.log is None or last.topic != topic.uuid:
             return
         stamp, position, open_transaction = LogPosition(**last.log)
-        changed = chunk.changed.get(load.logged.oid, Changed(-1, -1, -1))
+        changed = chunk.changed.get(load.logged.oid, Changed())
         is_partial = changed.last_partial >= position
         if (
             stamp != load.stamp
@@ -306,6 +336,7 @@ class SlotReader(JdbcReader):
                 end=chunk.end,
                 epoch=epoch,
                 partial=is_partial,
+                may_be_infinite=changed.last_infinite >= position,
             )
         except InvalidRecords:
             # A full read changes the column's type, or names the row, or finds that it has been corrected since.
@@ -316,27 +347,39 @@ class SlotReader(JdbcReader):
         load.batches.append(build_batch([label], result))
         load.position = chunk.end
 
-    def _release(self, chunk: Chunk, confirmed: int) -> int:
+    def _release(self, chunk: Chunk, confirmed: int, topics: set[str]) -> int:
         """Record in the index what the slot is about to give up, and return the position to advance it to."""
-        now, target = self.lakes.cheapest.clock(), chunk.end
+        target = chunk.end
+        unread = [load for load in self._loads.values() if load.position is None and load.logged.oid in chunk.changed]
+        # A full read in another process continues from a position that it has yet to store. If the slot gave up the
+        # changes after that, the table would be read again, and with overlapping runs again and again.
+        if unread and self.lakes.list_running_elsewhere([load.topic for load in unread]):
+            return confirmed
         for load in self._loads.values():
-            entry, changed = load.entry, chunk.changed.get(load.logged.oid)
-            if changed is None or load.position is None or load.position > changed.last:
-                entry.pop("held_since", None)
-            elif chunk.is_last and now - entry.setdefault("held_since", now) < HOLD_MS:
-                entry["released"] = load.position - 1
-                target = min(target, load.position)
-                continue
-            else:
+            entry, changed = load.entry, chunk.changed.get(load.logged.oid, Changed())
+            if load.position is not None and load.position <= changed.last:
+                if self._can_wait(load, chunk, confirmed, is_left_out=load.topic not in topics):
+                    entry["released"], load.waiting = load.position - 1, changed.changes
+                    target = min(target, load.position)
+                    continue
                 self._warn(f"{load.topic} is too far behind for the slot to wait. It will compare its whole table.")
-                entry.pop("held_since", None)
                 load.position = None
-            if changed is not None:
-                entry["released"] = max(entry["released"], changed.last)
+            entry.pop("held_since", None)
+            entry["released"] = max(entry["released"], changed.last)
         is_worthwhile = chunk.changed or not chunk.is_last or target - self._state["scanned"] >= IDLE_ADVANCE_BYTES
         if is_worthwhile:
             self._state["scanned"] = max(self._state["scanned"], target)
         return max(confirmed, min(target, self._state["scanned"]))
+
+    def _can_wait(self, load: _Load, chunk: Chunk, confirmed: int, *, is_left_out: bool) -> bool:
+        """Return whether the slot keeps the changes that a topic lacks."""
+        if not chunk.is_last:
+            return False
+        # A topic that this command leaves out may have a schedule of its own, however slow.
+        if is_left_out and chunk.end - confirmed <= RETAINED_WARNING_BYTES:
+            return True
+        now = self.lakes.cheapest.clock()
+        return bool(now - load.entry.setdefault("held_since", now) < HOLD_MS)
 
     def _report_retained(self, server: Server) -> None:
         self._retained_bytes = max(0, server.end - (server.retained_from or server.end))
@@ -364,8 +407,9 @@ class SlotReader(JdbcReader):
         """Report a topic's appends, after reading its whole table if that is necessary."""
         taken = self.report(load)
         load.batches = []
-        if load.error is not None:
+        if isinstance(load.error, LakelogError):
             load.error.details = {**load.error.details, "taken": taken.to_dict()}
+        if load.error is not None:
             raise load.error
         if load.position is not None:
             return taken
@@ -407,8 +451,10 @@ class TableOfSlot(DatabaseSource):
         """Do nothing, because the slot has already been read."""
 
     def find_backlog(self, topic: Topic) -> Backlog | None:
-        """Return an empty backlog if the slot had nothing for this table."""
+        """Return the changes that the slot keeps for a failed topic, or an empty backlog if it had none for it."""
         load = self.load
+        if load.waiting:
+            return Backlog(load.waiting, None, self.reader.report(load))
         is_idle = load.position is not None and load.error is None and not load.batches
         return Backlog(0, 0, self.reader.report(load)) if is_idle else None
 

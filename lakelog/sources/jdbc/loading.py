@@ -135,7 +135,7 @@ def plan_read(
     is_first = not any(end.ends().values())
     if known and is_first and not extent.rows and log is None:
         return None
-    warnings |= {_describe_substitution(reader, column): count for column, count in extent.substituted.items()}
+    warnings |= {reader.describe_substitution(column): count for column, count in extent.substituted.items()}
     state = ReadState(
         number=1 if last is None else last.number + 1,
         layout=hash_layout(reader),
@@ -286,14 +286,6 @@ def _warn_of_dropped_columns(topic: Topic, reader: JdbcTableReader) -> dict[str,
         " them until compaction and VACUUM remove them."
     )
     return apply_policy(topic.config, {hazard: 0} if gone else {}) | ({notice: 0} if excluded else {})
-
-
-def _describe_substitution(reader: JdbcTableReader, column: JdbcColumn) -> str:
-    assert column.type.substitution is not None
-    return (
-        f"The column {column.source} of {reader.table.table} has {column.type.substitution.description}. To keep such"
-        " values, make the column a STRING in the topic (see docs/guides/databases.md#types)."
-    )
 
 
 def _count_missed(topic: Topic, reader: JdbcTableReader, difference: Difference, start: int) -> dict[str, int]:

@@ -344,6 +344,14 @@ class JdbcTableReader:
         wanted = {fold_name(name): data_type for name, data_type in targets.items()}
         return [item for item in self.columns if self._adapt(item.type, wanted.get(fold_name(item.name))).substitution]
 
+    def describe_substitution(self, column: JdbcColumn) -> str:
+        """Return the warning for a column in which a value has got a stand-in."""
+        assert column.type.substitution is not None
+        return (
+            f"The column {column.source} of {self.table.table} has {column.type.substitution.description}. To keep such"
+            " values, make the column a STRING in the topic (see docs/guides/databases.md#types)."
+        )
+
     def read(self, extent: Extent, targets: Mapping[str, DataType], without: Collection[str] = ()) -> DataFrame:
         """Return the rows, lazily. ``targets`` are the topic's columns, and ``without`` are columns not to read."""
         columns = self._adapt_columns(targets, without)

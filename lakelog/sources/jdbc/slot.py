@@ -27,6 +27,7 @@ SERVER_QUERY = """
                 AND pg_has_role(managed.oid, 'member'))
             FROM pg_roles WHERE rolname = current_user) AS may_replicate,
         has_database_privilege(current_database(), 'CREATE') AS may_create,
+        (SELECT count(*) FROM pg_replication_slots) < current_setting('max_replication_slots')::int AS has_room,
         CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn() - '0/0' END AS end,
         txid_snapshot_xmin(txid_current_snapshot()) AS oldest_transaction,
         s.slot_name IS NOT NULL AS has_slot,
@@ -84,6 +85,7 @@ class Server(NamedTuple):
     """The server, the slot and the publication at one moment. Positions are byte offsets in the write-ahead log.
 
     Attributes:
+        has_room: Whether the server allows another slot.
         end: The end of the log.
         oldest_transaction: Every transaction with a lower id has ended.
         confirmed: The slot has the transactions that commit from here on.
@@ -97,6 +99,7 @@ class Server(NamedTuple):
     user: str
     may_replicate: bool
     may_create: bool
+    has_room: bool
     end: int
     oldest_transaction: int
     has_slot: bool
@@ -196,6 +199,8 @@ class Slot:
             " restart the server.": server.wal_level != "logical",
             f"The user may not read slots. Have an administrator run ALTER ROLE {user} REPLICATION; or on Amazon RDS,"
             f" GRANT rds_replication TO {user};": not server.may_replicate,
+            "All slots of the server are in use. Have an administrator drop one, or raise max_replication_slots and"
+            " restart the server.": not (server.has_slot or server.has_room),
             "A slot of that name belongs to another database or plugin. Choose another name.": server.has_slot
             and not server.is_slot_usable,
             f'Its publication leaves out changes. Have its owner run ALTER PUBLICATION "{self.name}" SET (publish ='

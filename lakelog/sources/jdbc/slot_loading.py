@@ -17,7 +17,7 @@ from lakelog.model.results import Appended
 from lakelog.model.spark_functions import F
 from lakelog.sources.append import try_append
 from lakelog.sources.jdbc import following
-from lakelog.sources.jdbc.reading import JdbcTableReader
+from lakelog.sources.jdbc.reading import JdbcColumn, JdbcTableReader
 from lakelog.sources.jdbc.slot import LoggedTable, Server, format_position
 from lakelog.sources.jdbc.state import ReadState, describe_columns, hash_layout
 
@@ -63,7 +63,7 @@ def explain_unfollowed(reader: JdbcTableReader, key: Collection[str], table: Log
         return "A partitioned table needs a primary key that is the topic's key."
     if len(key_sources) < len(names) or not reader.has_unique_key_in([*key]):
         return "It has no unique index on the topic's key."
-    if table.has_deferred_key and not table.identity:
+    if table.has_deferred_key and not (table.identity and key_sources >= set(table.identity)):
         return "Its key is deferrable, so the log can have a key twice."
     if not (table.is_safe_to_publish and logs_key):
         return f"The log would not have its key. To change that, run ALTER TABLE {table.name} REPLICA IDENTITY FULL;"
@@ -96,7 +96,15 @@ def build_stamp(reader: JdbcTableReader, generation: str) -> str:
 
 
 def append_changes(
-    topic: Topic, reader: JdbcTableReader, changes: DataFrame, last: ReadState, *, end: int, epoch: int, partial: bool
+    topic: Topic,
+    reader: JdbcTableReader,
+    changes: DataFrame,
+    last: ReadState,
+    *,
+    end: int,
+    epoch: int,
+    partial: bool,
+    may_be_infinite: bool,
 ) -> tuple[Appended | None, str]:
     """Append decoded changes together with their end position, and return the result and its label.
 
@@ -105,7 +113,14 @@ def append_changes(
     assert last.log is not None
     start = LogPosition(**last.log)
     label = f"log {format_position(start.position)} to {format_position(end)}"
-    state = replace(last, number=last.number + 1, label=label, log=start._replace(position=end)._asdict())
+    infinite = _count_infinite_values(topic, reader, changes, last) if may_be_infinite else {}
+    state = replace(
+        last,
+        number=last.number + 1,
+        label=label,
+        substituted=[*last.substituted, *(column.source for column in infinite)],
+        log=start._replace(position=end)._asdict(),
+    )
     texts = [
         # A query returns these as bytes, and the log as hexadecimal text.
         f"unhex(substr(texts[{index}], 3))" if column.type.ddl == "binary" else f"texts[{index}]"
@@ -122,7 +137,22 @@ def append_changes(
     rows = reader.convert(rows, flatten_types(topic.types), keep=[*kept])
     rows = _mark_deletes(rows, reader, list_names("key", topic.types.key))
     rows = following.add_nulls(topic, rows, following.list_dropped_columns(topic, reader))
-    return try_append(topic, rows, state.build_token(reader.source.identity), epoch, partial=partial), label
+    result = try_append(topic, rows, state.build_token(reader.source.identity), epoch, partial=partial)
+    warnings = {reader.describe_substitution(column): count for column, count in infinite.items()}
+    return None if result is None else replace(result, warnings={**result.warnings, **warnings}), label
+
+
+def _count_infinite_values(
+    topic: Topic, reader: JdbcTableReader, changes: DataFrame, last: ReadState
+) -> dict[JdbcColumn, int]:
+    """Count the changes that get a stand-in for infinity, in each column for which that has not been reported."""
+    columns = reader.list_substituting_columns(flatten_types(topic.types))
+    watched = [column for column in columns if column.source not in last.substituted]
+    if not watched:
+        return {}
+    counts = (f"count_if(contains(texts[{reader.columns.index(column)}], 'infinity'))" for column in watched)
+    (found,) = changes.selectExpr(*counts).collect()
+    return {column: count for column, count in zip(watched, found, strict=True) if count}
 
 
 def _mark_deletes(rows: DataFrame, reader: JdbcTableReader, key: Collection[str]) -> DataFrame:
