@@ -5,13 +5,14 @@ from __future__ import annotations
 import contextlib
 import os
 import shlex
+import uuid
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api import append
 from lakelog.api.context import TopicContext
-from lakelog.errors import InvalidRequest, Refused
+from lakelog.errors import Conflict, InvalidRequest, Refused
 from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, list_paths
@@ -19,8 +20,12 @@ from lakelog.ingest.options import Default
 from lakelog.ingest.request import Request
 from lakelog.latest import redelivery
 from lakelog.latest.sync import OUTCOMES, Difference, compare_dump
+from lakelog.log.append import AppendOptions
+from lakelog.log.append_conditions import LOG_MOVED
 from lakelog.log.ledger import SourceToken
+from lakelog.log.loads import Appends
 from lakelog.log.tokens import SyncToken, Token
+from lakelog.maintenance.revert.places import LoadOrder
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Appended, Synced
@@ -75,7 +80,26 @@ def sync_dump(
     result = append.append_records(
         context, source, files, mapping, token=token, epoch=epoch, rewrite=comparer, dump=paths
     )
+    if result.batch is None and comparer.end is not None:
+        result = replace(result, version=_record_agreement(context, comparer.end))
     return Synced(context.name, result, dry_run, result.warnings, **comparer.counts)
+
+
+def _record_agreement(context: TopicContext, end: LogEnd) -> int | None:
+    """Record that a dump agreed with the loads up to ``end``, so that a revert of one of them can tell.
+
+    Returns:
+        The version of that commit. None if a dump has already covered those loads, or another load has followed.
+    """
+    if LoadOrder(Appends(context.log, end.version)).ends_with_dump():
+        return None
+    options = AppendOptions(token=SyncToken(f"sync-{uuid.uuid4().hex}"), as_of=end)
+    try:
+        return append.append_prepared(context, [], FileOptions(), options).version
+    except Conflict as error:
+        if error.name != LOG_MOVED:
+            raise
+        return None
 
 
 def sync_rows(
@@ -141,6 +165,7 @@ class _DumpComparer:
     difference: Difference | None = None
     narrow: Narrow | None = None
     describe_risk: DescribeRisk | None = None
+    end: LogEnd | None = None
 
     @property
     def counts(self) -> dict[str, int]:
@@ -151,7 +176,7 @@ class _DumpComparer:
             current = append.read_current_rows(self.context, log, end)
             if self.narrow is not None:
                 dump, current = self.narrow(dump, current)
-            self.difference = compare_dump(log, dump, current, now)
+            self.difference, self.end = compare_dump(log, dump, current, now), end
         request = self.difference.request
         warnings = {**request.warnings, **({LATE_ROWS: self.counts["late"]} if self.counts["late"] else {})}
         if not self.confirm and (risk := (self.describe_risk or _describe_risk)(log, self.difference)):

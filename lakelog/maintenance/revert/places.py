@@ -82,6 +82,24 @@ class LoadOrder:
         newest = {unquote(part.path): part for part in self.parts if part.path is not None}
         return {path: part for path, part in newest.items() if part.is_reverted}
 
+    def list_overtaken(self) -> dict[str, Part]:
+        """Return the reverted files whose path was loaded again before the revert, but not since.
+
+        The next file of such a path may be a correction, or the next delivery under a name that is reused.
+        """
+        files = [(unquote(part.path), part) for part in self.parts if part.path is not None]
+        newest = dict(files)
+        return {
+            path: part
+            for path, part in reversed(files)
+            if part.is_reverted and not newest[path].is_reverted and not self._corrects(newest[path], part)
+        }
+
+    def ends_with_dump(self) -> bool:
+        """Return whether every load is a dump or was followed by one."""
+        last = next((part for part in reversed(self.parts) if part.ranges), None)
+        return last is None or self.is_dump(last.load.id) or ledger.DUMP in self.list_empty_comparisons(after=last)
+
     def is_dump(self, batch: str) -> bool:
         """Return whether a load has the differences of a dump, and is not reverted."""
         return any("dump" in row.content and row.records for row in self.appends.batches[batch])

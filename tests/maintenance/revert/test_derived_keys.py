@@ -24,10 +24,12 @@ def test_partial_updates_are_reported_after_the_load_was_compacted(lake):
     assert (cautious.changed, cautious.derived_keys) == (1, [{"id": 1}, {"id": 2}])
 
 
-def test_a_later_dump_with_a_token_is_noticed_although_it_changed_nothing(lake):
+@pytest.mark.parametrize("token", ["dump", None])
+def test_a_later_dump_is_noticed_although_it_changed_nothing(lake, token):
     topic = create(lake)
     append(topic, "first", [1])
     second = append(topic, "second", [1])
     topic.merge()
-    topic.sync([{"id": 1, "v": "second", "rev": 1}], token="dump")
+    topic.sync([{"id": 1, "v": "second", "rev": 1}], token=token)
+    assert topic.sync([{"id": 1, "v": "second", "rev": 1}]).appended.version is None
     assert topic.revert(second, dry_run=True).derived_keys == [{"id": 1}]
