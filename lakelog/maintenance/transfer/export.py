@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Conflict, InvalidRequest, OffsetOutOfRange
-from lakelog.latest import erased, evolution, merge, silver
+from lakelog.latest import adopted_keys, erased, evolution, merge, redelivery, silver
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS
 from lakelog.maintenance.transfer import export_registry, manifest
 from lakelog.maintenance.transfer.manifest import LOG, SILVER, Manifest
@@ -17,11 +17,15 @@ from lakelog.model.positions import SnapshotPosition, find_usable_snapshots
 from lakelog.model.results import Exported
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import frames, history
+from lakelog.storage import frames, history, table_properties
 from lakelog.storage.statement import use_writer_conf
+from lakelog.storage.table_properties import COMMENTS, PREFIX
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
+
+# The log's properties that describe the data. An import stores them as it does the settings.
+PORTABLE_PROPERTIES = (COMMENTS, adopted_keys.NEWEST_ADOPTED, redelivery.TIED_DELETES)
 
 
 def export(
@@ -87,6 +91,8 @@ def export(
         for setting in log.config.effective()
         if setting.origin != "default"
     }
+    properties = table_properties.read(log.spark, log.table) or {}
+    settings |= {name.removeprefix(PREFIX): properties[name] for name in PORTABLE_PROPERTIES if name in properties}
     states = {
         str(index): {
             "epoch": tail.state.epoch,

@@ -36,7 +36,7 @@ class Manifest:
         uuid: the topic UUID.
         types: the key and value types, as Spark schema JSON.
         partitions: the number of partitions.
-        settings: the non-default settings, as strings.
+        settings: the non-default settings, and properties such as the column comments, as strings.
         rule: the ordering rule, as JSON.
         epoch: the log's epoch.
         snapshot: the name or version of the snapshot.
