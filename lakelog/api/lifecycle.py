@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.lake_context import LakeContext
-from lakelog.errors import Conflict, Damaged, InvalidConfig, InvalidRequest, NotFound, TopicNotFound
+from lakelog.errors import Conflict, Damaged, InvalidConfig, InvalidRequest, LakelogError, NotFound, TopicNotFound
 from lakelog.ingest.inputs.inference import combine_settings, infer_topic
 from lakelog.maintenance import create, delete, intents
 from lakelog.maintenance.transfer import load, manifest
@@ -24,7 +24,7 @@ from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.results import TopicDeleted
 from lakelog.model.text import choose_hint
-from lakelog.publishing import target
+from lakelog.publishing import ownership, target
 from lakelog.storage import frames, table_properties
 from lakelog.storage.table_properties import IDENTITY
 
@@ -189,7 +189,7 @@ def delete_topic(context: LakeContext, name: str, *, dry_run: bool) -> TopicDele
     tables = delete.list_tables(context.spark, context.root, name)
     if registered_uuid is None and not tables:
         raise context.build_not_found_error(name)
-    deleted = TopicDeleted(name, [str(table) for table in tables], dry_run)
+    deleted = TopicDeleted(name, [str(table) for table in tables], dry_run, _find_published(context, name))
     if dry_run:
         return deleted
     # Another process may delete and recreate the topic from here on, so delete only tables with this UUID.
@@ -205,3 +205,11 @@ def delete_topic(context: LakeContext, name: str, *, dry_run: bool) -> TopicDele
         context.table.register_topic(name, None)
         snapshot_registry.remove_topic(context.spark, context.root, remaining_uuid)
     return deleted
+
+
+def _find_published(context: LakeContext, name: str) -> str | None:
+    """Return the topic's published table, if it has one. A topic that cannot be read must still be deletable."""
+    with contextlib.suppress(LakelogError):
+        if table := ownership.find_owned(context.open_topic(name).log):
+            return str(table)
+    return None

@@ -459,11 +459,16 @@ class TopicDescription(Result):
 
 @dataclass(frozen=True)
 class TopicDeleted(Result):
-    """A topic that was deleted, or would be in a dry run, and its tables."""
+    """A topic that was deleted, or would be in a dry run, and its tables.
+
+    Attributes:
+        published: Its published table, which is left in place with its rows.
+    """
 
     topic: str
     tables: list[str]
     dry_run: bool
+    published: str | None = None
 
 
 @dataclass(frozen=True)

@@ -369,6 +369,8 @@ def print_topic_deleted(result: TopicDeleted) -> None:
     """Print the topic and the tables that were deleted, or would be."""
     action = "would delete" if result.dry_run else "deleted"
     print_line(f"{action} topic {result.topic}: {', '.join(result.tables) or 'no tables remained'}")
+    if result.published:
+        print_message(f"The published table {result.published} stays, with its rows. Drop it if nobody needs it.")
 
 
 def print_topic_warnings(result: TopicDescription) -> None:
