@@ -19,7 +19,7 @@ from lakelog.model.records import Types
 from lakelog.model.results import TopicDescription
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import plan_type_changes
-from lakelog.publishing import publish, target
+from lakelog.publishing import columns, publish, target
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ def require_publishable(log: TopicLog, settings: TopicConfig, value: DataType) -
     # A type that the topic itself cannot take has its own error.
     plan_type_changes(log.types.value, value)
     planned = replace(log, config=settings, types=Types(log.types.key, value))
-    publish.require_publishable(planned, target.locate(planned))
+    publish.require_publishable(planned, target.locate(planned), known=columns.build_schema(log.types).names)
 
 
 def validate_lake_defaults(context: TopicContext, lake_defaults: Mapping[str, str]) -> None:

@@ -101,7 +101,8 @@ def copy_topic(
     for warning in _list_warnings(old, topic._context):
         warnings.warn(f"{old_name}: {warning}", stacklevel=4)
     if take_published:
-        publishing.take_over(topic._context, old, version=_require_audited_rows(old, topic._context, audited))
+        version = _require_audited_rows(old, topic._context, audited)
+        publishing.take_over(topic._context, old, reshaping.trace_renames(old.log), version=version)
     return topic
 
 
@@ -189,7 +190,7 @@ def _create_log(
 
     def validate(new: TopicLog) -> None:
         if take_published and published:
-            require_publishable(new, published, Predecessor.of(old.log))
+            require_publishable(new, published, Predecessor.of(old.log, reshaping.trace_renames(old.log)))
         else:
             require_publishable(new, target.locate(new))
 

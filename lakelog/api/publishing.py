@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping
 from dataclasses import replace
 
 from lakelog.api.context import TopicContext
@@ -72,10 +73,12 @@ def add_status(context: TopicContext, status: TopicStatus) -> TopicStatus:
     return replace(status, published=state.read_status(context.log, now=context.clock()))
 
 
-def take_over(new: TopicContext, old: TopicContext, *, version: int | None = None) -> Published | None:
+def take_over(
+    new: TopicContext, old: TopicContext, renames: Mapping[str, str], *, version: int | None = None
+) -> Published | None:
     """Move the published table of one topic to another, which gives it its own columns. Can be repeated.
 
-    ``version`` is the version of the new topic to publish, by default the newest.
+    ``renames`` maps old columns to new ones. ``version`` is the new topic's version to publish, by default the newest.
 
     Returns:
         The new topic's first publish, or None if the old topic is not published, or no longer.
@@ -85,7 +88,7 @@ def take_over(new: TopicContext, old: TopicContext, *, version: int | None = Non
     if table is None:
         return None
     _store_setting(new, str(table))
-    result = publish_topic(new, version=version, predecessor=Predecessor.of(old.log))
+    result = publish_topic(new, version=version, predecessor=Predecessor.of(old.log, renames))
     # A blank value would fall back to the lake's default.
     _store_setting(old, "false")
     return result

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
@@ -22,11 +22,12 @@ from lakelog.model.widening import Change, plan_type_changes
 from lakelog.publishing import columns
 from lakelog.publishing.conversion import Conversion, fold_name, has_required_parts, index_fields, to_topic_type
 from lakelog.publishing.definition import DECLARED_TYPE, DEFAULT, Definition
+from lakelog.publishing.ownership import Predecessor
 from lakelog.publishing.target import SETTING
 from lakelog.storage import table_properties, tables
 from lakelog.storage.catalog import skip_if_restricted
 from lakelog.storage.commits import build_tag_conf, create_commit_tag
-from lakelog.storage.statement import lock_for_commit, override_conf
+from lakelog.storage.statement import disable_codegen, lock_for_commit, override_conf
 from lakelog.storage.table_properties import PREFIX
 
 if TYPE_CHECKING:
@@ -48,12 +49,14 @@ class Alteration:
         changes: The columns and fields to add or widen.
         dropped: The columns to drop.
         retyped: The columns that get a type that is not wider.
+        renamed: The new names of columns. The other attributes use those.
         rewrite: Whether to rewrite the table. Otherwise it is altered in place.
     """
 
     changes: list[Change]
     dropped: list[str]
     retyped: list[str]
+    renamed: Mapping[str, str]
     rewrite: bool = False
 
     @property
@@ -62,7 +65,7 @@ class Alteration:
         return [change for change in self.changes if not change.added]
 
 
-def require_writable(log: TopicLog, definition: Definition) -> None:
+def require_writable(log: TopicLog, definition: Definition, predecessor: Predecessor | None) -> None:
     """Raise `Refused` if a rule of the table would reject the topic's changes whatever their values."""
     if definition.is_enabled("delta.appendOnly"):
         raise _refuse(log, definition, "it has delta.appendOnly=true, so no row could be updated", "Unset it")
@@ -72,28 +75,50 @@ def require_writable(log: TopicLog, definition: Definition) -> None:
         if fold_name(name) in written and not (identity.accepts_values and fold_name(name) in keys):
             problem = f"{name} is an identity column, which the topic could not write"
             raise _refuse(log, definition, problem, "Use a topic without that column")
+    # The columns of a predecessor are renamed or dropped.
+    known = {*written, *_fold_former(predecessor)}
     for name, field in index_fields(definition.schema).items():
-        is_required = name not in written and not field.nullable and DEFAULT not in field.metadata
+        is_required = name not in known and not field.nullable and DEFAULT not in field.metadata
         if is_required and field.name not in definition.computed:
             problem = f"its column {field.name} is NOT NULL, but is not in the topic"
             raise _refuse(log, definition, problem, "Add it to the topic, or give it a default")
 
 
-def plan(
-    log: TopicLog, definition: Definition, *, replaceable: Collection[str] = (), force: bool = False
-) -> Alteration:
+def require_unused(log: TopicLog, definition: Definition, known: Collection[str]) -> None:
+    """Raise `Refused` if a column of the topic that is not among the ``known`` ones would overwrite one of the user's.
+
+    Cost: a scan of the table's column, if it has one of that name.
+    """
+    stored = index_fields(definition.schema)
+    new = index_fields(columns.build_schema(log.types)).keys() - set(map(fold_name, known))
+    for name in sorted(stored[folded].name for folded in new & stored.keys()):
+        with tables.translate_errors(definition.table), disable_codegen(log.spark):
+            is_empty = definition.rows.filter(f"{quote_identifier(name)} IS NOT NULL").isEmpty()
+        if not is_empty or name in definition.computed:
+            problem = f"the topic's new column {name} would overwrite the table's own column of that name"
+            raise _refuse(log, definition, problem, "Give one of them another name, leave one out")
+
+
+def _fold_former(predecessor: Predecessor | None) -> set[str]:
+    return set(map(fold_name, predecessor.columns)) if predecessor else set()
+
+
+def plan(log: TopicLog, definition: Definition, predecessor: Predecessor | None, *, force: bool = False) -> Alteration:
     """Decide how the table gets the topic's columns. If it has them, or only lacks some, this reads nothing.
 
     Args:
         log: The topic.
         definition: The table.
-        replaceable: The columns of a previous topic. They may get any type, and are dropped if this topic lacks them.
+        predecessor: The previous topic. Its columns may get any type, and are dropped if this topic lacks them.
         force: Whether any of the topic's columns may get another type.
 
     Raises:
         Refused: The table would lose a part of its definition (PUBLISH_REJECTED).
     """
-    stored, former = index_fields(definition.schema), set(map(fold_name, replaceable))
+    renames = predecessor.renames if predecessor else {}
+    renamed = _match_renames(log, definition, renames)
+    definition = replace(definition, renamed=renamed) if renamed else definition
+    stored, former = index_fields(definition.schema), _fold_former(predecessor)
     changes, retyped = list[Change](), list[str]()
     for field in columns.build_table_schema(log).fields:
         if (existing := stored.pop(fold_name(field.name), None)) is None:
@@ -102,21 +127,29 @@ def plan(
         try:
             found = plan_type_changes(to_topic_type(existing.dataType), field.dataType, (field.name,))
         except InvalidConfig:
-            if not force and fold_name(field.name) not in former:
+            if not force and fold_name(field.name) not in {*former, *map(fold_name, renames.values())}:
                 types = f"{existing.dataType.simpleString()}, but the topic has {field.dataType.simpleString()}"
                 problem = f"its column {existing.name} is {types}"
                 raise _refuse(log, definition, problem, "Give both the same type") from None
             retyped.append(existing.name)
         else:
             changes += [replace(change, path=_respell(definition.schema, change.path)) for change in found]
-    alteration = Alteration(changes, [field.name for name, field in stored.items() if name in former], retyped)
+    alteration = Alteration(changes, [field.name for name, field in stored.items() if name in former], retyped, renamed)
     # The stored rows have no value for a new key column, so each would be deleted and inserted again.
     keys = {fold_name(field.name) for field in Conversion(log.types, definition.schema).keys}
     has_new_key = bool(former) and not keys <= index_fields(definition.schema).keys()
-    if not (alteration.widened or alteration.dropped or retyped or has_new_key):
+    if not (alteration.widened or alteration.dropped or retyped or renamed or has_new_key):
         return alteration
     _require_independent(log, definition, alteration)
     return replace(alteration, rewrite=_choose_rewrite(log, definition, alteration))
+
+
+def _match_renames(log: TopicLog, definition: Definition, renames: Mapping[str, str]) -> dict[str, str]:
+    """Return the renames that the table still needs. A name that both the table and the topic have keeps its column."""
+    stored, written = index_fields(definition.schema), index_fields(columns.build_schema(log.types))
+    gone, added = stored.keys() - written.keys(), written.keys() - stored.keys()
+    origins = {fold_name(new): fold_name(old) for old, new in renames.items() if fold_name(old) in gone}
+    return {stored[old].name: written[new].name for new, old in origins.items() if new in added}
 
 
 def _respell(schema: StructType, path: tuple[str, ...]) -> tuple[str, ...]:
@@ -129,14 +162,16 @@ def _respell(schema: StructType, path: tuple[str, ...]) -> tuple[str, ...]:
 def _require_independent(log: TopicLog, definition: Definition, alteration: Alteration) -> None:
     """Refuse to change a column that another part of the definition is built on."""
     changed = [change.path for change in alteration.widened]
-    for path in changed + [(name,) for name in alteration.dropped + alteration.retyped]:
+    for path in changed + [(name,) for name in (*alteration.dropped, *alteration.retyped, *alteration.renamed)]:
         if generated := definition.list_generated_from(*path):
             problem = f"{'.'.join(path)} would change, but the column {generated[0]} is generated from it"
             raise _refuse(log, definition, problem, f"Drop {generated[0]}, which needs column mapping")
-    for name in alteration.dropped:
+    for name in (*alteration.dropped, *alteration.renamed):
         if constraints := definition.list_constraints_on(name):
-            problem = f"{name} would be dropped, but the constraint {constraints[0]} checks it"
+            fate = "renamed" if name in alteration.renamed else "dropped"
+            problem = f"{name} would be {fate}, but the constraint {constraints[0]} checks it"
             raise _refuse(log, definition, problem, "Drop the constraint")
+    for name in alteration.dropped:
         if name in definition.partitioned_by:
             raise _refuse(log, definition, f"{name} would be dropped, but it partitions the table", "Keep the column")
         if any(f"{column}.".startswith(f"{name}.") for column in definition.clustered_by):
@@ -147,13 +182,14 @@ def _require_independent(log: TopicLog, definition: Definition, alteration: Alte
 def _choose_rewrite(log: TopicLog, definition: Definition, alteration: Alteration) -> bool:
     conversion = Conversion(log.types, definition.schema)
     new_keys = [field.name for field in conversion.keys if conversion.find(field) is None]
+    removed = [*alteration.dropped, *alteration.renamed]
     if alteration.retyped or new_keys:
         need = f"{(alteration.retyped or new_keys)[0]} can only be replaced by rewriting the table"
         remedy = "Remove that from the table"
-    elif alteration.dropped and not definition.has_column_mapping:
-        need = f"{alteration.dropped[0]} can only be dropped by rewriting the table"
+    elif removed and not definition.has_column_mapping:
+        need = f"{removed[0]} can only be {'dropped' if alteration.dropped else 'renamed'} by rewriting the table"
         remedy = "Set its property delta.columnMapping.mode to 'name', so that it needs no rewrite"
-    elif alteration.dropped or definition.is_enabled(TYPE_WIDENING):
+    elif removed or definition.is_enabled(TYPE_WIDENING):
         return False
     else:
         return not _list_rewrite_losses(log, definition, alteration)
@@ -174,6 +210,8 @@ def _list_rewrite_losses(log: TopicLog, definition: Definition, alteration: Alte
             losses.append(f"NOT NULL in {field.name}")
         elif DECLARED_TYPE in field.metadata and field.name in changed:
             losses.append(f"the length limits in {field.name}")
+        elif DEFAULT in field.metadata and field.name in alteration.retyped:
+            losses.append(f"the default of {field.name}")
         elif field.name in definition.computed:
             losses.append(f"the generation of {field.name}")
     return losses
@@ -222,10 +260,20 @@ def return_widening(definition: Definition) -> None:
 def drop_columns(definition: Definition, names: list[str]) -> None:
     """Drop columns from a table with column mapping."""
     if names:
-        # Without the tag, this would count as a change by another writer.
-        tag, spark = create_commit_tag(json.dumps({"lakelog": "alter"})), definition.spark
-        with lock_for_commit(spark, definition.table), override_conf(spark, build_tag_conf(tag)):
-            _run_alter_table(definition, f"DROP COLUMNS ({', '.join(map(quote_identifier, names))})")
+        _run_tagged(definition, f"DROP COLUMNS ({', '.join(map(quote_identifier, names))})")
+
+
+def rename_columns(definition: Definition, names: Mapping[str, str]) -> None:
+    """Rename columns of a table with column mapping, with a commit for each."""
+    for old, new in names.items():
+        _run_tagged(definition, f"RENAME COLUMN {quote_identifier(old)} TO {quote_identifier(new)}")
+
+
+def _run_tagged(definition: Definition, clause: str) -> None:
+    # Without the tag, this would count as a change by another writer.
+    tag, spark = create_commit_tag(json.dumps({"lakelog": "alter"})), definition.spark
+    with lock_for_commit(spark, definition.table), override_conf(spark, build_tag_conf(tag)):
+        _run_alter_table(definition, clause)
 
 
 def _run_alter_table(definition: Definition, clause: str) -> None:

@@ -5,8 +5,10 @@ The schema costs no Spark job, so every publish has it. Everything else is read 
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
@@ -42,11 +44,15 @@ class Computed(NamedTuple):
 
 @dataclass(frozen=True)
 class Definition:
-    """A Delta table, with the ``rows`` of one version."""
+    """A Delta table, with the ``rows`` of one version.
+
+    ``renamed`` maps columns to planned names, which `schema`, `partitioned_by` and `computed` then have.
+    """
 
     spark: SparkSession
     table: TableRef
     rows: DataFrame
+    renamed: Mapping[str, str] = dataclasses.field(default_factory=dict)
 
     @classmethod
     def read(cls, spark: SparkSession, table: TableRef, version: int | None = None) -> Definition:
@@ -73,10 +79,13 @@ class Definition:
 
         return StructType(
             [
-                StructField(field.name, self._find_declared_type(field), field.nullable, field.metadata)
+                StructField(self._rename(field.name), self._find_declared_type(field), field.nullable, field.metadata)
                 for field in self.rows.schema.fields
             ]
         )
+
+    def _rename(self, name: str) -> str:
+        return self.renamed.get(name, name)
 
     def _find_declared_type(self, field: StructField) -> DataType:
         from pyspark.sql.types import CharType, StructType
@@ -98,7 +107,7 @@ class Definition:
     @property
     def partitioned_by(self) -> list[str]:
         """The partition columns."""
-        return list(self.detail["partitionColumns"])
+        return list(map(self._rename, self.detail["partitionColumns"]))
 
     @property
     def clustered_by(self) -> list[str]:
@@ -129,6 +138,9 @@ class Definition:
         """The generated and identity columns. Cost: one Spark job, if the protocol allows such columns."""
         if not {"generatedColumns", "identityColumns"}.intersection(self.features):
             return {}
+        return {self._rename(name): column for name, column in self._read_computed().items()}
+
+    def _read_computed(self) -> dict[str, Computed]:
         try:
             return _read_computed_from_log(self.spark, self.detail["location"])
         except Exception as log_error:

@@ -7,7 +7,7 @@ its table, in a property of its log.
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from lakelog.errors import Refused
@@ -26,19 +26,28 @@ OWNED_TABLE = f"{PREFIX}topic.published"
 PREDECESSORS = f"{PREFIX}topic.predecessors"
 # The columns that those topics published, as a JSON list.
 FORMER_COLUMNS = f"{PREFIX}topic.former.columns"
+# The new names of those that were renamed, as a JSON object.
+RENAMED_COLUMNS = f"{PREFIX}topic.renamed.columns"
 NOT_MANAGED, TABLE_CHANGED = "TABLE_NOT_MANAGED", "PUBLISHED_TABLE_CHANGED"
 
 
 class Predecessor(NamedTuple):
-    """A topic whose table another one takes over: its id, and the columns that may be dropped or get any other type."""
+    """A topic whose table another one takes over.
+
+    Attributes:
+        uuid: Its id.
+        columns: Its columns, which may be dropped or get any other type.
+        renames: The names that they have in the other topic.
+    """
 
     uuid: str
     columns: Sequence[str]
+    renames: Mapping[str, str]
 
     @classmethod
-    def of(cls, log: TopicLog) -> Predecessor:
+    def of(cls, log: TopicLog, renames: Mapping[str, str] | None = None) -> Predecessor:
         """Describe a topic."""
-        return cls(log.uuid, columns.build_schema(log.types).names)
+        return cls(log.uuid, columns.build_schema(log.types).names, renames or {})
 
 
 def is_owned(log: TopicLog, table: TableRef, state: TableState) -> bool:
@@ -59,7 +68,8 @@ def find_predecessor(log: TopicLog, state: TableState | None) -> Predecessor | N
     stored = table_properties.read(log.spark, log.table) or {}
     if state.cursor.uuid not in stored.get(PREDECESSORS, "").split():
         return None
-    return Predecessor(state.cursor.uuid, json.loads(stored.get(FORMER_COLUMNS, "[]")) or Predecessor.of(log).columns)
+    former = json.loads(stored.get(FORMER_COLUMNS, "[]")) or Predecessor.of(log).columns
+    return Predecessor(state.cursor.uuid, former, json.loads(stored.get(RENAMED_COLUMNS, "{}")))
 
 
 def find_owned(log: TopicLog) -> TableRef | None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING
@@ -119,18 +119,24 @@ def claim(log: TopicLog, table: TableRef) -> int:
         return tables.read_latest_version(log.spark, table)
 
 
-def require_publishable(log: TopicLog, table: TableRef | None, predecessor: Predecessor | None = None) -> None:
+def require_publishable(
+    log: TopicLog, table: TableRef | None, predecessor: Predecessor | None = None, *, known: Collection[str] = ()
+) -> None:
     """Check that a table, if it exists, can get the topic's columns. ``log`` may have planned types and settings.
 
+    ``known`` are the columns that the topic has so far.
+
     Raises:
-        Refused: It cannot, or it would lose a part of its definition (PUBLISH_REJECTED).
+        Refused: It cannot, or it would lose a part of its definition or a column of its own (PUBLISH_REJECTED).
     """
     columns.build_table_schema(log)
     if table is not None and (state := read_state(log, table)) is not None:
         predecessor = predecessor or ownership.find_predecessor(log, state)
         definition = Definition.read(log.spark, table)
-        alteration.require_writable(log, definition)
-        alteration.plan(log, definition, replaceable=predecessor.columns if predecessor else ())
+        alteration.require_writable(log, definition, predecessor)
+        if known := [*known, *(predecessor.columns if predecessor else ())]:
+            alteration.require_unused(log, definition, known)
+        alteration.plan(log, definition, predecessor)
 
 
 def _create(log: TopicLog, table: TableRef) -> TableState:
@@ -231,8 +237,12 @@ class _Write:
         """Commit the changes with the cursor. With ``force``, a column of another type gets the topic's."""
         log, cursor, definition = self.log, self.pending.cursor, self._definition
         if self.state.cursor is None or self.state.cursor.uuid != log.uuid:
-            alteration.require_writable(log, definition)
-        plan = alteration.plan(log, definition, replaceable=predecessor.columns if predecessor else (), force=force)
+            alteration.require_writable(log, definition, predecessor)
+        plan = alteration.plan(log, definition, predecessor, force=force)
+        if plan.renamed and definition.has_column_mapping:
+            alteration.rename_columns(definition, plan.renamed)
+            renamed = replace(self.state, version=tables.read_latest_version(log.spark, self.table))
+            return replace(self, state=renamed).commit(predecessor, force=force)
         if self.pending.since is None:
             ownership.record(log, definition.detail["id"])
         method = self._write(plan)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.model.names import quote_identifier
@@ -23,6 +24,7 @@ def rewrite(log: TopicLog, definition: Definition, alteration: Alteration, live:
     """Write the ``live`` rows. The table keeps its partitions, properties, comments, defaults and length limits."""
     from pyspark.sql.types import StructField, StructType
 
+    definition = replace(definition, renamed=alteration.renamed) if alteration.renamed else definition
     partitioned_by = definition.partitioned_by
     if definition.has_column_mapping:
         # With a change data feed, Delta does not drop a mapped column and write rows in the same commit.
