@@ -109,6 +109,7 @@ def sync_rows(
     *,
     token: Token | None = None,
     epoch: int | None = None,
+    confirm: bool = False,
     advice: str = "",
     narrow: Narrow | None = None,
     skip_if_equal: bool = False,
@@ -122,12 +123,14 @@ def sync_rows(
         mapping: How the rows become records.
         token: As in `Topic.append`.
         epoch: As in `Topic.append`.
+        confirm: Turn off the guard against mass deletes.
         advice: What to do if the guard against mass deletes stops the sync.
         narrow: Restricts the comparison to some keys, such as `restrict_to_listed_keys`. The guard is then off.
         skip_if_equal: Do not commit the token if nothing differs.
         describe_risk: Replaces the guard's rule for a dump.
     """
-    comparer = _DumpComparer(context, narrow is not None, False, advice, narrow=narrow, describe_risk=describe_risk)
+    is_confirmed = confirm or narrow is not None
+    comparer = _DumpComparer(context, is_confirmed, False, advice, narrow=narrow, describe_risk=describe_risk)
 
     def rewrite(log: TopicLog, dump: Request, end: LogEnd, now: int) -> Request:
         request = comparer(log, dump, end, now)

@@ -186,7 +186,8 @@ def apply_read(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
         narrow=None if plan.extent.is_whole else narrow,
         skip_if_equal=not plan.must_commit,
         # A slot passes on every delete, so a TRUNCATE or a dropped partition needs no confirmation either.
-        describe_risk=_describe_shrinking if plan.state.log is None else lambda log, difference: None,
+        confirm=plan.state.log is not None,
+        describe_risk=_describe_shrinking,
     )
     if synced is None or difference is None:
         return build_result(topic.name, source, [], kind="read")
