@@ -196,7 +196,7 @@ def test_unexpected_error_and_retries_are_reported(lake: Lake, monkeypatch: pyte
     def merge(*args: object) -> None:
         import logging
 
-        attempts = Attempts("orders")
+        attempts = Attempts("orders", limit=2)
         attempts.start_next()
         attempts.start_next()
         logging.getLogger("lakelog").warning("not a retry; attempt 2 of 10")
