@@ -73,7 +73,7 @@ def adopt(
 
     check_topic_name(topic)
     settings = parse(parse_settings(setting))
-    lake = call.lake(creating=True)
+    lake = call.lake(creating=True, files=[table])
     with show_progress(f"{topic}: adopting {table}", lake.spark):
         result = lake.adopt(
             topic,

@@ -148,7 +148,7 @@ def export(
     ] = None,
 ) -> None:
     """Export a snapshot and the log after it to checksummed Parquet."""
-    source = call.lake([topic]).topic(topic)
+    source = call.lake([topic], files=[directory]).topic(topic)
     with output.show_spinner(f"{topic}: exporting"):
         result = source.export(directory, snapshot)
     call.print_result(result, _print_exported)
@@ -177,7 +177,7 @@ def import_topic(
     from lakelog.model.results import Imported
 
     with output.show_spinner("importing"):
-        topic = call.lake(creating=True).import_topic(directory, name=name)
+        topic = call.lake(creating=True, files=[directory]).import_topic(directory, name=name)
         result = Imported.of(topic.describe(), topic.status())
     call.print_result(result, reports.print_imported)
 

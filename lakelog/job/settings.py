@@ -213,12 +213,13 @@ class Settings:
 
     def open_session(self) -> SparkSession:
         """Return the Databricks, spark-submit or active session, or start a local one with these settings."""
+        published = [str(topic.settings.get("publish.table")) for topic in self.topics.values()]
         return get_launcher_session() or local_session(
             master=self.master,
             memory=self.memory,
             config=self.spark,
             kafka=self.kafka,
-            s3=self.with_locations([self.root or ""]).s3,
+            s3=self.with_locations([self.root or "", *published]).s3,
             brief=self.brief,
         )
 
