@@ -88,7 +88,7 @@ def run(kind: str, arguments: list[str]) -> int:
     from lakelog import local_session
 
     if kind in ("s3", "s3-first"):
-        # Java is tuned as for lakelog, but Delta has its default LogStore.
+        # Java and the Parquet reader are tuned as for lakelog, but Delta has its default LogStore.
         config = {"spark.delta.logStore.class": "io.delta.storage.S3SingleDriverLogStore"}
         upsert_with_spark(local_session(brief=True, s3=True, config=config), *pairs[0], is_first=kind == "s3-first")
         return 0

@@ -73,12 +73,17 @@ def _list_remote_files(directory: str, recursive: bool) -> list[File]:
 
     system, path = open_filesystem(directory)
     path = path.rstrip("/")
-    file_type = system.get_file_info(path or "/").type
-    if file_type == fs.FileType.NotFound and get_scheme(directory) in FLAT_SCHEMES and _has_bucket(system, path):
-        return []
-    if file_type != fs.FileType.Directory:
-        raise _build_missing_error(directory)
-    entries = system.get_file_info(fs.FileSelector(path or "/", recursive=recursive))
+    selector = fs.FileSelector(path or "/", recursive=recursive, allow_not_found=True)
+    is_flat = get_scheme(directory) in FLAT_SCHEMES
+    # In a flat store, entries prove that the directory exists. Asking for it would take three more requests.
+    entries = system.get_file_info(selector) if is_flat else []
+    if not entries:
+        file_type = system.get_file_info(path or "/").type
+        if file_type == fs.FileType.NotFound and is_flat and _has_bucket(system, path):
+            return []
+        if file_type != fs.FileType.Directory:
+            raise _build_missing_error(directory)
+        entries = system.get_file_info(selector)
     if any(entry.base_name == DELTA_LOG for entry in entries):
         raise _build_delta_table_error(directory)
     names = {entry.path[len(path) :].lstrip("/"): entry for entry in entries if entry.type == fs.FileType.File}

@@ -10,14 +10,16 @@ import json
 import logging
 import os
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, TypeVar
 
 from lakelog.model.names import TableRef, to_local_path
+from lakelog.storage.deltars.mirror import Mirror
 from lakelog.storage.deltars.stores import READER_VARIABLE as READER_VARIABLE
 from lakelog.storage.deltars.stores import connect, explain_unreadable, is_object_store
-from lakelog.storage.deltars.table import Table
+from lakelog.storage.deltars.table import MAX_COPIED_BYTES, Table
 from lakelog.storage.location import resolve_local_path
+from lakelog.storage.session import READS_COPIES, get_conf
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -28,6 +30,8 @@ MAX_SCANNED_FILES = 32
 PLAIN_FEATURES = frozenset({"timestampNtz", "vacuumProtocolCheck"})
 GLOB_CHARACTERS = re.compile(r"[*?\[\]{}\\]")
 T = TypeVar("T")
+# A DataFrame may be evaluated at any time, so the copies that it reads must outlive it.
+_scanned_mirrors: set[Mirror] = set()
 
 
 def can_skip_spark(spark: SparkSession | None, table: TableRef) -> bool:
@@ -72,23 +76,42 @@ def _scan(spark: SparkSession, table: Table, choose: Callable[[Table], Iterable[
     from pyspark.sql.types import StructType
 
     protocol, local, columns = table.protocol, to_local_path(table.ref.path or ""), table.partition_columns
-    root = f"file:{local}" if local else table.ref.path or ""
     # Reader version 2 stands for column mapping.
     is_plain = protocol.min_reader_version != 2 and PLAIN_FEATURES.issuperset(protocol.reader_features or ())
-    if not is_plain or GLOB_CHARACTERS.search(root):
+    if not is_plain:
         return None
     files = table.list_file_fields("path", "size_bytes", *(f"partition.{name}" for name in columns))
     if choose is not None:
         files = [file for file, is_wanted in zip(files, choose(table), strict=True) if is_wanted]
     if not 0 < len(files) <= MAX_SCANNED_FILES:
         return None
-    for path, size, *values in files:
-        # Spark takes the partition values from the path, and skips an empty file.
+    for path, _, *values in files:
+        # Spark takes the partition values from the path.
         folder = "".join(f"{name}={value}/" for name, value in zip(columns, values, strict=True))
         if not re.fullmatch(rf"{re.escape(folder)}part-[\w.-]+", path):
             return None
-        if local and os.stat(f"{local}/{path}").st_size != size:
-            return None
+    sizes = {path: size for path, size, *_ in files}
+    local = local or _copy_for_spark(spark, table, sizes)
+    # Spark would skip an empty file.
+    if local and any(os.stat(f"{local}/{path}").st_size != size for path, size in sizes.items()):
+        return None
+    root = f"file:{local}" if local else table.ref.path or ""
+    if GLOB_CHARACTERS.search(root):
+        return None
     schema = StructType.fromJson(json.loads(table.schema_json))
     reader = spark.read.schema(schema).option("basePath", root)
-    return reader.parquet(*(f"{root}/{path}" for path, *_ in files)).select(*schema.names)
+    return reader.parquet(*(f"{root}/{path}" for path in sizes)).select(*schema.names)
+
+
+def _copy_for_spark(spark: SparkSession, table: Table, sizes: Mapping[str, int]) -> str | None:
+    """Copy files from an object store, and return their directory. Return None if Spark has to read them in place.
+
+    A copy takes one request, or none if this process wrote the file. Spark makes at least seven for each file.
+    """
+    if sum(sizes.values()) > MAX_COPIED_BYTES or get_conf(spark, READS_COPIES) != "true":
+        return None
+    copy = table.copy_files(list(sizes))
+    if copy is None:
+        return None
+    _scanned_mirrors.add(copy)
+    return str(copy.folder)

@@ -50,6 +50,14 @@ JAVA_OPTIONS = (
 BRIEF_JAVA_OPTIONS = (
     "-XX:+UseParallelGC -XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m -XX:-DontCompileHugeMethods"
 )
+# The files of a brief process are small, so skipping their pages saves less than the requests for it cost.
+BRIEF_S3_CONF = {
+    f"{HADOOP}parquet.filter.dictionary.enabled": "false",
+    f"{HADOOP}parquet.filter.columnindex.enabled": "false",
+    f"{HADOOP}fs.s3a.vectored.read.min.seek.size": "1M",
+}
+# Whether Spark may read this process's temporary copies of small files. They are then kept until it ends.
+READS_COPIES = "spark.lakelog.readsCopies"
 LAUNCHER_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto"
 # The JVM classes that build columns. PySpark looks up the class (searching all jars) and the member for every column,
 # which accounts for over a third of the Py4J calls in an append.
@@ -255,6 +263,8 @@ def local_session(
         **DELTA_CONF,
         **_build_class_path_conf(first_jars, master, config, f"-Dlog4j2.configurationFile={log4j.as_uri()} {tuning}"),
         **(build_s3_defaults(config) if s3 else {}),
+        **(BRIEF_S3_CONF if s3 and brief else {}),
+        **({READS_COPIES: "true"} if brief and _is_single_jvm(master) else {}),
         "spark.driver.memory": memory,
         **(LOOPBACK if _is_single_jvm(master) else {}),
         "spark.ui.enabled": "false",

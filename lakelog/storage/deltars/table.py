@@ -8,7 +8,7 @@ import os
 import re
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, unquote
@@ -37,8 +37,10 @@ IN_COMMIT_TIMESTAMPS, IN_COMMIT_TIMESTAMPS_VERSION = (
 # Spark writes INT96 timestamps by default, for example in a manual OPTIMIZE. DataFusion would read them as
 # nanoseconds, which overflow silently before 1677 and after 2262.
 INT96_AS_MICROSECONDS = "SET datafusion.execution.parquet.coerce_int96 = 'us'"
-# A query on an object store copies at most this many data files, of at most this size. Others are read in place.
-MAX_COPIED_FILES, MAX_COPIED_BYTES = 64, 2 << 20
+# A query on an object store copies at most this many data files and bytes. One that needs more reads them in place.
+MAX_COPIED_FILES, MAX_COPIED_BYTES = 64, 16 << 20
+# In a table without partitions, files up to this size are copied in parallel, before the query asks for them.
+TINY_FILE_BYTES = 256 << 10
 
 
 class Table:
@@ -206,20 +208,32 @@ class Table:
 
         Only the query knows which files its filters rule out, so each file is copied when the query misses it.
         """
-        if self._mirror is None or not self._is_copy:
+        # The copy of an earlier version would hide that VACUUM has removed its files.
+        if self._mirror is None or not self._is_copy or self.version != self._mirror.version:
             return None
         sizes = {unquote(path): size for path, size in self.list_file_fields("path", "size_bytes")}
-        small = {name.rpartition("/")[2]: name for name, size in sizes.items() if size <= MAX_COPIED_BYTES}
+        paths = {path.rpartition("/")[2]: path for path in sizes}
+        tiny = [path for path, size in sizes.items() if size <= TINY_FILE_BYTES]
+        copied_bytes = 0
         with contextlib.suppress(Exception):  # the query on the original reports it
-            if not self.partition_columns and len(small) <= MAX_COPIED_FILES:
-                self._mirror.fetch_all(small.values())
+            if not self.partition_columns and len(tiny) <= MAX_COPIED_FILES:
+                self._mirror.fetch_all(tiny)
             for _ in range(MAX_COPIED_FILES):
                 try:
                     return list(_run_query(self._opened, query))
                 except Exception as error:
-                    missed = FILE_NAME.findall(str(error))[0]
-                    self._mirror.fetch(small.pop(missed.rpartition("/")[2]))
+                    missed = paths.pop(FILE_NAME.findall(str(error))[0].rpartition("/")[2])
+                copied_bytes += sizes[missed]
+                if copied_bytes > MAX_COPIED_BYTES:
+                    break
+                self._mirror.fetch(missed)
         return None
+
+    def copy_files(self, paths: Sequence[str]) -> mirror.Mirror | None:
+        """Copy data files from an object store. Return the mirror that has them, or None if the table has none."""
+        if self._mirror is not None:
+            self._mirror.fetch_all(paths)
+        return self._mirror
 
     def select(self, query: str, **strings: str) -> list[dict[str, Any]]:
         """Run a metadata query. See `TableReader.select`."""
