@@ -48,7 +48,7 @@ class CommitFile:
 
     version: int
     inode: int
-    octets: int
+    size_bytes: int
     modified_ns: int
 
 
@@ -170,7 +170,9 @@ def _find_mirror(spark: SparkSession | None, table: TableRef, version: int | Non
 
 def _get_listed(listed: mirror.Mirror, version: int) -> CommitFile | None:
     file = listed.commits.get(version)
-    return None if file is None else CommitFile(version, hash(file.tag), file.octets, file.modified_ms * 1_000_000)
+    if file is None:
+        return None
+    return CommitFile(version, hash(file.tag), file.size_bytes, file.modified_ms * 1_000_000)
 
 
 def _stat_commit(folder: str, version: int) -> CommitFile | None:

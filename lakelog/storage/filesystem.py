@@ -15,7 +15,7 @@ from urllib.parse import quote
 from lakelog.errors import InvalidRequest
 from lakelog.model.names import TableRef, get_scheme, quote_identifier, quote_literal, to_local_path
 from lakelog.model.spark_functions import F
-from lakelog.storage.deltars.stores import get_storage_options
+from lakelog.storage.deltars.stores import get_key, get_storage_options
 from lakelog.storage.errors import get_condition
 from lakelog.storage.location import qualify_location, resolve_local_path
 from lakelog.storage.session import get_conf
@@ -56,7 +56,8 @@ def open_filesystem(location: str) -> tuple[Any, str]:
             return fs.LocalFileSystem(), path
         if get_scheme(location) in S3_SCHEMES and "?" not in _to_uri(location):
             options = get_storage_options(TableRef(path=location))
-            return _open_s3(get_bucket(location), **options), location.partition("://")[2].rstrip("/")
+            bucket = get_bucket(location)
+            return _open_s3(bucket, **options), f"{bucket}/{get_key(location)}".rstrip("/")
         return fs.FileSystem.from_uri(_to_uri(location))  # type: ignore[no-any-return]
     except Exception as error:
         raise InvalidRequest(f"{location}: pyarrow cannot open this file system: {error}") from error

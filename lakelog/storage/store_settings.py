@@ -165,6 +165,9 @@ def _build_s3_options(hadoop: Mapping[str, str], environment: Mapping[str, str])
         options["aws_endpoint"] = endpoint if "://" in endpoint else f"{'http' if is_plain else 'https'}://{endpoint}"
         if options["aws_endpoint"].startswith("http://"):
             options["aws_allow_http"] = "true"
+        if environment.get("AWS_ENDPOINT_URL_S3"):
+            # The clients prefer this variable to every other name for the endpoint.
+            options["aws_endpoint_url_s3"] = options["aws_endpoint"]
     in_endpoint = re.search(r"s3[.-]([a-z]{2}-[a-z-]+-\d)\.amazonaws", endpoint)
     region = hadoop.get("fs.s3a.endpoint.region") or (in_endpoint[1] if in_endpoint else _find_region(environment))
     has_role = _has_aws_role(environment)

@@ -6,29 +6,40 @@ import base64
 import email.utils
 import hashlib
 import hmac
+import io
+import os
+import shlex
 import shutil
+import tempfile
+import time
 import urllib.request
 import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pyarrow
 import pytest
-from deltalake import DeltaTable
+from deltalake import DeltaTable, write_deltalake
+from pyarrow import parquet
 
-from lakelog import Conflict, Damaged, Lake
+from lakelog import Conflict, Damaged, InvalidRequest, Lake, NotFound
 from lakelog.api.lake import system_clock
 from lakelog.cli import doctor
 from lakelog.job import lease, runs
 from lakelog.job.engines import open_native
 from lakelog.job.settings import Settings
 from lakelog.model.names import TableRef
-from lakelog.storage import commit_file
-from lakelog.storage.deltars import checkpoints, stores
+from lakelog.sources.directory import DirectorySource
+from lakelog.sources.listing import list_files
+from lakelog.storage import commit_cache, commit_file
+from lakelog.storage.deltars import checkpoints, mirror, stores
+from lakelog.storage.deltars import table as native_table
 from lakelog.storage.deltars.table import Table
 from tests.cluster.proxy import Handler, Proxy, Request, Response, build_error, run_proxy
 from tests.cluster.servers import BUCKET, Store, find_free_port, run_moto, run_server
 from tests.conftest import CliResult
+from tests.job.catalogs import act_as_another_process
 
 
 @pytest.fixture(scope="module")
@@ -39,6 +50,7 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
 
 @pytest.fixture
 def proxy(store: Store, monkeypatch: pytest.MonkeyPatch) -> Iterator[Proxy]:
+    monkeypatch.delenv(stores.READER_VARIABLE, raising=False)
     with run_proxy(store.endpoint) as running:
         for name, value in Store(running.endpoint).environment.items():
             monkeypatch.setenv(name, value)
@@ -98,6 +110,31 @@ def test_commands_read_without_spark(root: str, stored: Lake, cli: Callable[...,
     check_same_answers(root, stored, cli)
 
 
+@pytest.mark.parametrize("name", ["my lake/données+1", "repeated//slash"])
+def test_root_with_an_unusual_name(proxy: Proxy, stored: Lake, cli: Callable[..., CliResult], name: str) -> None:
+    root, command = upload(stored, f"s3a://{BUCKET}/{name}"), f"latest {stored.topics()[0]} --format csv"
+
+    assert cli(f"--root {shlex.quote(root)} {command}") == cli(f"--root {stored.root} {command}")
+
+
+def test_source_is_listed_with_one_request(proxy: Proxy, store: Store) -> None:
+    store.client().put_object(Bucket=BUCKET, Key="drop/new orders/1+1.csv", Body=b"id\n")
+    list_files(f"s3://{BUCKET}/drop//new orders", recursive=True)
+    proxy.take_requests()
+
+    assert [file.name for file in list_files(f"s3://{BUCKET}/drop//new orders", recursive=True)] == ["1+1.csv"]
+    assert len(proxy.requests) == 1
+
+
+def test_source_without_files(root: str) -> None:
+    assert list_files(f"{root}/nothing", recursive=False) == []
+    with pytest.raises(InvalidRequest, match="is a Delta table"):
+        list_files(f"{root}/_lakelog/runs", recursive=False)
+    for location in ("s3://no-such-bucket/in", f"{root}/_lakelog/runs/{mirror.get_commit_name(0)}"):
+        with pytest.raises(NotFound, match="no such directory"):
+            list_files(location, recursive=False)
+
+
 def test_one_of_several_runs_gets_the_lease(root: str) -> None:
     check_one_lease_per_topic(root)
 
@@ -120,6 +157,121 @@ def test_query_copies_only_the_files_that_it_reads(root: str, stored: Lake, prox
     assert opened.query_rows(query) == Table(local).query_rows(query) != []
     keys = [request.key for request in proxy.requests]
     assert len(keys) == len(set(keys)) and all("/partition=0/" in key for key in keys)
+
+
+def write_table(location: str, commits: int) -> TableRef:
+    """Write a table with the ids from 0, each in its own commit and partition."""
+    table = TableRef(path=location)
+    for number in range(commits):
+        rows = pyarrow.table({"id": [number], "part": [number]})
+        options = stores.get_storage_options(table)
+        write_deltalake(location, rows, mode="append", partition_by="part", storage_options=options)
+    return table
+
+
+@pytest.fixture
+def numbers(proxy: Proxy) -> TableRef:
+    return write_table(f"s3://{BUCKET}/{uuid.uuid4().hex}", 4)
+
+
+def read_ids(table: TableRef) -> list[int]:
+    return [row["id"] for row in Table(table).query_rows("SELECT id FROM t ORDER BY id")]
+
+
+def test_query_of_many_bytes_is_read_in_place(numbers: TableRef, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(native_table, "MAX_COPIED_BYTES", Table(numbers).size() // 2)
+
+    assert read_ids(numbers) == [0, 1, 2, 3]
+    assert len(list(mirror.require(numbers).folder.rglob("*.parquet"))) == 2
+
+
+@pytest.mark.parametrize("limit", ["MAX_FILES", "MAX_BYTES", "MAX_SECONDS"])
+def test_copy_is_replaced_at_a_limit(numbers: TableRef, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+    read_ids(numbers)
+    folder = mirror.require(numbers).folder
+    monkeypatch.setattr(mirror, limit, 0)
+
+    assert read_ids(numbers) == [0, 1, 2, 3]
+    assert mirror.require(numbers).folder != folder
+
+
+def test_copy_does_not_hide_that_a_version_was_vacuumed(numbers: TableRef) -> None:
+    read_ids(numbers)
+    original = open_original(numbers)
+    original.delete("part = 0")
+    original.vacuum(retention_hours=0, dry_run=False, enforce_retention_duration=False)
+
+    assert read_ids(numbers) == [1, 2, 3]
+    with pytest.raises(NotFound) as raised:
+        Table(numbers, 3).query_rows("SELECT id FROM t")
+    assert raised.value.name == "SNAPSHOT_NOT_FOUND"
+
+
+def test_removed_copy_is_fetched_again(numbers: TableRef) -> None:
+    read_ids(numbers)
+    folder = mirror.require(numbers).folder
+    shutil.rmtree(folder)
+
+    assert read_ids(numbers) == [0, 1, 2, 3]
+    assert folder.stat().st_mode & 0o077 == 0
+
+
+def test_copies_of_killed_processes_are_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    for name, hours in {"lakelog-mirror-old": 25, "lakelog-mirror-recent": 23, "other": 25}.items():
+        (tmp_path / name / "_delta_log").mkdir(parents=True)
+        os.utime(tmp_path / name, (time.time() - hours * 3600,) * 2)
+
+    copy = mirror.Mirror(None, "")
+
+    assert {path.name for path in tmp_path.iterdir()} == {"lakelog-mirror-recent", "other", copy.folder.name}
+
+
+def test_commits_before_a_checkpoint_in_parts_are_not_read(numbers: TableRef, proxy: Proxy) -> None:
+    open_original(numbers).create_checkpoint()
+    client, key = stores.connect(None, numbers.path), f"{stores.get_key(numbers.path)}/_delta_log"
+    whole = f"{key}/{3:020}.checkpoint.parquet"
+    actions = parquet.read_table(pyarrow.BufferReader(bytes(client.get(whole).bytes())))
+    for number, part in {1: actions[:3], 2: actions[3:]}.items():
+        content = io.BytesIO()
+        parquet.write_table(part, content)
+        client.put(f"{key}/{3:020}.checkpoint.{number:010}.{2:010}.parquet", content.getvalue())
+    client.put(f"{key}/_last_checkpoint", b'{"version":3,"size":6,"parts":2}')
+    client.delete(whole)
+    proxy.take_requests()
+
+    assert read_ids(numbers) == [0, 1, 2, 3]
+    assert f"{key}/{0:020}.json" not in {request.key for request in proxy.requests}
+
+
+def test_new_keys_in_a_profile_are_used(
+    numbers: TableRef, proxy: Proxy, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("AWS_ACCESS_KEY_ID")
+    monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
+    monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", str(tmp_path / "credentials"))
+    for key in ("first", "second"):
+        keys = f"aws_access_key_id={key}\naws_secret_access_key={key}\naws_session_token={key}"
+        (tmp_path / "credentials").write_text(f"[default]\n{keys}\n")
+        proxy.take_requests()
+
+        assert Table(numbers).version == open_original(numbers).version() == 3
+        assert list_files(f"{numbers.path}/part=0", recursive=False)
+        assert {request.headers["x-amz-security-token"] for request in proxy.requests} == {key}
+
+
+@pytest.mark.parametrize("variable", ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT"])
+def test_endpoint_in_the_settings_overrides_the_environment(
+    numbers: TableRef, store: Store, monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
+    with run_proxy(store.endpoint) as chosen, run_proxy(store.endpoint) as other:
+        monkeypatch.delenv("AWS_ENDPOINT_URL")
+        monkeypatch.setenv(variable, other.endpoint)
+        stores.use_settings(Store(chosen.endpoint).spark)
+
+        assert Table(numbers).version == open_original(numbers).version() == 3
+        assert list_files(f"{numbers.path}/part=0", recursive=False)
+        assert other.requests == []
 
 
 def test_recreated_table_is_noticed(root: str, store: Store, stored: Lake) -> None:
@@ -146,6 +298,30 @@ def test_commit_survives(root: str, proxy: Proxy, fault: str) -> None:
 
     assert lease.acquire(lake, "new", "ours").number == 1
     assert proxy.handle is None and Table(table).version == before + 1
+
+
+def test_file_that_another_process_loads_during_a_run_is_loaded_once(root: str) -> None:
+    content, topic = io.BytesIO(), open_native(root, system_clock).topic("orders")
+    revision = pyarrow.array([1], pyarrow.int32())
+    parquet.write_table(pyarrow.table({"id": [7], "status": ["new"], "revision": revision}), content)
+    stores.connect(None, root).put(f"{stores.get_key(root)}/in/1.parquet", content.getvalue())
+    source, before = DirectorySource(f"{root}/in"), sum(topic.ends().values())
+
+    with commit_cache.open_run():
+        commit_cache.watch(None, topic.silver, topic.bronze)
+        assert source.find_backlog(topic).items == 1
+        with act_as_another_process():
+            assert source.append(topic).files == 1
+        assert source.append(topic).files == 0
+    assert sum(topic.ends().values()) == before + 1
+
+
+def test_write_outlasts_throttling(root: str, proxy: Proxy) -> None:
+    lake, refusals = open_native(root, system_clock), [build_error(503, "SlowDown")] * 6
+    proxy.handle = lambda request: refusals.pop() if refusals and request.kind == "PUT" else proxy.forward(request)
+
+    assert lease.acquire(lake, "new", "ours").number == 1
+    assert refusals == []
 
 
 def test_loser_of_a_commit_leaves_no_file(root: str, proxy: Proxy) -> None:

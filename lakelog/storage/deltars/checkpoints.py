@@ -46,7 +46,9 @@ def upload_checkpoint(ref: TableRef, version: int) -> None:
         copy = mirror.find(None, ref, version)
         table = None if copy is None else open_mirror(ref, copy, version)
         if copy is None or table is None:
-            open_table(ref, None).create_checkpoint()
+            original = open_table(ref, None)
+            if _is_retention_portable(ref, original.metadata().configuration):
+                original.create_checkpoint()
             return
         properties = table.metadata().configuration
         if not _is_retention_portable(ref, properties):

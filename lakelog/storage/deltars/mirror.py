@@ -18,6 +18,7 @@ import uuid
 import weakref
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -29,10 +30,13 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 LOG = "_delta_log"
-LISTED_NAME = re.compile(rf"{LOG}/(\d{{20}})\.(json|checkpoint\.parquet)")
+LISTED_NAME = re.compile(rf"{LOG}/(\d{{20}})\.(json|checkpoint\..+)")
 PARALLEL_READS = 16
-# A process that runs for days starts a new copy after this many files.
-MAX_FILES = 1000
+# A long-lived process starts a new copy at these limits. The time limits how long erased rows stay in the old one.
+MAX_FILES, MAX_BYTES, MAX_SECONDS = 1000, 256 << 20, 3600
+FOLDER_PREFIX = "lakelog-mirror-"
+# A killed process leaves its copies behind. Later ones remove those to which nothing was added for this long.
+ABANDONED_SECONDS = 86_400
 # A version that was listed this recently is read without checking that the table has not been recreated.
 RECENT_SECONDS = 60.0
 ANY_VERSION = -1
@@ -44,7 +48,7 @@ class StoredFile(NamedTuple):
     """What a listing shows of a file. ``tag`` differs between files that had the same name."""
 
     tag: str
-    octets: int
+    size_bytes: int
     modified_ms: int
 
 
@@ -70,11 +74,15 @@ class Mirror:
     def __init__(self, store: Any, prefix: str) -> None:
         self.store, self.prefix = store, prefix
         self.commits: dict[int, StoredFile] = {}
-        self._checkpoints: set[int] = set()
+        # By version, whether the checkpoint is a single file with the classic name. Others are not copied.
+        self._checkpoints: dict[int, bool] = {}
+        self._created_at = time.monotonic()
         self._listed_at: float | None = None
-        self._fetched = 0
+        self._fetched_files = 0
+        self._fetched_bytes = 0
         self._lock = threading.Lock()
-        self.folder = Path(tempfile.mkdtemp(prefix="lakelog-mirror-"))
+        _remove_abandoned_copies(tempfile.gettempdir())
+        self.folder = Path(tempfile.mkdtemp(prefix=FOLDER_PREFIX))
         weakref.finalize(self, _remove_folder, self.folder, os.getpid())
 
     @property
@@ -99,30 +107,36 @@ class Mirror:
             is_first = self._listed_at is None
             first = self._read_checkpoint_hint() if is_first else known or 0
             commits, checkpoints = self._list(first)
-            if known is not None and (commits.get(known) != self.commits[known] or self._fetched > MAX_FILES):
+            if known is not None and (commits.get(known) != self.commits[known] or self._is_over_limits()):
                 return False
             if is_first and first and first not in checkpoints:
-                # The checkpoint has several parts, or the hint is left over from a deleted table.
+                # The hint is left over from a deleted table.
                 commits, checkpoints = self._list(0)
             # Readers in other threads keep the objects that they have.
             self.commits, self._checkpoints = self.commits | commits, self._checkpoints | checkpoints
             self._listed_at = time.monotonic()
             return True
 
+    def _is_over_limits(self) -> bool:
+        age = time.monotonic() - self._created_at
+        return self._fetched_files > MAX_FILES or self._fetched_bytes > MAX_BYTES or age > MAX_SECONDS
+
     def _read_checkpoint_hint(self) -> int:
         with contextlib.suppress(FileNotFoundError, ValueError, LookupError, TypeError):
             return int(json.loads(self.read(f"{LOG}/_last_checkpoint"))["version"])
         return 0
 
-    def _list(self, first: int) -> tuple[dict[int, StoredFile], set[int]]:
-        commits, checkpoints = {}, set()
+    def _list(self, first: int) -> tuple[dict[int, StoredFile], dict[int, bool]]:
+        commits: dict[int, StoredFile] = {}
+        checkpoints: dict[int, bool] = {}
         for item in self.store.list(self.locate(LOG), offset=self.locate(f"{LOG}/{first:020}")).collect():
             match = LISTED_NAME.fullmatch(item["path"][len(self.locate("")) :])
             if match and match[2] == "json":
                 modified_ms = round(item["last_modified"].timestamp() * 1000)
                 commits[int(match[1])] = StoredFile(item["e_tag"] or "", item["size"], modified_ms)
             elif match:
-                checkpoints.add(int(match[1]))
+                version = int(match[1])
+                checkpoints[version] = checkpoints.get(version) or match[0] == get_checkpoint_name(version)
         return commits, checkpoints
 
     def locate(self, name: str) -> str:
@@ -157,16 +171,22 @@ class Mirror:
         target, staged = self.folder / name, self.folder / f".{uuid.uuid4().hex}"
         if os.path.isabs(name) or os.pardir in Path(name).parts:
             raise FileNotFoundError(f"{name} is outside the table")
+        # A cleaner of temporary files may have removed the copy of a table that rarely changes.
+        self.folder.mkdir(mode=0o700, exist_ok=True)
         target.parent.mkdir(parents=True, exist_ok=True)
         staged.write_bytes(content)
         os.replace(staged, target)
-        self._fetched += 1
+        self._fetched_files += 1
+        self._fetched_bytes += len(content)
 
     def fetch_version(self, version: int) -> bool:
         """Copy the log files of a version. Return False if the listed ones do not suffice."""
         base = max((number for number in self._checkpoints if number <= version), default=-1)
         versions = range(base + 1, version + 1)
         if version not in self.commits or not all(number in self.commits for number in versions):
+            return False
+        if base >= 0 and not self._checkpoints[base]:
+            # Starting from an earlier checkpoint could mean copying every commit of the last 30 days.
             return False
         checkpoint = [get_checkpoint_name(base)] if base >= 0 else []
         self.fetch_all([*checkpoint, *map(get_commit_name, versions or [version])])
@@ -177,6 +197,15 @@ def _remove_folder(folder: Path, owner: int) -> None:
     # A forked child must leave its parent's copy alone.
     if os.getpid() == owner:
         shutil.rmtree(folder, ignore_errors=True)
+
+
+@cache
+def _remove_abandoned_copies(parent: str) -> None:
+    """Remove old copies, once in each process. An owner that is still running fetches its files again."""
+    for folder in Path(parent).glob(f"{FOLDER_PREFIX}*"):
+        with contextlib.suppress(OSError):
+            if time.time() - folder.lstat().st_mtime > ABANDONED_SECONDS:
+                shutil.rmtree(folder)
 
 
 def find(spark: SparkSession | None, table: TableRef, version: int | None = None) -> Mirror | None:

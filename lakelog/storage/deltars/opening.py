@@ -13,7 +13,7 @@ from urllib.parse import unquote
 from lakelog.errors import UNSUPPORTED_FEATURE, Damaged, LakelogError, NotFound, NotReady
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.model.text import choose_hint
-from lakelog.storage.deltars import commits
+from lakelog.storage.deltars import commits, mirror
 from lakelog.storage.deltars.mirror import Mirror
 from lakelog.storage.deltars.stores import find_path_problem, get_storage_options, get_table_uri
 from lakelog.storage.errors import build_damaged_file_error, build_unknown_version_error, build_vacuumed_version_error
@@ -90,7 +90,7 @@ def open_table(ref: TableRef, at: int | None) -> DeltaTable:
             raise
 
 
-def open_mirror(ref: TableRef, mirror: Mirror, at: int | None) -> DeltaTable | None:
+def open_mirror(ref: TableRef, copy: Mirror, at: int | None) -> DeltaTable | None:
     """Open a version in the table's local copy. Return None if `open_table` has to open the table itself.
 
     Raises:
@@ -99,16 +99,13 @@ def open_mirror(ref: TableRef, mirror: Mirror, at: int | None) -> DeltaTable | N
     from deltalake import DeltaTable
     from deltalake.exceptions import DeltaError
 
-    if mirror.is_empty:
+    if copy.is_empty:
         raise NotFound(f"{ref}: there is no Delta table or file of that name.")
-    version = mirror.version if at is None else at
+    version = copy.version if at is None else at
     # A checkpoint may refer to sidecar files, or have been removed since the listing.
     with contextlib.suppress(DeltaError, OSError):
-        return (
-            DeltaTable(mirror.folder, version=version)
-            if version is not None and mirror.fetch_version(version)
-            else None
-        )
+        if version is not None and copy.fetch_version(version):
+            return DeltaTable(copy.folder, version=version)
     return None
 
 
@@ -150,12 +147,13 @@ def _open_with_retry(ref: TableRef, at: int | None) -> DeltaTable:
 def _require_version_exists(ref: TableRef, version: int) -> None:
     """Reject a version above the current one, for which delta-rs would probe every version in between.
 
-    Cost: lists ``_delta_log``. In an object store, opens the table.
+    Cost: lists ``_delta_log``. In an object store without a mirror, opens the table.
     """
     path = to_local_path(ref.path or "")
     folder = None if path is None else os.path.join(path, "_delta_log")
     if folder is None:
-        newest: int | None = int(_open_with_retry(ref, None).version())
+        copy = mirror.find(None, ref, version)
+        newest = int(_open_with_retry(ref, None).version()) if copy is None else copy.version
     else:
         newest = commits.find_latest_version(folder) if os.path.isdir(folder) else None
     if newest is not None and version > newest:

@@ -39,8 +39,10 @@ URL_CHARACTERS = ("#", "?", "%", "\\")
 PACKAGES = ("deltalake", "pyarrow")
 READER_VARIABLE = "LAKELOG_METADATA_READER"
 UNKNOWN_WRITER = "the LogStore used for S3 commits is unknown"
-# Spark can take over, so give up on a store much sooner than the default of three minutes.
-RETRIES = {"max_retries": 4, "retry_timeout": timedelta(seconds=15)}
+# Spark takes over if the first request fails, so that one gives up within a second or two. Later ones must outlast
+# throttling, because nothing else repeats a write.
+FIRST_RETRIES: Any = {"max_retries": 4, "retry_timeout": timedelta(seconds=15)}
+RETRIES: Any = {"max_retries": 30, "retry_timeout": timedelta(seconds=15)}
 # How long a store that could not be reached is left to Spark, in seconds.
 RECONNECT_SECONDS = 300.0
 # An empty object in a lake, which shows whether the store refuses to create it again.
@@ -177,10 +179,10 @@ def _open_bucket(url: str, options: Mapping[str, str], prefix: str) -> Connectio
 
     config: Any = {name: value for name, value in options.items() if not name.endswith("allow_http")}
     client: Any = {"allow_http": True} if options.keys() - config.keys() else None
-    retries: Any = RETRIES
     try:
-        store = from_url(url, config=config, client_options=client, retry_config=retries)
-        store.list(f"{prefix}/_empty".lstrip("/")).collect()
+        probe = from_url(url, config=config, client_options=client, retry_config=FIRST_RETRIES)
+        probe.list(f"{prefix}/_empty".lstrip("/")).collect()
+        store = from_url(url, config=config, client_options=client, retry_config=RETRIES)
     except Exception as error:
         problem = describe_store_error(error)
         logging.getLogger("lakelog").info("%s: using Spark, because delta-rs cannot list it: %s", url, problem)
@@ -232,7 +234,7 @@ def describe_store_error(error: Exception) -> str:
 
 
 def get_key(location: str) -> str:
-    """Return the path of a location inside its bucket."""
+    """Return the path of a location inside its bucket. Like Hadoop, this ignores repeated slashes."""
     return "/".join(filter(None, location.partition("://")[2].split("/")[1:]))
 
 
@@ -242,8 +244,7 @@ def get_table_uri(ref: TableRef) -> str:
     local = to_local_path(path)
     if local is not None:
         return local
-    scheme = get_scheme(path)
-    return f"{SCHEMES[scheme]}{path[len(scheme) :]}"
+    return f"{SCHEMES[get_scheme(path)]}://{get_bucket(path)}/{get_key(path)}"
 
 
 def get_storage_options(ref: TableRef) -> dict[str, str]:
