@@ -76,7 +76,10 @@ def _list_remote_files(directory: str, recursive: bool) -> list[File]:
     selector = fs.FileSelector(path or "/", recursive=recursive, allow_not_found=True)
     is_flat = get_scheme(directory) in FLAT_SCHEMES
     # In a flat store, entries prove that the directory exists. Asking for it would take three more requests.
-    entries = system.get_file_info(selector) if is_flat else []
+    try:
+        entries = system.get_file_info(selector) if is_flat else []
+    except NotADirectoryError:
+        raise _build_missing_error(directory) from None
     if not entries:
         file_type = system.get_file_info(path or "/").type
         if file_type == fs.FileType.NotFound and is_flat and _has_bucket(system, path):

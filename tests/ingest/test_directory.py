@@ -165,7 +165,9 @@ def test_bucket_level_access_is_not_required(monkeypatch: pytest.MonkeyPatch) ->
     """A user may be allowed to list a prefix but not to inspect the bucket."""
 
     class Store:
-        def get_file_info(self, path: str) -> fs.FileInfo:
+        def get_file_info(self, path: str | fs.FileSelector) -> fs.FileInfo | list[fs.FileInfo]:
+            if isinstance(path, fs.FileSelector):
+                return []
             if path == "bucket":
                 raise PermissionError("ACCESS_DENIED")
             return fs.FileInfo(path, fs.FileType.NotFound)
