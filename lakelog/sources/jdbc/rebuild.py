@@ -26,7 +26,7 @@ from lakelog.model.names import quote_identifier
 from lakelog.model.records import format_ddl
 from lakelog.model.widening import build_struct
 from lakelog.publishing import target
-from lakelog.publishing.ownership import FORMER_COLUMNS, OWNED_TABLE, PREDECESSORS, Predecessor
+from lakelog.publishing.ownership import FORMER_COLUMNS, OWNED_TABLE, PREDECESSORS, RENAMED_COLUMNS, Predecessor
 from lakelog.storage import table_properties
 from lakelog.storage.table_properties import PREFIX
 
@@ -84,7 +84,7 @@ def rebuild_topic(
             f"{topic.name}: {reason}, but its log cannot be converted. Nothing was written. To load the table into a"
             f' new topic, set topic = "NEW" under {section}. The cause is: {error}'
         ) from error
-    table_properties.change(topic.spark, copy.bronze, {PLAN: json.dumps(_build_plan(topic))})
+    table_properties.change(topic.spark, copy.bronze, {PLAN: json.dumps(_build_plan(topic, renamed))})
     # Another run may be at work on it too, and finish first.
     with contextlib.suppress(NotFound):
         _finish(lake, temporary)
@@ -128,12 +128,14 @@ def _build_prefix(name: str) -> str:
     return f"{name[:170]}_rebuild_"
 
 
-def _build_plan(topic: Topic) -> dict[str, Any]:
+def _build_plan(topic: Topic, renamed: Mapping[str, str]) -> dict[str, Any]:
     stored = topic._context.properties
     # An earlier rebuild may not have published yet.
     predecessors = [topic.uuid, *stored.get(PREDECESSORS, "").split()]
     columns = {*Predecessor.of(topic.log).columns, *json.loads(stored.get(FORMER_COLUMNS, "[]"))}
     properties = {name: stored.get(name) for name in (OWNED_TABLE, *(PREFIX + setting for setting in SUSPENDED))}
+    earlier = {old: renamed.get(new, new) for old, new in json.loads(stored.get(RENAMED_COLUMNS, "{}")).items()}
+    properties[RENAMED_COLUMNS] = json.dumps({**earlier, **renamed})
     return {
         "topic": topic.name,
         "uuid": topic.uuid,
