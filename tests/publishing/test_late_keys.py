@@ -29,8 +29,24 @@ def test_late_new_keys_are_counted_rejected_or_quarantined(lake, spark, tmp_path
     topic.configure({"adopt.late.keys": "reject"})
     with pytest.raises(InvalidRecords, match="may have been deleted before the adoption"):
         topic.append(build_batch(30))
+    file = tmp_path / "late.csv"
+    file.write_text(f"id,at\n40,{JUST_BEFORE.isoformat()}\n")
+    with pytest.raises(InvalidRecords, match="may have been deleted before the adoption"):
+        topic.load(str(file), identity="late")
     topic.configure({"quality.on.failure": "quarantine"})
     held = topic.append(build_batch(30))
     assert (held.records, held.quarantined, native.get(30, fresh=True)) == (4, 1, None)
     topic.requeue()
     assert native.get(30, fresh=True)["id"] == 30
+    topic.configure({"adopt.late.keys": "warn"})
+    assert topic.load(str(file), identity="late").warnings == {WARNING: 1}
+
+
+def test_an_import_keeps_the_adopted_version_and_the_comments(lake, spark, tmp_path):
+    spark.createDataFrame([(1, NEWEST)], "id INT, at TIMESTAMP").write.format("delta").save(str(tmp_path / "table"))
+    lake.adopt("t", tmp_path / "table", key_columns="id", order_by="at")
+    lake.topic("t").configure(value="at TIMESTAMP COMMENT 'Last change'")
+    lake.topic("t").export(tmp_path / "export")
+    imported = lake.import_topic(tmp_path / "export", name="imported")
+    assert imported.log.comments == {"at": "Last change"}
+    assert Lake(lake.root).topic("imported").append(build_batch(10)).warnings == {WARNING: 1}
