@@ -168,10 +168,12 @@ def _keep_later_loads(context: TopicContext, paths: list[str], options: AppendOp
     may_correct = options.dump is None if token is None else token.compared == CORRECTION
     if not paths or not may_correct:
         return rewrite
+    # A writer that names the epoch knows of the revert.
+    is_new = token is None and options.epoch is not None
 
     def rewrite_and_place(log: TopicLog, parsed: Request, end: LogEnd, now: int) -> Request:
         request = rewrite(log, parsed, end, now)
-        found = correction.find_correction(log, end, paths, token)
+        found = correction.find_correction(log, end, paths, token, is_new=is_new)
         if found is None:
             return request
         with tables.translate_errors(log.name), tables.translate_input_errors():

@@ -29,7 +29,7 @@ from lakelog.metadata.tail import LogEnd
 from lakelog.model import derived
 from lakelog.model.loads import OffsetRange
 from lakelog.model.spark_functions import F
-from lakelog.model.text import format_count
+from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames
 
@@ -59,6 +59,7 @@ class Correction:
         has_later_dump: A dump followed. It stands for every key, also those for which it appended nothing.
         is_known: The log still has the reverted load. Otherwise ``later`` has whatever may have followed it.
         is_from_source: A source loads the file, and so it is the entire input.
+        reused: A path that was loaded again before the revert, so that the file may also be new data.
     """
 
     paths: Sequence[str]
@@ -67,6 +68,7 @@ class Correction:
     has_later_dump: bool = False
     is_known: bool = True
     is_from_source: bool = False
+    reused: str | None = None
 
     @property
     def starts(self) -> dict[int, int]:
@@ -86,10 +88,13 @@ class Correction:
         return is_after_start & ~any_of(between) if between else is_after_start
 
 
-def find_correction(log: TopicLog, end: LogEnd, paths: Sequence[str], token: SourceToken | None) -> Correction | None:
+def find_correction(
+    log: TopicLog, end: LogEnd, paths: Sequence[str], token: SourceToken | None, *, is_new: bool = False
+) -> Correction | None:
     """Find the reverted files among these files or below these directories. Return None if nothing followed them.
 
     ``paths`` may be patterns. ``token`` is that of a source which knows that its one file is a correction.
+    With ``is_new``, a file whose path was loaded again before the revert is new data.
 
     Raises:
         Refused: Other loads came between the reverted files (WOULD_OVERWRITE).
@@ -99,9 +104,10 @@ def find_correction(log: TopicLog, end: LogEnd, paths: Sequence[str], token: Sou
         return None
     order = LoadOrder(Appends(log, end.version))
     named = [unquote(normalize_path(path)) for pattern in paths for path in expand_glob(pattern)]
+    overtaken = {} if is_new else order.list_overtaken()
     reverted = {
         path: part
-        for path, part in order.list_uncorrected().items()
+        for path, part in (order.list_uncorrected() | overtaken).items()
         if any(f"{path}/".startswith(f"{name}/") for name in named) or _is_entry_of(order, part, token)
     }
     if not reverted:
@@ -123,6 +129,7 @@ def find_correction(log: TopicLog, end: LogEnd, paths: Sequence[str], token: Sou
         [span for part in order.parts if part.place < first.place for span in part.ranges],
         has_later_dump or ledger.DUMP in order.list_empty_comparisons(after=original),
         is_from_source=token is not None,
+        reused=min(reverted.keys() & overtaken.keys(), default=None) if token is None else None,
     )
     return correction if correction.later or correction.has_later_dump else None
 
@@ -159,7 +166,7 @@ def take_place(
     ``current`` has each key's latest record at ``end``.
 
     Raises:
-        Refused: That place is unknown and some keys have rows, or a direct append would be empty (WOULD_OVERWRITE).
+        Refused: That place is in doubt and some keys have rows, or a direct append would be empty (WOULD_OVERWRITE).
 
     Cost: reads the log from the reverted load on, and the keys of the latest table.
     """
@@ -167,6 +174,7 @@ def take_place(
     records = validate_records(log, _select_corrected(rows, correction), now).filter("problem IS NULL")
     fates = frames.checkpoint_lazily(_decide_fates(log, records, correction, current, end))
     counts = {row["fate"]: row["count"] for row in fates.groupBy("fate").count().collect()}
+    _require_unambiguous(log, correction, counts, end.epoch)
     _require_place(log, correction, counts, rows)
     warnings = {sentence: counts[fate] for fate, sentence in WARNINGS.items() if fate in counts}
     hazards = _describe_uncertain(counts[UNCERTAIN]) if UNCERTAIN in counts else ()
@@ -270,6 +278,19 @@ def _read_candidates(log: TopicLog, correction: Correction, current: DataFrame, 
     evidence, missing = recover(log, end, Evidence(None, correction.starts, compacted=compacted), compacted)
     records = project(evidence.read_records(log, end), log.rule.version(), is_current=False)
     return stored.unionAll(records.filter("is_later")), not missing
+
+
+def _require_unambiguous(log: TopicLog, correction: Correction, counts: Mapping[str, int], epoch: int) -> None:
+    """Refuse a file that may be a correction or new data, if the two would give different rows."""
+    affected = sum(counts.get(fate, 0) for fate in (SUPERSEDED, BLENDED, NARROWED))
+    if correction.reused and affected:
+        raise Refused(
+            f"{log.name}: an earlier load of {correction.reused} was reverted, and a later one was not. This file may"
+            f" correct the earlier one, but {format_count(affected, 'record')} would replace later changes. Nothing was"
+            f" written. If it is new data, append it once with {choose_hint(f'epoch={epoch}', f'--epoch {epoch}')}. If"
+            " it is the correction, remove the rows that have changed since.",
+            name="WOULD_OVERWRITE",
+        )
 
 
 def _require_place(log: TopicLog, correction: Correction, counts: Mapping[str, int], rows: DataFrame) -> None:

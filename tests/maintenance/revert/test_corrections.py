@@ -114,3 +114,16 @@ def test_corrections_that_cannot_take_their_place_are_rejected(lake, tmp_path):
     topic.append(first)
     topic.append(last)
     assert read_fresh(topic) == {1: ("fixed", 30), 2: ("fixed", 10)}
+
+
+def test_a_path_that_was_loaded_again_before_the_revert_does_not_overwrite_that_load_unasked(lake, tmp_path):
+    topic, file = create(lake), tmp_path / "daily.csv"
+    monday = topic.append(write(file, "1,bad,1", "2,bad,1"))
+    topic.append(write(file, "1,tuesday,2"))
+    topic.revert(monday)
+    with pytest.raises(Refused, match="1 record would replace later changes.*append it once with epoch=1"):
+        topic.append(write(file, "1,fixed,1", "2,fixed,1"))
+    assert read_fresh(topic) == {1: ("tuesday", 2)}
+    topic.append(write(file, "1,wednesday,3"), epoch=1)
+    topic.append(write(file, "1,thursday,4"))
+    assert read_fresh(topic) == {1: ("thursday", 4)}
