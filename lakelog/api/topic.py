@@ -336,8 +336,8 @@ class Topic(Discoverable):
         An append runs four to six small Spark jobs, plus a sort if it touches several partitions. Lists, cached
         DataFrames, Parquet files and simple selections from them are read twice. A file that grows or becomes invalid
         in between fails with SOURCE_CHANGED; one that shrinks raises `Damaged`, and that commit must be undone. Other
-        input, mapped input, and files from jobs and directory sources are cached in memory or on local disk. CSV uses
-        one task per file, and a remote CSV file is fetched whole (at most 2 GB).
+        input, mapped input, and files from jobs and directory sources are cached in memory or on local disk. A CSV file
+        that cannot be split is parsed in one task, and is fetched whole if it is remote (at most 2 GB).
 
         Options add cost: a lookup for a token, a job for per-record expected offsets, a key scan for per-key ones,
         and a pass over JSON input for a mapping or ``unknown.columns=add``. Quality row rules run in the existing

@@ -57,7 +57,7 @@ def run(
     source: From = None,
     quiet: Annotated[bool, typer.Option("--quiet", "-q", help="Do not print progress.")] = False,
 ) -> None:
-    """Append from sources, merge, snapshot, clean, check and maintain.
+    """Load what is new from the sources, then merge, audit, publish and maintain.
 
     Runs the steps that are due, and stops with the exit code of the first one that fails. It is safe to rerun.
     A topic has one run at a time: a second run exits with code 75, or waits if --wait is given.

@@ -23,7 +23,7 @@ def append_from(
 
     Args:
         topic: The target topic.
-        sources: Directories, Delta tables and Kafka topics.
+        sources: Directories, Delta tables, Kafka topics and database tables.
         on_progress: Called with (files done, total files of the source) after each append.
 
     Returns:
