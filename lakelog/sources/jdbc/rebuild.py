@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api import copying
 from lakelog.api.lake import Lake
 from lakelog.api.topic import Topic
-from lakelog.errors import Invalid, InvalidRequest, LakelogError, NotFound
+from lakelog.errors import Invalid, InvalidRequest, LakelogError, NotFound, extend_message
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.ingest.values.texts import is_number
 from lakelog.maintenance.delete import read_topic_uuid
@@ -109,7 +109,7 @@ def finish_interrupted(lake: Lake) -> dict[str, LakelogError]:
             with contextlib.suppress(NotFound):
                 _finish(lake, temporary)
         except LakelogError as error:
-            error.args = (f"The rebuild from {temporary} is unfinished, and each run tries it again. {error}",)
+            extend_message(error, before=f"The rebuild from {temporary} is unfinished, and each run tries it again.")
             failures[temporary] = error
     return failures
 
