@@ -65,9 +65,9 @@ def main() -> None:
     runs.add_argument("--cases", default=",".join([*scheduled.CASES, "s3", "catalog"]), help="default %(default)s")
     parser.add_argument_group("year").add_argument("--days", type=int, default=365, help="the age (default 365)")
     parser.add_argument_group("replicate").add_argument("--parts", default="first,streams", help="default %(default)s")
-    loops = parser.add_argument_group("continuous (not part of all; also takes --rows)")
+    loops = parser.add_argument_group("continuous (not part of all; also takes --rows and --work)")
     loops.add_argument("--measures", default=",".join(continuous.PARTS), help="default %(default)s")
-    loops.add_argument("--seconds", type=int, default=120, help="of warm-up, of traffic and of idling (default 120)")
+    loops.add_argument("--seconds", type=int, default=120, help="of warm-up, and then of traffic (default 120)")
     loops.add_argument("--cycles", type=int, default=1000, help="small cycles of the measure age (default 1000)")
     sizes = parser.add_argument_group("scale (not part of all)")
     sizes.add_argument("--million", type=float, default=100, help="million keys (default 100)")
@@ -125,7 +125,8 @@ def main() -> None:
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(replicate.main, options.rows, options.repeats or 3, options.parts.split(",")).result()
     if options.what == "continuous":
-        continuous.main(continuous.Plan(options.rows, options.seconds, options.cycles, options.measures.split(",")))
+        measures = options.measures.split(",")
+        continuous.main(continuous.Plan(options.rows, options.seconds, options.cycles, measures, options.work))
     if options.what == "scale":
         scale.main(int(options.million * 1_000_000), options.work)
     if options.what in ("debezium", "all"):

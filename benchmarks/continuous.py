@@ -13,6 +13,8 @@ import json
 import multiprocessing
 import os
 import random
+import re
+import shutil
 import signal
 import statistics
 import subprocess
@@ -29,31 +31,37 @@ import psutil
 from deltalake import DeltaTable
 
 from benchmarks import scheduled
-from benchmarks.script import SCHEMA
+from benchmarks.script import SCHEMA, upsert_with_spark
 from lakelog import Lake, local_session
 from lakelog.model.names import TableRef
 from lakelog.storage.deltars.table import Table
 
 PARTS = ("latency", "cycle", "age", "idle")
 RATE, PARTITIONS, SMALL_CHANGES, BURSTS = 200, 3, 100, 5
-# Files are combined every 40 cycles, so figures are averaged over twice as many.
-WINDOW = 80
-TIMEOUT_SECONDS = 600
+# The measure age reports ten times. Small files are combined every 40 cycles, so each figure is the mean of as many.
+REPORTS, WINDOW = 10, 40
+AGE_FIGURES = ("CPU seconds per cycle", "Seconds per cycle", "Megabytes of memory", "Live files")
+IDLE_SECONDS, TIMEOUT_SECONDS = 60, 600
 
 
 @dataclass(frozen=True)
 class Plan:
-    """What to measure, and for how long. Traffic runs for ``seconds`` to warm up, and as long again to be measured."""
+    """What to measure, and for how long. Traffic runs for ``seconds`` to warm up, and as long again to be measured.
+
+    ``work`` is a new folder that keeps the tables and the processes' output.
+    """
 
     rows: int
     seconds: int
     cycles: int
     parts: Sequence[str]
+    work: Path | None = None
 
 
 class Sample(NamedTuple):
     """The state of a process and its tables after one cycle."""
 
+    cpu_seconds: float
     seconds: float
     megabytes: float
     files: int
@@ -131,6 +139,10 @@ class Contender:
         """Return the CPU time that the processes have used."""
         return sum(sum(process.cpu_times()[:4]) for process in self.list_processes())
 
+    def list_loads(self) -> list[float]:
+        """Return the seconds of each of lakelog's cycles that appended something."""
+        return [float(seconds) for seconds in re.findall(r" appended.*\(([\d.]+) s\)", self.log.read_text())]
+
     def wait_for(self, condition) -> None:
         """Poll until a condition holds. Exit if the process ends first."""
         deadline = time.monotonic() + TIMEOUT_SECONDS
@@ -175,21 +187,26 @@ def start_lakelog(folder: Path, every: str) -> Iterator[Contender]:
             raise SystemExit(f"lakelog did not stop cleanly:\n{contender.log.read_text()[-3000:]}")
 
 
-def prepare(folder: Path, servers: str, rows: int) -> None:
-    """Load the same rows into a topic and into the peer's table."""
+def prepare(folder: Path, servers: str, plan: Plan) -> None:
+    """Load the same rows into a topic, and into a table that the stream and the cold script each get a copy of."""
     key, value = SCHEMA.split(", ", 1)
     stream = f'{{kafka = "orders", bootstrap_servers = "{servers}", decode = {{key = "json", value = "json"}}}}'
     (folder / "lakelog.toml").write_text(
         f'root = "./lake"\n[topics.orders]\nkey = "{key}"\nvalue = "{value}"\nsources = ["./in", {stream}]\n'
-        'settings = {"publish.table" = true, "deletion.vectors" = true}\n'
+        'settings = {"publish.table" = true, "deletion.vectors" = true, "unknown.columns" = "ignore"}\n'
     )
-    base = scheduled.write_rows(folder / "in" / "base.parquet", rows)
+    (base,) = scheduled.Comparison(folder, plan.rows).list_inputs("parquet")
+    (folder / "in").mkdir()
+    shutil.copy2(base, folder / "in")
     spark = local_session(kafka=True)
     lake = Lake(spark, str(folder / "lake"))
     lake.apply(folder / "lakelog.toml")
     lake.run(folder / "lakelog.toml")
-    spark.read.parquet(str(base)).write.format("delta").save(str(folder / "peer"))
-    for table in (folder / "lake/orders/published", folder / "peer"):
+    tables = [folder / "lake/orders/published"]
+    if {"latency", "cycle"} & set(plan.parts):
+        upsert_with_spark(spark, str(base), str(folder / "script-parquet"))
+        tables.append(shutil.copytree(folder / "script-parquet", folder / "peer"))
+    for table in tables:
         spark.sql(f"ALTER TABLE delta.`{table}` SET TBLPROPERTIES (delta.enableDeletionVectors = true)")
 
 
@@ -207,26 +224,34 @@ def measure_latency(contender: Contender, feed: Feed, seconds: int) -> float:
 def measure_cycle(contender: Contender, feed: Feed, count: int) -> tuple[float, float]:
     """Load one batch, and return the CPU and wall seconds of its cycle."""
     cpu = contender.read_cpu_seconds()
-    lines = contender.log.read_text().count(" appended")
+    earlier = len(contender.list_loads())
     contender.load(feed, count)
-    contender.wait_for(lambda: contender.log.read_text().count(" appended") > lines)
-    line = [line for line in contender.log.read_text().splitlines() if " appended" in line][-1]
-    return contender.read_cpu_seconds() - cpu, float(line.rpartition("(")[2].split()[0])
+    contender.wait_for(lambda: len(contender.list_loads()) > earlier)
+    return contender.read_cpu_seconds() - cpu, sum(contender.list_loads()[earlier:])
 
 
 def measure_age(contender: Contender, feed: Feed, folder: Path, cycles: int) -> None:
-    """Run small cycles, and compare the last ones with those at a tenth of the way."""
-    tables = [path.parent for path in (folder / "lake").glob("*/*/_delta_log")]
+    """Run small cycles without a pause, and compare them with those at a tenth of the way."""
+    tables = [DeltaTable(path.parent) for path in (folder / "lake").glob("*/*/_delta_log")]
+    step = max(cycles // REPORTS, 1)
     samples = []
-    for _ in range(cycles):
-        _, seconds = measure_cycle(contender, feed, SMALL_CHANGES)
-        megabytes = sum(process.memory_info().rss for process in contender.list_processes()) / 1e6
-        samples.append(Sample(seconds, megabytes, sum(len(DeltaTable(table).file_uris()) for table in tables)))
-    early = max(cycles // 10, 1)
-    width = min(WINDOW, early)
-    for index, name in enumerate(("seconds per cycle", "megabytes of memory", "live files")):
-        before, after = (statistics.mean(row[index] for row in samples[end - width : end]) for end in (early, cycles))
-        report(f"{name.capitalize()} at cycle {cycles}, and at cycle {early}", after, before)
+    means = []
+    for cycle in range(1, cycles + 1):
+        cpu, seconds = measure_cycle(contender, feed, SMALL_CHANGES)
+        if -cycle % step < WINDOW:
+            megabytes = sum(process.memory_info().rss for process in contender.list_processes()) / 1e6
+            samples.append(Sample(cpu, seconds, megabytes, sum(map(count_live_files, tables))))
+        if cycle % step == 0:
+            means.append([statistics.mean(values) for values in zip(*samples, strict=True)])
+            samples.clear()
+            for name, figure, first in zip(AGE_FIGURES, means[-1], means[0], strict=True):
+                report(f"{name} at cycle {cycle}, and at cycle {step}", figure, first)
+
+
+def count_live_files(table: DeltaTable) -> int:
+    """Count the files of a table's newest version."""
+    table.update_incremental()
+    return len(table.file_uris())
 
 
 def measure_idle(folder: Path, feed: Feed, seconds: int) -> None:
@@ -247,19 +272,28 @@ def report(what: str, figure: float, base: float | None = None) -> None:
     sys.stdout.flush()
 
 
+def measure_stream(folder: Path, servers: str, plan: Plan) -> float:
+    """Return the peer's median latency."""
+    feed = Feed(servers, "peer", folder / "peer", plan.rows)
+    with start(folder, "benchmarks.stream", servers, folder / "peer") as contender:
+        latency = measure_latency(contender, feed, plan.seconds)
+    feed.check_table()
+    report("Median seconds from produce to row, hand-written stream", latency)
+    return latency
+
+
 def measure_busy(folder: Path, feed: Feed, plan: Plan, peer_latency: float | None) -> None:
     """Measure the parts that share one warm process."""
-    with start_lakelog(folder, "1 second") as contender:
+    comparison = scheduled.Comparison(folder, plan.rows)
+    script = comparison.run_script("changes", "script")[0] if "cycle" in plan.parts else None
+    with start_lakelog(folder, "1 second" if "latency" in plan.parts else "0.2 seconds") as contender:
         measure_cycle(contender, feed, SMALL_CHANGES)
         if "latency" in plan.parts:
             latency = measure_latency(contender, feed, plan.seconds)
             report("Median seconds from produce to published row, and the stream's", latency, peer_latency)
             contender.wait_for(lambda: json.loads((folder / "run.json").read_text())["counts"] == {})
         if "cycle" in plan.parts:
-            comparison = scheduled.Comparison(folder / "scheduled", plan.rows)
             cycles = [measure_cycle(contender, feed, comparison.changes)[0] for _ in range(BURSTS)]
-            comparison.work.mkdir()
-            script, _ = comparison.run_script("changes", "script")
             title = f"CPU seconds for {comparison.changes:,} changes, and the cold script's"
             report(title, statistics.median(cycles), script)
         if "age" in plan.parts:
@@ -274,21 +308,16 @@ def main(plan: Plan) -> None:
         raise SystemExit(f"Unknown name {unknown[0]!r}. Choose from {', '.join(PARTS)}.")
     sys.stdout.write(f"Continuous runs: {RATE} messages a second into {plan.rows:,} keys (lakelog, baseline, ratio)\n")
     with tempfile.TemporaryDirectory(prefix="lakelog-bench-") as temporary:
-        folder = Path(temporary)
+        folder = (plan.work or Path(temporary)).resolve()
         with broker.running(folder / "broker") as kafka:
             for name in ("orders", "peer"):
                 topics.create(kafka, name, PARTITIONS)
             with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-                pool.submit(prepare, folder, kafka.address, plan.rows).result()
-            peer_latency = None
-            if "latency" in plan.parts:
-                feed = Feed(kafka.address, "peer", folder / "peer", plan.rows)
-                with start(folder, "benchmarks.stream", kafka.address, folder / "peer") as contender:
-                    peer_latency = measure_latency(contender, feed, plan.seconds)
-                feed.check_table()
+                pool.submit(prepare, folder, kafka.address, plan).result()
+            peer_latency = measure_stream(folder, kafka.address, plan) if "latency" in plan.parts else None
             feed = Feed(kafka.address, "orders", folder / "lake/orders/published", plan.rows)
             if set(plan.parts) != {"idle"}:
                 measure_busy(folder, feed, plan, peer_latency)
             if "idle" in plan.parts:
-                measure_idle(folder, feed, plan.seconds)
+                measure_idle(folder, feed, min(plan.seconds, IDLE_SECONDS))
             feed.check_table()
