@@ -1,8 +1,8 @@
 """The source ledger: a permanent record of ingested files, committed atomically with their records.
 
 Entries are control rows in partition -1. They are hashed by source into 16 segments, separate from the tokens, so that
-appends from different sources rarely conflict. Unlike tokens, entries never expire, and they survive cleaning and
-truncation.
+appends from different sources rarely conflict. Entries survive cleaning and truncation. Those of files never
+expire; old positions of other sources are deleted by `maintenance.ledger_trimming`.
 
 A restore that removes a file's records also withdraws its entry, so the file can be ingested again. A restore that
 brings the records back reinstates the entry. An export and a copy carry the ledger to the new topic.
@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from lakelog.ingest.identity import InputIdentity
+from lakelog.log.source_positions import find_superseded
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, Token, encode_result, read_token_rows
 from lakelog.model.names import format_sql_list
 from lakelog.model.topic_log import TopicLog
@@ -150,7 +151,7 @@ class SourceToken(Token):
         return None
 
     def forgotten(self, log: TopicLog, now: int) -> int | None:
-        """Return None, because ledger entries never expire."""
+        """Return None, because an entry outlives every writer that could repeat it."""
         return None
 
     @property
@@ -194,7 +195,10 @@ class InputToken(Token):
 
 
 def read_entries(log: TopicLog, *source: str) -> dict[str, LedgerEntry]:
-    """Read a source's entries by name. If the source has several IDs, the newest entry for a name wins."""
+    """Read a source's entries by name, without superseded positions.
+
+    If the source has several IDs, the newest entry for a name wins.
+    """
 
     def read() -> dict[str, LedgerEntry]:
         rows = read_token_rows(log, f"segment IN ({format_sql_list(map(compute_source_segment, source))})")
@@ -240,7 +244,9 @@ def _parse_entry(content: Mapping[str, Any], appended_ms: int) -> LedgerEntry:
 
 
 def _index_entries(entries: Iterable[LedgerEntry]) -> dict[str, LedgerEntry]:
-    return {entry.name: entry for entry in sorted(entries, key=lambda entry: (not entry.reverted, entry.taken_ms))}
+    by_name = {entry.name: entry for entry in sorted(entries, key=lambda entry: (not entry.reverted, entry.taken_ms))}
+    superseded = find_superseded([entry.more for entry in by_name.values()])
+    return {name: entry for index, (name, entry) in enumerate(by_name.items()) if index not in superseded}
 
 
 def is_file_entry(content: Mapping[str, Any]) -> bool:

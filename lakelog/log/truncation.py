@@ -126,7 +126,7 @@ def replace_rows(
     """
     ddl = "partition INT, m_segment BIGINT, m_low BIGINT, m_high BIGINT, m_batch STRING, m_control BOOLEAN"
     partitions, segments, lows, highs, _, _ = zip(*removed, strict=True)
-    last_record = max(high for index, high in zip(partitions, highs, strict=True) if index != TOKEN_PARTITION)
+    last_record = max(0 if index == TOKEN_PARTITION else high for index, high in zip(partitions, highs, strict=True))
     return _delete_and_insert(
         log,
         end.tails,

@@ -17,6 +17,7 @@ from lakelog.errors import Conflict, Damaged, NotFound
 from lakelog.latest import erased, silver
 from lakelog.log.tokens import TOKEN_PARTITION
 from lakelog.maintenance.clustering import cluster_latest_table
+from lakelog.maintenance.ledger_trimming import trim_ledger
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.commit_metadata import build_metadata
 from lakelog.metadata.snapshot_registry import SnapshotEntry
@@ -41,6 +42,8 @@ COPY_PREFIX, COPY_NAME = "snapshot_", re.compile("snapshot_[0-9a-f]{12}")
 # The lake's system tables. Every run, verdict and offset commit adds a small file to one of them.
 SYSTEM_TABLES = ("runs", "snapshots", "verdicts", "positions", "erased", "exports", "streams")
 MIN_FILES_TO_COMPACT = 32
+# Each run commits twice to the runs table. Every commit that Delta keeps makes the table slower to open.
+BUSY_RUNS_VERSION, BUSY_RUNS_RETENTION = 1000, "interval 1 hour"
 # The path of a file in a segment of records. Some catalogs use random paths, and their files never match.
 RECORD_FILE = re.compile(r"/partition(=|%3D)\d+/segment(=|%3D)\d+/[^/]+$")
 # Grace period for an unregistered copy on storage without locks.
@@ -76,6 +79,7 @@ def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int) ->
     with skip_if_restricted(skipped):
         compacted |= _compact_system_tables(log)
         _vacuum_runs(log)
+    trim_ledger(log, now=now)
     files = {name: (removed, added) for name, (removed, added) in compacted.items() if removed}
     return Maintained(log.name, files, list(expired), promoted, dropped, vacuumed, skipped)
 
@@ -87,6 +91,7 @@ def compact_bookkeeping(log: TopicLog, end: LogEnd) -> Maintained:
     with skip_if_restricted(skipped):
         compacted["bronze"] = _optimize_log(log, end, closed=False)
         compacted |= _compact_system_tables(log)
+        _shorten_runs_history(log)
     return Maintained(log.name, {name: files for name, files in compacted.items() if files[0]}, [], [], [], [], skipped)
 
 
@@ -127,6 +132,17 @@ def _vacuum_runs(log: TopicLog) -> None:
         if exists and tables.read_latest_version(log.spark, table) >= MIN_FILES_TO_COMPACT:
             with contextlib.suppress(Conflict):
                 history.vacuum(log.spark, table)
+
+
+def _shorten_runs_history(log: TopicLog) -> None:
+    """Keep a busy runs table's old versions only briefly, unless the user has chosen a time. Nothing reads them."""
+    table = TableRef.of(log.root, "_lakelog", "runs")
+    stored = table_properties.read(log.spark, table)
+    if stored is None or any(name in stored for name in silver.RETENTION_PROPERTIES):
+        return
+    if tables.read_latest_version(log.spark, table) >= BUSY_RUNS_VERSION:
+        with contextlib.suppress(Conflict):
+            table_properties.change(log.spark, table, dict.fromkeys(silver.RETENTION_PROPERTIES, BUSY_RUNS_RETENTION))
 
 
 def _compact_system_tables(log: TopicLog) -> dict[str, tuple[int, int]]:

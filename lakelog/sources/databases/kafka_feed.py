@@ -46,12 +46,12 @@ RELOAD_ADVICE = 'Set name = "NEW_NAME" on the database to read the stream from i
 
 @dataclass(frozen=True)
 class KafkaDemand:
-    """The ranges that have an origin and are not in the ledger of its topic, which has ``entries`` as of ``epoch``."""
+    """The ranges that have an origin and are not in the ledger of its topic, whose newest entry has ``number``."""
 
     source: str
     origin: str
     epoch: int
-    entries: int
+    number: int
     spans: Spans
 
 
@@ -152,7 +152,8 @@ class KafkaFeed(Feed[KafkaDemand]):
                     pending = [(max(first, floor), end) for first, end in pending if end > floor]
                 if pending:
                     spans[partition] = pending[0][0], pending[-1][1]
-        return KafkaDemand(identity, origin, epoch, len(entries), spans) if spans else None
+        number = max((int(name.removeprefix("range ")) for name in entries), default=0)
+        return KafkaDemand(identity, origin, epoch, number, spans) if spans else None
 
     def _report_loss(self, subject: str, partition: Partition, first: int, end: int) -> None:
         loss = f"Kafka deleted the offsets [{first}, {end}) of {partition[0]}-{partition[1]} before they were loaded."
@@ -248,8 +249,8 @@ class KafkaFeed(Feed[KafkaDemand]):
         ]
         names = [f"{topic}-{index} [{first}, {end})" for (topic, index), (first, end) in spans.items()]
         state = {"offsets": [[*partition, end] for partition, (_, end) in spans.items()], "label": ", ".join(names)}
-        # Only one append can follow a given number of entries.
-        token = SourceToken.of(demand.source, [LedgerEntry(f"range {demand.entries + 1}", 0, "", more=state)])
+        # Only one append can follow a given entry.
+        token = SourceToken.of(demand.source, [LedgerEntry(f"range {demand.number + 1}", 0, "", more=state)])
         return Share(functools.reduce(operator.or_, conditions), token, demand.epoch, names, 0, spans == demand.spans)
 
     def locate(self, group: Row) -> str:

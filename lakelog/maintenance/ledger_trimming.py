@@ -1,0 +1,81 @@
+"""Delete the ledger entries that neither a source nor a restore can need any more.
+
+A restore withdraws the entries after its target, and the others give each source's position. Entries are therefore kept
+while time travel reaches them. Of the older ones, those stay that make up a position at a snapshot.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from lakelog.latest import silver
+from lakelog.log import ledger, truncation
+from lakelog.log.source_positions import find_superseded
+from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, read_token_rows
+from lakelog.metadata import snapshot_registry
+from lakelog.metadata.commit_metadata import build_metadata
+from lakelog.metadata.log_rows import build_control_frame
+from lakelog.metadata.progress import read_progress
+from lakelog.metadata.tail import read_log_end
+from lakelog.model.topic_log import TopicLog
+from lakelog.snapshots.retention import DAY_MS, read_required_retention_ms
+
+# Delta expires versions by whole days, and a version may be older than the merge that follows an append.
+MARGIN_MS = 2 * DAY_MS
+# Fewer entries are not worth a commit.
+MIN_ENTRIES = 100
+# A row of the ledger, and its parsed content.
+StoredEntry = tuple[Mapping[str, Any], Mapping[str, Any]]
+
+
+def trim_ledger(log: TopicLog, *, now: int) -> int:
+    """Delete old, superseded entries in one commit, and return their number. After a conflict, return 0."""
+    # An entry also turns away a writer that has stalled since it read the position, as a token does.
+    kept_ms = max(silver.compute_retention(log.config), log.config.number("producer.id.expiration.ms"))
+    if len(_read_entries(log, before_ms=now - kept_ms - MARGIN_MS)) < MIN_ENTRIES:
+        return 0
+    end = read_log_end(log, pin=True)
+    snapshots = snapshot_registry.read_entries(log.spark, log.root, log.uuid)
+    kept_ms = max(kept_ms, read_required_retention_ms(log, now=now, entries=snapshots))
+    restore_points = [read_progress(log).next, *(snapshot.id.ends for snapshot in snapshots)]
+    rows = select_unneeded(_read_entries(log, before_ms=now - kept_ms - MARGIN_MS), restore_points)
+    if len(rows) < MIN_ENTRIES:
+        return 0
+    removed = [(TOKEN_PARTITION, row["segment"], row["offset"], row["offset"], row["batch"], True) for row in rows]
+    nothing = build_control_frame(log.spark, log.types, [], now)
+    metadata = build_metadata("maintain", checked=end.version, ends=end.ends())
+    return len(rows) if truncation.replace_rows(log, end, removed, nothing, user_metadata=metadata) else 0
+
+
+def _read_entries(log: TopicLog, *, before_ms: int) -> Sequence[StoredEntry]:
+    """Read the entries that hold a position and were written before a time."""
+    condition = f"segment >= {TOKEN_SEGMENTS} AND unix_millis(appended_at) < {max(before_ms, 0)}"
+    rows = read_token_rows(log, condition)
+    return [(row, content) for row, content in rows if content["type"] == ledger.ROW_TYPE and content["more"]]
+
+
+def select_unneeded(
+    entries: Sequence[StoredEntry], restore_points: Sequence[Mapping[int, int]]
+) -> list[Mapping[str, Any]]:
+    """Return the rows that are superseded by entries which no restore can separate from them.
+
+    Args:
+        entries: Entries of any sources.
+        restore_points: The end offsets of the states that can be restored.
+    """
+    points = [dict(ends) for ends in {tuple(sorted(point.items())) for point in restore_points}]
+    groups = defaultdict(list)
+    for row, content in sorted(entries, key=lambda entry: entry[0]["ms"]):
+        # A revert looks for comparisons. An entry that a restore has reinstated may belong to several epochs.
+        if "compared" not in content and "lives" not in content:
+            within = sum(1 << number for number, ends in enumerate(points) if _is_within(content["offsets"], ends))
+            groups[content["source"], row["epoch"], within].append((row, content["more"]))
+    return [
+        group[index][0] for group in groups.values() for index in sorted(find_superseded([more for _, more in group]))
+    ]
+
+
+def _is_within(offsets: Mapping[str, Sequence[int]], ends: Mapping[int, int]) -> bool:
+    return all(end <= ends.get(int(index), 0) for index, (_, end) in offsets.items())
