@@ -90,7 +90,7 @@ def find_position(topic: Topic, source: KafkaSettings) -> KafkaPosition:
     connection = Connection(source.bootstrap_servers, source.topic, resolved.options, resolved.secrets)
     decoding = Decoding.of(source.decode, f"{where}: decode")
     fetched_ms = kafka_compaction.read_clock()
-    ends = kafka.fetch_end_offsets(topic.spark, connection)
+    ends = source.fetch_end_offsets() or kafka.fetch_end_offsets(topic.spark, connection)
     epoch = read_log_end(topic.log).epoch
     entries = {} if source.mirror else ledger.read_entries(topic.log, source.identity)
     at = _prepare_mirror(topic, source, connection, ends) if source.mirror else offsets.find_consumed_offsets(entries)
@@ -241,9 +241,16 @@ def _require_same_topic(topic: Topic, source: KafkaSettings, position: KafkaPosi
         with tables.translate_errors(topic.log.table):
             expected = kafka.collect_last_messages(bronze.read_records(topic.log).filter(recent))
     spans = {index: (offset, offset + 1) for index, (offset, _) in expected.items()}
-    actual = kafka.fetch_last_messages(topic.spark, position.connection, spans)
+    actual = _fetch_last_messages(topic, source, position, spans)
     offsets.require_same_messages(topic.name, source, expected, actual)
     return expected
+
+
+def _fetch_last_messages(
+    topic: Topic, source: KafkaSettings, position: KafkaPosition, spans: Mapping[int, tuple[int, int]]
+) -> offsets.LastMessages:
+    last = source.fetch_last_messages(spans)
+    return kafka.fetch_last_messages(topic.spark, position.connection, spans) if last is None else last
 
 
 def _check_tombstones(
@@ -273,7 +280,7 @@ def _append_step(
         mirrored = MirroredRanges(source.identity, step.spans, known)
     else:
         tails = {index: (max(first, end - LAST_MESSAGE_WINDOW), end) for index, (first, end) in step.read.items()}
-        last = kafka.fetch_last_messages(topic.spark, position.connection, tails)
+        last = _fetch_last_messages(topic, source, position, tails)
         caught_up_ms = position.fetched_ms if step.ends == position.ends else None
         token = SourceToken.of(source.identity, [offsets.build_ledger_entry(known, step, last, caught_up_ms)])
     span = step.read or {index: (end, end) for index, (_, end) in step.spans.items()}

@@ -60,5 +60,13 @@ class KafkaSettings(Source):
         """The source's identifier in the ledger and in a mirror's log state."""
         return f"kafka {self.name or self.topic}"
 
+    def fetch_end_offsets(self) -> dict[int, int] | None:
+        """Return each partition's end offset, or None if only Spark can tell. See `WatchedKafkaSource`."""
+        return None
+
+    def fetch_last_messages(self, spans: Mapping[int, tuple[int, int]]) -> Mapping[int, tuple[int, int]] | None:
+        """Do what `kafka_reader.fetch_last_messages` does, or return None if only Spark can tell."""
+        return None
+
     def __str__(self) -> str:
         return f"kafka://{self.bootstrap_servers}/{self.topic}"

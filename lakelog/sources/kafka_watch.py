@@ -1,7 +1,8 @@
-"""Ask a Kafka broker for its end offsets without Spark, which takes a streaming query for that.
+"""Ask a Kafka broker for its end offsets and last messages without Spark, which takes a query for each.
 
-Continuous runs use this to skip idle cycles, and ``status`` to show the backlog. It needs confluent-kafka, and options
-that mean the same to that client as to Kafka's Java client. Messages are always read by Spark.
+Continuous runs use this to skip idle cycles and to shorten the others, and ``status`` to show the backlog. It needs
+confluent-kafka, and options that mean the same to that client as to Kafka's Java client. The messages that are loaded
+are always read by Spark.
 """
 
 from __future__ import annotations
@@ -34,6 +35,19 @@ PAUSE_SECONDS = 600.0
 # The options that both clients share, and the prefixes of those that decide how to connect.
 SHARED_OPTIONS = ("security.protocol", "sasl.mechanism", "client.id", "isolation.level")
 CONNECTION_PREFIXES = ("security.", "sasl.", "ssl.")
+# The consumer joins no group and commits nothing, but the client requires a group id.
+CONSUMER_SETTINGS = {
+    "group.id": "lakelog",
+    "enable.auto.commit": False,
+    "enable.partition.eof": True,
+    "auto.offset.reset": "earliest",
+    "fetch.wait.max.ms": 10,
+    "queued.max.messages.kbytes": 1024,
+    "fetch.queue.backoff.ms": 10,
+    "log_level": 0,
+}
+# An offset range [first, end) by partition.
+Spans = Mapping[int, tuple[int, int]]
 PASSWORD_LOGIN = re.compile(
     r'\S+\.(?:Plain|Scram)LoginModule\s+required\s+username="([^"\\]*)"\s+password="([^"\\]*)"\s*;\s*'
 )
@@ -65,6 +79,7 @@ class _Client:
         self._reads_committed = settings.get("isolation.level", "read_committed") == "read_committed"
         self._admin: Any = None
         self._has_answered = False
+        self._may_consume = True
         self._paused_until = 0.0
         self.is_down = False
 
@@ -105,6 +120,44 @@ class _Client:
         )
         return {partition.partition: answer.result().offset for partition, answer in answers.items()}
 
+    def fetch_last_messages(self, topic: str, spans: Spans) -> offsets.LastMessages | None:
+        """Return the last message of each range that still has one, or None after any error."""
+        from confluent_kafka import Consumer, KafkaException, TopicPartition
+
+        if not self._has_answered or self.is_down or not self._may_consume:
+            return None
+        isolation = "read_committed" if self._reads_committed else "read_uncommitted"
+        consumer = Consumer({**self._settings, **CONSUMER_SETTINGS, "isolation.level": isolation})
+        try:
+            consumer.assign([TopicPartition(topic, index, first) for index, (first, _) in spans.items()])
+            return _poll_last_messages(consumer, spans)
+        except (KafkaException, TimeoutError):
+            # It may lack a permission or a compression codec, and would then only delay each cycle.
+            self._may_consume = False
+            return None
+        finally:
+            consumer.close()
+
+
+def _poll_last_messages(consumer: Any, spans: Spans) -> offsets.LastMessages:
+    from confluent_kafka import KafkaError, KafkaException
+
+    unfinished = {index: end for index, (_, end) in spans.items()}
+    last = {}
+    while unfinished:
+        message = consumer.poll(TIMEOUT_SECONDS)
+        if message is None:
+            raise TimeoutError
+        index, error = message.partition(), message.error()
+        if error is not None and error.code() != KafkaError._PARTITION_EOF:
+            raise KafkaException(error)
+        end = unfinished.get(index, 0)
+        if error is None and message.offset() < end:
+            last[index] = message.offset(), message.timestamp()[1]
+        if error is not None or message.offset() >= end - 1:
+            unfinished.pop(index, None)
+    return last
+
 
 @functools.lru_cache(maxsize=32)
 def _connect(settings: tuple[tuple[str, str], ...]) -> _Client:
@@ -131,6 +184,11 @@ class WatchedKafkaSource(KafkaSource):
         client = self._find_client()
         return None if client is None else client.fetch_end_offsets(self.topic)
 
+    def fetch_last_messages(self, spans: Spans) -> offsets.LastMessages | None:
+        """Do what `kafka_reader.fetch_last_messages` does, or return None if only Spark can tell."""
+        client = self._find_client()
+        return None if client is None or not spans else client.fetch_last_messages(self.topic, spans)
+
     def is_down(self) -> bool:
         """Return whether the broker answered earlier, but not the last time that it was asked."""
         client = self._find_client()
@@ -141,14 +199,23 @@ class WatchedKafkaSource(KafkaSource):
         ends = self.fetch_end_offsets()
         return None if ends is None else json.dumps(sorted(ends.items()))
 
+    def check(self, topic: Topic) -> None:
+        """Check the broker and the read position."""
+        self._require_broker()
+        super().check(topic)
+
     def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
-        """Append the new messages. Fail at once if the broker is down, because Spark would keep trying for minutes."""
+        """Append the new messages."""
+        self._require_broker()
+        return super().append(topic, on_progress)
+
+    def _require_broker(self) -> None:
+        """Fail at once if the broker is down, because Spark would keep trying for minutes while other topics wait."""
         if self.is_down():
             raise Conflict(
                 f"{self}: the broker is unreachable. Nothing was written. Check bootstrap_servers, or retry later.",
                 name="NETWORK_EXCEPTION",
             )
-        return super().append(topic, on_progress)
 
 
 def read_position(topic: Topic, source: KafkaSource) -> dict[int, int]:

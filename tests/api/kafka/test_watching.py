@@ -1,0 +1,43 @@
+"""What a continuous run asks the broker itself equals what Spark would answer."""
+
+import pytest
+
+from lakelog import Conflict
+from lakelog.sources import kafka_reader
+from lakelog.sources.append import append_from
+from lakelog.sources.configured import DirectorySource
+from lakelog.sources.kafka_watch import WatchedKafkaSource
+from tests.api.kafka.broker import running
+from tests.api.kafka.topics import Message, create, produce, truncate
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory):
+    with running(tmp_path_factory.mktemp("kafka") / "broker") as server:
+        yield server
+
+
+def test_last_messages_equal_those_that_spark_reads(spark, broker):
+    create(broker, "last", 5)
+    committed = [Message(number % 5, b"k", None, 1_700_000_000_000 + number) for number in range(20)]
+    produce(broker, "last", committed, [Message(0, b"aborted", b"x")], abort=[1])
+    truncate(broker, "last", {2: 2, 3: 3})
+    source = WatchedKafkaSource("last", broker.address)
+    ends = source.fetch_end_offsets()
+    # An aborted transaction, an early message, a range partly deleted, one wholly deleted, and only a marker.
+    spans = {0: (0, ends[0]), 1: (1, 2), 2: (0, ends[2]), 3: (0, 2), 4: (4, ends[4])}
+    last = source.fetch_last_messages(spans)
+    assert {index: offset for index, (offset, _) in last.items()} == {0: 3, 1: 1, 2: 3}
+    assert last == kafka_reader.fetch_last_messages(spark, kafka_reader.Connection(broker.address, "last"), spans)
+
+
+def test_outage_fails_a_second_source_without_asking_spark(stored, broker, tmp_path):
+    create(broker, "down")
+    source = WatchedKafkaSource("down", broker.address)
+    assert source.fetch_end_offsets() == {0: 0}
+    broker.kill()
+    assert source.fetch_end_offsets() is None
+    with pytest.raises(Conflict, match="the broker is unreachable"):
+        append_from(stored.topic("orders"), [DirectorySource(str(tmp_path)), source])
