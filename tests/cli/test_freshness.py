@@ -6,11 +6,12 @@ from dataclasses import replace
 import pytest
 
 from lakelog import Lake
-from lakelog.cli.console.status import describe_state, format_unpublished
+from lakelog.cli.console.status import describe_state, format_backlog, format_unpublished
 from lakelog.job.freshness import Freshness, read_freshness
 from lakelog.job.report_files import format_metrics
 from lakelog.model.config import TopicConfig
 from lakelog.model.results import PublishedStatus, TopicStatus
+from lakelog.sources.configured import DirectorySource
 from lakelog.sources.kafka_watch import translate_options
 from tests.job.idle_lakes import unpack
 from tests.job.lazy_runs import deliver
@@ -81,6 +82,16 @@ def test_limit_makes_a_topic_stale(folder, monkeypatch, topic, later_ms, is_stal
 )
 def test_states(freshness, state):
     assert describe_state(STATUS, freshness) == state
+
+
+def test_old_backlog_of_a_source_that_was_not_asked_is_marked(folder):
+    now = Lake(folder / "lake").clock()
+    lake = Lake(folder / "lake", clock=lambda: now + 3_600_000)
+    cells = [
+        format_backlog(read_freshness(lake, [lake.topic("prices")], {"prices": sources})["prices"])
+        for sources in ([], [DirectorySource(str(folder / "in"))])
+    ]
+    assert cells == ["0 at last run", "0"]
 
 
 @pytest.mark.parametrize(("records", "text"), [(1200, "1,200 for 90 s"), (0, "changes for 90 s")])

@@ -36,6 +36,8 @@ RUN_COLUMNS = ("last success", "backlog", "unpublished")
 # The order in which columns are left out if the table is wider than the terminal.
 DETAIL_COLUMNS = ("records", "tombstones", "version", "waiting", "live")
 OPTIONAL_COLUMNS = (*DETAIL_COLUMNS, "unpublished")
+# An idle continuous run records its backlog every two minutes.
+CURRENT_BACKLOG_MS = 3 * 60_000
 
 
 @dataclass(frozen=True)
@@ -223,6 +225,18 @@ def describe_state(topic: TopicStatus, freshness: Freshness | None) -> str:
     return "ok"
 
 
+def format_backlog(freshness: Freshness | None) -> str:
+    """Format the backlog for a table cell, and say if a source could not be asked and its figure is old."""
+    from lakelog.job.backlog import describe_backlog
+
+    if freshness is None:
+        return "-"
+    succeeded_at = None if freshness.last_success_at is None else freshness.last_success_at.isoformat()
+    is_recorded = any(entry["measured_at"] == succeeded_at for entry in freshness.backlog)
+    is_old = is_recorded and (freshness.last_success_age_ms or 0) > CURRENT_BACKLOG_MS
+    return describe_backlog(freshness.backlog) + (" at last run" if is_old else "")
+
+
 def format_last_success(freshness: Freshness | None) -> str:
     """Format the age of the last successful run for a table cell."""
     if freshness is None or freshness.last_outcome is None:
@@ -243,14 +257,12 @@ def format_unpublished(published: PublishedStatus | None) -> str:
 
 
 def _build_status_row(topic: TopicStatus | TopicFailure, freshness: Freshness | None) -> dict[str, Any]:
-    from lakelog.job.backlog import describe_backlog
-
     if isinstance(topic, TopicFailure):
         return {**dict.fromkeys(COLUMNS, "-"), "topic": topic.topic, "state": topic.error.name}
     return {
         "topic": topic.topic,
         "last success": format_last_success(freshness),
-        "backlog": describe_backlog(freshness.backlog if freshness else ()),
+        "backlog": format_backlog(freshness),
         "unmerged": topic.unmerged_records,
         "waiting": output.format_duration(topic.unmerged_age_ms),
         "unpublished": format_unpublished(topic.published),

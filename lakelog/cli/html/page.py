@@ -15,7 +15,6 @@ from lakelog.cli.html import charts, growth
 from lakelog.cli.html.overview import Overview, TopicView
 from lakelog.errors import InvalidRequest
 from lakelog.job import report_files
-from lakelog.job.backlog import describe_backlog
 from lakelog.model.text import format_count, format_size
 
 # The limits for the rows of a table and for the bars of the runs chart.
@@ -80,7 +79,7 @@ def _create_environment() -> jinja2.Environment:
         published_summary=status.describe_published,
         last_success=status.format_last_success,
         unpublished=status.format_unpublished,
-        backlog=describe_backlog,
+        backlog=status.format_backlog,
     )
     return environment
 
