@@ -6,6 +6,7 @@ Each cycle reads lakelog.toml and makes the same run as ``run --all``. Only the 
 from __future__ import annotations
 
 import contextlib
+import os
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -28,11 +29,14 @@ from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, INTERRUPTED, Run
 from lakelog.model.waiting import wait_in_steps
 from lakelog.storage.crashes import hide_py4j_logs
+from lakelog.storage.session import has_launcher
 
 # The pause after a failure doubles up to this many seconds.
 MAX_BACKOFF_SECONDS = 120.0
 # A table that has not changed is audited again after this many seconds, because expectations can depend on the time.
 AUDIT_INTERVAL_SECONDS = 3600.0
+# Delta lists a local log for each commit. With this many files, about a week of cycles, that takes seconds per cycle.
+MAX_LOG_FILES, LOG_CHECK_SECONDS = 250_000, 86_400.0
 
 
 @dataclass
@@ -44,6 +48,7 @@ class _TopicState:
     retry_at: float = 0.0
     audited: int | None = None
     audited_at: float = 0.0
+    check_log_at: float = 0.0
 
 
 class ContinuousRun:
@@ -67,6 +72,7 @@ class ContinuousRun:
         self._leases = HeldLeases(round(self._interval * 1000))
         self._alerts = Alerts(caller.warn)
         self._settings: Settings | None = None
+        self._connectors: set[str] = set()
         self._engines: Engines | None = None
         self._topics: dict[str, _TopicState] = {}
         self._warnings: set[str] = set()
@@ -140,10 +146,13 @@ class ContinuousRun:
             self._warn_once(f"{error} The run continues with the previous settings.")
             return current
         if current is None:
+            self._connectors = _list_connectors(loaded)
             return loaded
         settings = replace(loaded, root=current.root, master=current.master, memory=current.memory, spark=current.spark)
         if settings != loaded:
             self._warn_once(f"{loaded.file}: changes to root and [session] take effect when the run is restarted.")
+        if self._lake is None and not has_launcher() and _list_connectors(settings) - self._connectors:
+            self._warn_once(f"{loaded.file}: a new source needs a Spark connector. Restart the run to load it.")
         if settings != current:
             self._caller.inform(f"{loaded.file} has changed, and applies from now on.")
             for state in self._topics.values():
@@ -162,6 +171,10 @@ class ContinuousRun:
         self._leases.release(engines, signals, keep=names)
         self._topics = {name: self._topics.get(name) or self._add_topic(engines, name) for name in names}
         now = time.monotonic()
+        for name, state in self._topics.items():
+            if state.check_log_at <= now:
+                state.check_log_at = now + LOG_CHECK_SECONDS
+                self._check_log_size(name)
         requests = [self._adapt(item) for item in prepared.requests if self._topics[item.name].retry_at <= now]
         summary = run_all(engines, requests, signals, parallel=self._options.parallel, bookkeeper=self._leases)
         if signals.received is None and signals.late is None:
@@ -177,6 +190,16 @@ class ContinuousRun:
                 hint = configure_hint(name, "maintenance.interval.ms", "86400000")
                 self._caller.warn(f"{name}: maintenance is off, so small files will slow down each cycle. Run {hint}.")
         return _TopicState()
+
+    def _check_log_size(self, name: str) -> None:
+        folder = None if self._settings is None else self._settings.get_local_directory()
+        with contextlib.suppress(OSError):
+            if folder is not None and (count := len(os.listdir(folder / name / "bronze/_delta_log"))) > MAX_LOG_FILES:
+                self._caller.warn(
+                    f"{name}: the Delta log of {folder / name / 'bronze'} has {count:,} files, which slows down each"
+                    " cycle. Lower delta.logRetentionDuration on that table and on the published table, and run"
+                    f" {configure_hint(name, 'snapshot.retention.ms', '172800000')}."
+                )
 
     def _adapt(self, request: RunRequest) -> RunRequest:
         state = self._topics[request.name]
@@ -288,3 +311,9 @@ class ContinuousRun:
         if crash is None:
             return replace(self._summary, exit_code=0, error=None)
         return replace(self._summary, exit_code=crash.exit_code, error=self._caller.convert_error(crash).to_dict())
+
+
+def _list_connectors(settings: Settings) -> set[str]:
+    """Name the connectors that a local session loads when it starts."""
+    needs = settings.with_sources(settings.list_all_sources()).with_locations([settings.root or ""])
+    return {name for name, is_needed in (("kafka", needs.kafka), ("s3", needs.s3)) if is_needed}

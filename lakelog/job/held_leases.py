@@ -15,7 +15,7 @@ from lakelog.errors import LakelogError
 from lakelog.job.engines import Engines
 from lakelog.job.freshness import read_last_runs
 from lakelog.job.interrupt import Signals
-from lakelog.job.lease import Lease, get_session
+from lakelog.job.lease import Lease, Reports, get_session
 from lakelog.job.run import RunRequest
 from lakelog.job.run_all import Bookkeeper
 from lakelog.job.runs import get_runs_table
@@ -37,11 +37,16 @@ class HeldLeases(Bookkeeper):
         # An id is used until it has been recorded. After a failed write, its lease is therefore still ours.
         self._run_ids: dict[str, str] = {}
         self._reports: dict[str, Run] = {}
+        self._recorded: dict[str, Run] = {}
 
     def adapt(self, request: RunRequest) -> RunRequest:
         """Return a request for the topic's next run."""
         run_id = self._run_ids.setdefault(request.name, uuid.uuid4().hex)
         return replace(request, run=run_id, lease_ms=LEASE_MS)
+
+    def recall_reports(self) -> Reports:
+        """Return the last report that this process has recorded for each topic."""
+        return {report.run: report.to_dict() for report in self._recorded.values()}
 
     def acquire(self, engines: Engines, requests: Sequence[RunRequest]) -> dict[str, Lease]:
         """Acquire the leases that are not held yet, and return those of all requests that have one."""
@@ -76,6 +81,7 @@ class HeldLeases(Bookkeeper):
             self._leases.pop(result.topic, None)
             if result.recorded is True:
                 self._run_ids.pop(result.topic, None)
+                self._recorded[result.topic] = result
         return recorded
 
     def hold(self, engines: Engines, requests: Sequence[RunRequest]) -> None:

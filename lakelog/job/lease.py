@@ -19,6 +19,7 @@ import logging
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.lake import Lake
@@ -48,6 +49,9 @@ POLL_SECONDS = 5.0
 RECENT_MS = 2 * 86_400_000
 RUN_IN_PROGRESS, LEASE_LOST = "RUN_IN_PROGRESS", "LEASE_LOST"
 LOGGER = logging.getLogger("lakelog")
+# The reports of runs that have ended, by run id.
+Reports = Mapping[str, Mapping[str, Any]]
+NO_REPORTS: Reports = MappingProxyType({})
 
 
 @dataclass(frozen=True)
@@ -129,13 +133,16 @@ def acquire(
     return last
 
 
-def acquire_free(lake: Lake, run_ids: Mapping[str, str], *, lease_ms: int = LEASE_MS) -> dict[str, Lease]:
+def acquire_free(
+    lake: Lake, run_ids: Mapping[str, str], *, lease_ms: int = LEASE_MS, known: Reports = NO_REPORTS
+) -> dict[str, Lease]:
     """Acquire the leases of those topics that no other run holds. Return each topic's lease, whoever holds it.
 
     Args:
         lake: The lake. Without a session, it must come from `engines.open_native`.
         run_ids: The id of the acquiring run, by topic.
         lease_ms: The duration of the leases.
+        known: Reports that this process has recorded. They save reading thousands of others in a continuous run.
 
     Raises:
         Conflict: Every attempt hit a commit conflict on the runs table.
@@ -150,7 +157,7 @@ def acquire_free(lake: Lake, run_ids: Mapping[str, str], *, lease_ms: int = LEAS
     while attempts.start_next():
         with table_lock(None, ref) if spark is None else contextlib.nullcontext():
             table = open_table(spark, ref)
-            latest = read_latest(table, run_ids, recent_ms=lake.clock() - RECENT_MS)
+            latest = read_latest(table, run_ids, recent_ms=None if known else lake.clock() - RECENT_MS, known=known)
             now, holder = lake.clock(), LeaseHolder.here()
             leases = {topic: last for topic, last in latest.items() if last.is_live(now)}
             # An earlier attempt may have inserted some of its leases.
@@ -247,10 +254,13 @@ def _parse_lease(row: Mapping[str, Any]) -> Lease:
     return Lease(row["topic"], row["lease"], row["run_id"], holder, row["since_ms"], row["until_ms"])
 
 
-def read_latest(table: TableReader, topics: Collection[str], *, recent_ms: int | None = None) -> dict[str, Lease]:
+def read_latest(
+    table: TableReader, topics: Collection[str], *, recent_ms: int | None = None, known: Reports = NO_REPORTS
+) -> dict[str, Lease]:
     """Return the topics' leases with the highest numbers, with the reports of their runs.
 
-    That takes two queries, or one if each lease's run was its topic's last and ended after the time ``recent_ms``.
+    That takes two queries, or one if each lease's run is ``known``, or was its topic's last and ended after the time
+    ``recent_ms``.
     """
     condition, strings = f"verb = '{ROW_TYPE}'", {}
     if recent_ms is not None:
@@ -258,7 +268,7 @@ def read_latest(table: TableReader, topics: Collection[str], *, recent_ms: int |
         strings["since"] = as_datetime(recent_ms).isoformat(timespec="seconds")
     rows = [row for row in _read_newest_rows(table, condition, **strings) if row["topic"] in topics]
     leases = {row["topic"]: _parse_lease(row) for row in rows if row["verb"] == ROW_TYPE}
-    reports = {row["run_id"]: json.loads(row["report"]) for row in rows if row["verb"] == runs.ROW_TYPE}
+    reports = {**known, **{row["run_id"]: json.loads(row["report"]) for row in rows if row["verb"] == runs.ROW_TYPE}}
     if others := [lease for lease in leases.values() if lease.run not in reports]:
         reports |= _read_reports(table, others)
     return {

@@ -42,13 +42,18 @@ class RunSummary(Result):
 class Bookkeeper:
     """Acquires the leases of runs, and records their reports."""
 
+    def recall_reports(self) -> lease.Reports:
+        """Return the reports that need not be read back from the runs table."""
+        return lease.NO_REPORTS
+
     def acquire(self, engines: Engines, requests: Sequence[RunRequest]) -> dict[str, lease.Lease]:
         """Acquire the leases of the topics that exist and are free. The runs of the others report why they are not."""
         lake = engines.cheapest
         with contextlib.suppress(LakelogError):
             existing = lake.topics()
             run_ids = {request.name: request.run for request in requests if request.name in existing}
-            leases = lease.acquire_free(lake, run_ids, lease_ms=requests[0].lease_ms) if run_ids else {}
+            known = self.recall_reports()
+            leases = lease.acquire_free(lake, run_ids, lease_ms=requests[0].lease_ms, known=known) if run_ids else {}
             return {name: held for name, held in leases.items() if held.run == run_ids[name]}
         return {}
 

@@ -25,7 +25,7 @@ from lakelog.storage.deltars import table as native_table
 from lakelog.storage.deltars import writing
 from lakelog.storage.deltars.stores import explain_unwritable
 from lakelog.storage.lock import table_lock
-from lakelog.storage.statement import disable_codegen, lock_for_commit
+from lakelog.storage.statement import disable_codegen, lock_for_commit, override_conf
 
 if TYPE_CHECKING:
     import pyarrow
@@ -34,10 +34,11 @@ if TYPE_CHECKING:
 ROW_TYPE = "run"
 # The timeout for a delta-rs write after a signal or a failed start, in seconds.
 WRITE_TIMEOUT_SECONDS = 20.0
-# The table is compacted after about this many writes. Without Spark, files above the size are left until they expire.
+# The table is compacted after about this many writes. Files above the size are left until they expire.
 COMPACTION_INTERVAL, SMALL_FILE_BYTES = 24, 256 << 10
+SPARK_SMALL_FILE_BYTES, DAY_MS = 8 << 20, 86_400_000
 # A lease that ended this long ago is no longer needed, unless it is its topic's newest.
-LEASE_RETENTION_MS = 86_400_000
+LEASE_RETENTION_MS = DAY_MS
 LOGGER = logging.getLogger("lakelog")
 
 
@@ -48,6 +49,10 @@ class Expiry:
     runs_ms: int
     leases_ms: int
     kept: Collection[str]
+
+    def get_time(self, last_verb: str | None) -> int:
+        """Return the time that applies to a file. ``lease`` sorts before ``run``, so the last verb shows any run."""
+        return self.runs_ms if last_verb in (None, ROW_TYPE) else self.leases_ms
 
 
 def get_runs_table(root: str) -> TableRef:
@@ -138,18 +143,26 @@ def compact_if_due(spark: SparkSession | None, table: TableRef, find_expiry: Cal
     try:
         if spark is None:
             _compact_with_delta_rs(table, find_expiry)
-        elif tables.count_files(spark, table) > COMPACTION_INTERVAL:
+        elif _has_many_small_files(spark, table):
             _compact_with_spark(spark, table, find_expiry())
     except Exception as error:
         LOGGER.warning("%s was not compacted, and the next run tries again: %s", table, error)
 
 
+def _has_many_small_files(spark: SparkSession, table: TableRef) -> bool:
+    surplus = tables.count_files(spark, table) - COMPACTION_INTERVAL
+    return surplus > 0 and surplus > tables.read_size(spark, table) // SPARK_SMALL_FILE_BYTES
+
+
 def _compact_with_spark(spark: SparkSession, table: TableRef, expiry: Expiry) -> None:
+    # Rows expire by whole days, so that a continuous run rewrites the large files only once a day.
+    runs_ms, leases_ms = (ms - ms % DAY_MS for ms in (expiry.runs_ms, expiry.leases_ms))
     condition = (
-        f"unix_millis(ended_at) < if(verb = '{ROW_TYPE}', {expiry.runs_ms}, {expiry.leases_ms})"
+        f"unix_millis(ended_at) < if(verb = '{ROW_TYPE}', {runs_ms}, {leases_ms})"
         f" AND run_id NOT IN ({', '.join(map(quote_literal, ['', *expiry.kept]))})"
     )
-    history.optimize(spark, table)
+    with override_conf(spark, {"spark.databricks.delta.optimize.minFileSize": str(SPARK_SMALL_FILE_BYTES)}):
+        history.optimize(spark, table)
     with lock_for_commit(spark, table), tables.translate_errors(table), disable_codegen(spark):
         spark.sql(f"DELETE FROM {table.sql()} WHERE {condition}").collect()  # noqa: S608
 
@@ -161,14 +174,16 @@ def _compact_with_delta_rs(ref: TableRef, find_expiry: Callable[[], Expiry]) -> 
 
     with table_lock(None, ref):
         table = native_table.Table(ref)
-        files = table.list_file_fields("path", "size_bytes", "max.ended_at")
-        if sum(size < SMALL_FILE_BYTES for _, size, _ in files) <= COMPACTION_INTERVAL or not writing.is_plain(table):
+        files = table.list_file_fields("path", "size_bytes", "max.ended_at", "max.verb")
+        if sum(size < SMALL_FILE_BYTES for _, size, _, _ in files) <= COMPACTION_INTERVAL or not writing.is_plain(
+            table
+        ):
             return
         expiry, schema = find_expiry(), to_arrow().schema
         paths = [
             path
-            for path, size, newest in files
-            if size < SMALL_FILE_BYTES or newest is None or newest < as_datetime(expiry.runs_ms)
+            for path, size, newest, last_verb in files
+            if size < SMALL_FILE_BYTES or newest is None or newest < as_datetime(expiry.get_time(last_verb))
         ]
         parts = []
         for path in paths:

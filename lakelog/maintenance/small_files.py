@@ -1,7 +1,7 @@
 """Combine the tiny files that frequent runs leave, between two maintenance runs.
 
-Each append adds a file to the log, and each merge can add one to the latest and the published table. Only files below a
-size limit are rewritten, so the cost does not grow with the table.
+Each append adds a file to the log and perhaps the quarantine, and each merge can add one to the latest and the
+published table. Only files below a size limit are rewritten, so the cost does not grow with the table.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from lakelog.metadata.tail import LogEnd
 from lakelog.model.names import TableRef
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing.ownership import find_owned
+from lakelog.quality import quarantine
 from lakelog.storage import history
 from lakelog.storage.catalog import skip_if_restricted
 from lakelog.storage.reader import open_table
@@ -36,6 +37,8 @@ def combine_small_files(log: TopicLog, end: LogEnd) -> dict[str, tuple[int, int]
     combined["silver"] = _combine(log, log.silver)
     if (published := find_owned(log)) is not None:
         combined["published"] = _combine(log, published)
+    if quarantine.exists(log):
+        combined["quarantine"] = _combine(log, log.quarantine)
     return {name: files for name, files in combined.items() if files[0]}
 
 

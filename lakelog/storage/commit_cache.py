@@ -70,10 +70,14 @@ class _Trust(NamedTuple):
 
 @dataclass
 class _Run:
-    """The tables that a run watches, in order, and the commits that it takes to be their newest."""
+    """The tables that a run watches, in order, and the commits that it takes to be their newest.
+
+    ``local`` has those of its tables that are checked on every read instead.
+    """
 
     watched: list[TableRef] = field(default_factory=list)
     trusted: dict[TableRef, _Trust] = field(default_factory=dict)
+    local: set[TableRef] = field(default_factory=set)
 
 
 _commits: dict[TableRef, CachedCommit] = {}
@@ -94,7 +98,8 @@ def watch(spark: SparkSession | None, *tables: TableRef) -> None:
     """Let the current run look for each table's newest commit only once. Local tables are always checked."""
     run = _current_run.get()
     if run is not None:
-        run.watched += [table for table in tables if table not in run.watched and not _is_local(spark, table)]
+        run.local |= {table for table in tables if _is_local(spark, table)}
+        run.watched += [table for table in tables if table not in run.watched and table not in run.local]
 
 
 @contextlib.contextmanager
@@ -149,10 +154,19 @@ def recall(
     return read() if newest is None else newest.recall(key, read, lasting=lasting)
 
 
+def find_in_run(table: TableRef, version: int) -> CachedCommit | None:
+    """Return the commit ``version`` of a table that the current run watches, if that is the newest."""
+    run = _current_run.get()
+    if run is None or table not in run.local:
+        return get_trusted(table, version)
+    newest = find_newest(None, table)
+    return newest if newest is not None and newest.version == version else None
+
+
 def recall_in_run(table: TableRef, version: int, key: Hashable, read: Callable[[], T], *, lasting: bool = False) -> T:
-    """Return a value that ``read`` reads at ``version``. It is cached only for a commit that a run trusts."""
-    trusted = get_trusted(table, version)
-    return read() if trusted is None else trusted.recall(key, read, lasting=lasting)
+    """Return a value that ``read`` reads at ``version``. It is cached only for a commit that `find_in_run` finds."""
+    newest = find_in_run(table, version)
+    return read() if newest is None else newest.recall(key, read, lasting=lasting)
 
 
 def recall_history(table: TableRef, limit: int, read: Callable[[], list[Any]]) -> list[Any]:

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from pyspark.sql import Row, SparkSession
 
 COMMIT_FILE_NAME = re.compile(r"\d{20}\.json")
+# From this version on, a process avoids listing a local log twice. A continuous run adds 35,000 files to it in a day.
+LONG_LOG_VERSIONS = 200
 # The DESCRIBE HISTORY columns that are copied unchanged from ``commitInfo``.
 HISTORY_COLUMNS = (
     "userId",
@@ -52,23 +54,41 @@ class CommitFile:
     modified_ns: int
 
 
+# By directory, the newest commit that was found in a long log.
+_last_found: dict[str, CommitFile] = {}
+
+
 def find_latest(spark: SparkSession | None, table: TableRef) -> CommitFile | None:
     """Find the latest commit of a table.
 
     Returns:
         None if the table is remote or has no commit. The caller must then ask Delta.
 
-    Cost: one directory listing. `is_current` is cheaper for checking a known commit.
+    Cost: one directory listing, or a few stat calls for a long local log. `is_current` checks a known commit.
     """
     folder = _get_log_directory(spark, table)
     if folder is None:
         listed = _find_mirror(spark, table)
         return None if listed is None or listed.version is None else _get_listed(listed, listed.version)
+    version = _find_latest_version(folder)
+    latest = None if version is None else get_if_latest(spark, table, version)
+    if latest is not None and latest.version >= LONG_LOG_VERSIONS:
+        _last_found[folder] = latest
+    return latest
+
+
+def _find_latest_version(folder: str) -> int | None:
+    known = _last_found.get(folder)
+    if known is not None and known == _stat_commit(folder, known.version):
+        version = known.version
+        while _stat_commit(folder, version + 1) is not None:
+            version += 1
+        return version
     try:
         name = max(filter(COMMIT_FILE_NAME.fullmatch, os.listdir(folder)), default=None)
     except OSError:
         return None
-    return None if name is None else get_if_latest(spark, table, int(name[:20]))
+    return None if name is None else int(name[:20])
 
 
 def get_if_latest(spark: SparkSession | None, table: TableRef, version: int) -> CommitFile | None:

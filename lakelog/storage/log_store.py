@@ -1,4 +1,4 @@
-"""Build the jar of lakelog's LogStore for S3. Spark includes the Janino compiler, so this needs no JDK."""
+"""Build the jar of lakelog's LogStores. Spark includes the Janino compiler, so this needs no JDK."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from lakelog.errors import NotReady
 from lakelog.storage.prerequisites import find_java, get_cache_dir, get_spark_jar_dir
 
 LOG_STORE = "lakelog.ConditionalLogStore"
+LOCAL_LOG_STORE = "lakelog.LocalLogStore"
 CHECKSUM_WRITER = "lakelog.ChecksumWriter"
 COMPILER = "org.codehaus.commons.compiler.samples.CompilerDemo"
 
@@ -22,7 +23,7 @@ COMPILER = "org.codehaus.commons.compiler.samples.CompilerDemo"
 def list_classes() -> list[str]:
     """List the classes of the jar. Spark 4.0 has the checksum writer's base class in another package."""
     is_old = any(Path(get_spark_jar_dir() or "").glob("spark-sql_*-4.0.*.jar"))
-    return [LOG_STORE] if is_old else [LOG_STORE, CHECKSUM_WRITER]
+    return [LOG_STORE, LOCAL_LOG_STORE, *([] if is_old else [CHECKSUM_WRITER])]
 
 
 def build_jar(delta_jars: Sequence[Path]) -> Path:

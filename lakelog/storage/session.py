@@ -250,7 +250,9 @@ def local_session(
     s3 = s3 or any("fs.s3a." in name or "hadoop-aws" in str(value) for name, value in config.items())
     jars = [*fetch_delta_jars(say), *(fetch_kafka_jars(say) if kafka else [])]
     s3_jars = _prepare_s3_jars(config, say) if s3 else []
-    first_jars, last_jars = (jars, s3_jars) if can_archive_classes(master, config) else ([*jars, *s3_jars], [])
+    local_jars = [log_store.build_jar(fetch_delta_jars(say))] if log_store.LOCAL_LOG_STORE in config.values() else []
+    store_jars = list(dict.fromkeys([*s3_jars, *local_jars]))
+    first_jars, last_jars = (jars, store_jars) if can_archive_classes(master, config) else ([*jars, *store_jars], [])
 
     for name in prerequisites.CONNECT_MODE_VARIABLES:
         os.environ.pop(name, None)

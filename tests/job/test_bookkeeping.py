@@ -47,6 +47,18 @@ def test_run_records_expire(stored, clock, monkeypatch):
     check_expiry(stored, clock, 7)
 
 
+def test_large_files_of_leases_expire_before_the_reports(stored, clock, monkeypatch):
+    record_run(stored, "often", "first")
+    table = DeltaTable(f"{stored.root}/_lakelog/runs")
+    monkeypatch.setattr(runs, "SMALL_FILE_BYTES", 0)
+    monkeypatch.setattr(runs, "COMPACTION_INTERVAL", -1)
+    clock.tick(2 * DAY)
+    record_run(stored, "often", "second")
+    table.update_incremental()
+    rows = {(row["verb"], row["run_id"]) for row in table.to_pyarrow_dataset().to_table().to_pylist()}
+    assert rows == {("run", "first"), ("run", "second"), ("lease", "second")}
+
+
 def test_an_older_lake_keeps_its_run_records(stored, clock, monkeypatch):
     monkeypatch.setattr(runs, "COMPACTION_INTERVAL", 2)
     for number in range(4):

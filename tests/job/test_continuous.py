@@ -18,6 +18,7 @@ from lakelog.job.freshness import read_freshness
 from lakelog.job.holder import LeaseHolder
 from lakelog.job.settings import load
 from lakelog.job.start import Caller, RunOptions
+from lakelog.storage.deltars.table import Table
 from tests.job.idle_lakes import PRICES, WEBHOOK, configure, count_commits, unpack
 from tests.job.webhooks import receive_alerts
 
@@ -175,6 +176,36 @@ def test_session_settings_need_a_restart(loop):
     loop.advance(2)
     (message,) = loop.messages
     assert "take effect when the run is restarted" in message
+
+
+def test_first_kafka_source_needs_a_restart(loop):
+    configure(loop.folder, PRICES + '[topics.missing]\nsources = [{kafka = "t", bootstrap_servers = "127.0.0.1:1"}]\n')
+    loop.advance(2)
+    assert sum("needs a Spark connector. Restart" in text for text in loop.messages) == 1
+
+
+def test_next_lease_is_acquired_without_reading_reports(loop, monkeypatch):
+    """Two days of cycles have tens of thousands."""
+    select = Table.select
+    rows = []
+
+    def collect_rows(table, query, **strings):
+        found = select(table, query, **strings)
+        rows.extend(row for row in found if "report" in row)
+        return found
+
+    monkeypatch.setattr(held_leases, "IDLE_RECORD_MS", 10_001)
+    monkeypatch.setattr(Table, "select", collect_rows)
+    loop.advance(2)
+    assert {row.get("verb") for row in rows} == {"lease"}
+    assert loop.read_report()["runs"][0]["error"] is None
+
+
+def test_long_delta_log_is_reported_once_a_day(loop, monkeypatch):
+    monkeypatch.setattr(continuous, "MAX_LOG_FILES", 1)
+    loop.now += continuous.LOG_CHECK_SECONDS
+    loop.advance(2)
+    assert sum("Lower delta.logRetentionDuration" in text for text in loop.messages) == 1
 
 
 def test_removed_topic_is_released(loop):

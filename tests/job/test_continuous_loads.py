@@ -15,13 +15,17 @@ from deltalake import DeltaTable
 
 from lakelog import Lake
 from lakelog.job import steps
-from lakelog.maintenance import small_files
+from lakelog.job.freshness import read_freshness
+from lakelog.job.runs import get_runs_table
+from lakelog.maintenance import maintain, small_files
 from lakelog.sources import kafka_reader
 from lakelog.sources.kafka_watch import WatchedKafkaSource
+from lakelog.storage import tables
 from tests.api.kafka import topics
 from tests.api.kafka.broker import running
 from tests.api.sources.inputs import write
 from tests.databases.servers import PASSWORD, USER, PostgreSQL
+from tests.job.catalogs import Orders, act_as_another_process, create_schema
 from tests.job.idle_lakes import WEBHOOK, count_commits
 from tests.job.webhooks import receive_alerts
 from tests.races.processes import build_environment, kill
@@ -69,6 +73,7 @@ def read_published(folder, topic):
 def test_cycles_load_audit_and_compact_only_when_needed(spark, tmp_path, monkeypatch):
     monkeypatch.setattr(steps, "COMPACTION_COMMITS", 3)
     monkeypatch.setattr(small_files, "MIN_FILES_TO_COMPACT", 3)
+    monkeypatch.setattr(maintain, "BUSY_RUNS_VERSION", 3)
     suite = {"name": "files.table", "expectations": [{"type": "expect_column_to_exist", "kwargs": {"column": "key"}}]}
     (tmp_path / "suites" / "files").mkdir(parents=True)
     (tmp_path / "suites" / "files" / "table.json").write_text(json.dumps(suite))
@@ -98,8 +103,43 @@ def test_cycles_load_audit_and_compact_only_when_needed(spark, tmp_path, monkeyp
     (report,) = lake.run(config, every="0.001 s", stop=Script(script()))
     assert report.error is None
     assert report.max_staleness_ms == 3_600_000
+    runs_table = DeltaTable(tmp_path / "lake/_lakelog/runs")
+    assert runs_table.metadata().configuration["delta.logRetentionDuration"] == "interval 1 hour"
     assert read_published(tmp_path, "files") == {"k0": "x", "k1": "x", "k3": "x"}
     assert topic.verify().problems == []
+
+
+def test_catalog_lake_follows_the_restore_and_erasure_of_another_process(spark, tmp_path):
+    config = tmp_path / "lakelog.toml"
+    config.write_text('[topics.orders]\nsources = ["./in"]\n')
+
+    def script():
+        assert orders.read_published() == {1: "new", 2: "new"}
+        version = tables.read_latest_version(spark, runs_table)
+        yield
+        assert tables.read_latest_version(spark, runs_table) == version
+        with act_as_another_process():
+            orders.topic.snapshot("first")
+            orders.topic.append([{"key": {"id": 1}, "value": {"status": "wrong"}}])
+        yield
+        assert orders.read_published() == {1: "wrong", 2: "new"}
+        with act_as_another_process():
+            orders.topic.restore("first")
+        yield
+        assert orders.read_published() == {1: "new", 2: "new"}
+        with act_as_another_process():
+            orders.topic.erase({"id": 2})
+        orders.deliver("2.csv", {3: "new"})
+        yield
+
+    with create_schema(spark) as schema:
+        runs_table = get_runs_table(schema)
+        orders = Orders.create(Lake(spark, schema), tmp_path / "in")
+        orders.deliver("1.csv", {1: "new", 2: "new"})
+        (report,) = orders.lake.run(config, every="0.001 s", stop=Script(script()))
+        assert report.error is None
+        assert orders.read_published() == {1: "new", 3: "new"}
+        assert not read_freshness(orders.lake, [orders.topic], {})["orders"].running
 
 
 def test_database_is_followed_through_a_restart(spark, tmp_path, monkeypatch):

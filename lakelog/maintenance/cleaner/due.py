@@ -83,13 +83,13 @@ def _recall_next_expiry(log: TopicLog, silver: TableReader, version: int, now: i
     def read() -> int | None:
         return _find_next_expiry(log, silver.at_version(version))
 
-    trusted = commit_cache.get_trusted(log.silver, version)
-    if trusted is None:
+    newest = commit_cache.find_in_run(log.silver, version)
+    if newest is None:
         return read()
     key = ("expiry", log.config.cleans_by("compact"), log.config.number("tombstone.version.retention.ms"))
-    if (trusted.values.get(key) or now + 1) <= now:
-        del trusted.values[key]
-    return trusted.recall(key, read, lasting=True)
+    if (newest.values.get(key) or now + 1) <= now:
+        del newest.values[key]
+    return newest.recall(key, read, lasting=True)
 
 
 def _find_next_expiry(log: TopicLog, silver: TableReader) -> int | None:

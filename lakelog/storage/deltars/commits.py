@@ -18,6 +18,8 @@ from lakelog.storage.deltars.stores import get_storage_options, get_table_uri
 
 # Number of commit files fetched from an object store in parallel.
 PARALLEL_READS = 16
+# How many commits are looked up by name before the log is listed. Writers make a checkpoint at least every 100.
+MAX_PROBES = 120
 CHECKPOINT_NAME = re.compile(r"\d{20}\.checkpoint\.")
 COMMIT_OR_CHECKPOINT_NAME = re.compile(r"\d{20}\.(json\Z|checkpoint\.)")
 
@@ -97,9 +99,8 @@ def require_contiguous_commits(ref: TableRef, version: int, at: int | None) -> N
         NotFound: A commit is missing and a specific version (``at``) was requested.
     """
     path = to_local_path(ref.path or "")
-    if path is None:
+    if path is None or _has_recent_checkpoint(os.path.join(path, "_delta_log"), version):
         return
-    # A busy table has thousands of these files, and is opened many times in a run.
     names = set(os.listdir(os.path.join(path, "_delta_log")))
     checkpoints = {int(name[:20]) for name in names if ".checkpoint." in name and CHECKPOINT_NAME.match(name)}
     base = max((number for number in checkpoints if number <= version), default=-1)
@@ -112,6 +113,16 @@ def require_contiguous_commits(ref: TableRef, version: int, at: int | None) -> N
             name="SNAPSHOT_NOT_FOUND",
         )
     raise Damaged(f"{ref}: commit {missing} of its Delta log is missing. Restore the file or the table from a backup.")
+
+
+def _has_recent_checkpoint(folder: str, version: int) -> bool:
+    """Return whether a few commits lead from a checkpoint to a version. A busy table's log is too large to list."""
+    for number in range(version, max(version - MAX_PROBES, -1), -1):
+        if os.path.exists(os.path.join(folder, f"{number:020}.checkpoint.parquet")):
+            return True
+        if not os.path.exists(os.path.join(folder, f"{number:020}.json")):
+            return False
+    return version < MAX_PROBES
 
 
 def find_latest_version(folder: str) -> int | None:

@@ -147,10 +147,12 @@ def _open_with_retry(ref: TableRef, at: int | None) -> DeltaTable:
 def _require_version_exists(ref: TableRef, version: int) -> None:
     """Reject a version above the current one, for which delta-rs would probe every version in between.
 
-    Cost: lists ``_delta_log``. In an object store without a mirror, opens the table.
+    Cost: lists ``_delta_log`` if the commit is missing. In an object store without a mirror, opens the table.
     """
     path = to_local_path(ref.path or "")
     folder = None if path is None else os.path.join(path, "_delta_log")
+    if folder is not None and os.path.exists(os.path.join(folder, f"{version:020}.json")):
+        return
     if folder is None:
         copy = mirror.find(None, ref, version)
         newest = int(_open_with_retry(ref, None).version()) if copy is None else copy.version

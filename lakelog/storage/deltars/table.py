@@ -23,6 +23,7 @@ from lakelog.storage.deltars import commits, mirror
 from lakelog.storage.deltars.commits import Commit
 from lakelog.storage.deltars.dialect import translate
 from lakelog.storage.deltars.opening import FILE_NAME, open_mirror, open_table, translate_deltars_errors
+from lakelog.storage.deltars.reuse import open_or_reuse
 from lakelog.storage.deltars.stores import explain_unreadable, get_table_uri
 
 if TYPE_CHECKING:
@@ -58,7 +59,7 @@ class Table:
             self._mirror = mirror.find(None, ref, at)
             copy = None if self._mirror is None else open_mirror(ref, self._mirror, at)
         self._is_copy = copy is not None
-        self._opened = open_table(ref, at) if copy is None else copy
+        self._opened = open_or_reuse(ref, at) if copy is None else copy
         self.version = int(self._opened.version())
         commits.require_contiguous_commits(ref, self.version, at)
 
