@@ -19,8 +19,9 @@ if TYPE_CHECKING:
     Watched = SparkSession | Callable[[], SparkSession | None] | None
 
 LINE_SECONDS = 30.0
-# A line is printed only for stages that have read this many bytes or written this many rows.
-MIN_BYTES, MIN_ROWS = 10_000_000, 100_000
+# A line is printed only for stages that have reached one of these sizes. Spark counts no bytes or rows for the small
+# files that Python reads.
+MIN_BYTES, MIN_ROWS, MIN_TASKS = 10_000_000, 100_000, 20
 
 
 class Activity(NamedTuple):
@@ -29,14 +30,20 @@ class Activity(NamedTuple):
     finished_tasks: int
     tasks: int
     bytes_read: int
-    rows_written: int
+    rows: int
+
+    @property
+    def is_large(self) -> bool:
+        """Whether the stages process a lot of data."""
+        return self.bytes_read >= MIN_BYTES or self.rows >= MIN_ROWS or self.tasks >= MIN_TASKS
 
     def describe(self) -> str:
-        """Format the totals, for example ``1.2 GB read, 3,000,000 rows written, 9 of 40 tasks``."""
+        """Format the totals, for example ``1.2 GB read, 3,000,000 rows, 9 of 40 tasks``."""
         parts = {
-            f"{format_size(self.bytes_read)} read": self.bytes_read,
-            f"{format_count(self.rows_written, 'row')} written": self.rows_written,
-            f"{self.finished_tasks} of {self.tasks} tasks": True,
+            f"{format_size(self.bytes_read)} read": self.bytes_read > 0,
+            # Spark also counts a whole file, or a piece of one, as a row.
+            format_count(self.rows, "row"): self.rows >= MIN_ROWS,
+            f"{self.finished_tasks} of {format_count(self.tasks, 'task')}": True,
         }
         return ", ".join(text for text, is_shown in parts.items() if is_shown)
 
@@ -53,11 +60,17 @@ def read_activity(watched: Watched) -> Activity | None:
             finished_tasks=sum(stage.numCompleteTasks() for stage in stages),
             tasks=sum(stage.numTasks() for stage in stages),
             bytes_read=sum(stage.inputBytes() + stage.shuffleReadBytes() for stage in stages),
-            rows_written=sum(stage.outputRecords() + stage.shuffleWriteRecords() for stage in stages),
+            rows=sum(map(_count_rows, stages)),
         )
     except Exception:
         return None
     return activity if stages else None
+
+
+def _count_rows(stage: Any) -> int:
+    """Return the rows that a stage has read or written, whichever are more. Delta counts its rows when a task ends."""
+    read = stage.inputRecords() + stage.shuffleReadRecords()
+    return int(max(read, stage.outputRecords() + stage.shuffleWriteRecords()))
 
 
 def poll_activity(
@@ -78,7 +91,7 @@ def print_activity(description: str, watched: Watched) -> Iterator[None]:
     start = time.monotonic()
 
     def show(activity: Activity | None) -> None:
-        if activity is not None and (activity.bytes_read >= MIN_BYTES or activity.rows_written >= MIN_ROWS):
+        if activity is not None and activity.is_large:
             with contextlib.suppress(OSError, ValueError):
                 sys.stderr.write(f"{description} for {time.monotonic() - start:,.0f} s: {activity.describe()}\n")
                 sys.stderr.flush()
