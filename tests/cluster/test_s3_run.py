@@ -12,6 +12,7 @@ import pytest
 from deltalake import DeltaTable
 from pyarrow import parquet
 
+from lakelog.storage.local_tables import READER_VARIABLE
 from lakelog.storage.store_settings import build_storage_options
 from tests.cluster.commands import start_commands, write_configuration
 from tests.cluster.proxy import run_proxy
@@ -26,8 +27,8 @@ value = "status STRING"
 sources = ["s3a://{BUCKET}/in"]
 settings = {{"publish.table" = "{PUBLISHED}"}}
 """
-# About 40% above the counts.
-MAX_RUN_REQUESTS, MAX_IDLE_REQUESTS, MAX_REVERT_REQUESTS = 280, 85, 600
+# About 25% above the counts.
+MAX_RUN_REQUESTS, MAX_IDLE_REQUESTS, MAX_REVERT_REQUESTS = 195, 65, 500
 
 
 def upload_parquet(store: Store, name: str, statuses: Mapping[int, str]) -> None:
@@ -44,7 +45,7 @@ def read_published(store: Store) -> dict[int, str]:
 def test_load_merge_publish_and_revert(tmp_path: Path) -> None:
     write_configuration(tmp_path, ROOT, TOPIC)
     with run_moto(tmp_path) as store, run_proxy(store.endpoint) as proxy:
-        environment = Store(proxy.endpoint).environment
+        environment = {**Store(proxy.endpoint).environment, READER_VARIABLE: ""}
         with start_commands(tmp_path, environment) as lakelog:
             assert "Warning" not in lakelog("apply").err
             store.client().put_object(Bucket=BUCKET, Key="in/1.csv", Body=b"id,status\n1,new\n2,new\n")

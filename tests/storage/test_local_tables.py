@@ -1,10 +1,15 @@
-"""A local table's files are read as plain Parquet only if that gives the rows that Delta would."""
+"""A table's files are read as plain Parquet only if that gives the rows that Delta would."""
+
+import gc
 
 import pytest
 
 from lakelog.model.names import TableRef
 from lakelog.storage import history
+from lakelog.storage.deltars import mirror, stores
 from lakelog.storage.local_tables import READER_VARIABLE, scan_files
+from lakelog.storage.session import READS_COPIES
+from tests.cluster.servers import BUCKET, run_moto
 
 ROWS = "SELECT int(id % 2 - 1) AS part, id, named_struct('n', int(id)) AS value FROM range(4)"
 
@@ -30,6 +35,27 @@ def test_scan_equals_delta_at_each_version(spark, tmp_path, monkeypatch):
     for file in (tmp_path / "_a b=1" / "t" / "part=0").glob("*.parquet"):
         file.write_bytes(b"")
     assert scan_files(spark, table, 2) is None, "Spark would skip an empty file"
+
+
+@pytest.mark.classic("a Spark Connect server cannot read the client's files")
+def test_scan_of_copies_from_an_object_store_equals_delta(spark, tmp_path, monkeypatch):
+    monkeypatch.delenv(READER_VARIABLE, raising=False)
+    monkeypatch.setattr(stores, "_access", list(stores._access))
+    monkeypatch.setattr(mirror, "_mirrors", {})
+    table, session = create(spark, tmp_path / "t"), spark.newSession()
+    with run_moto(tmp_path) as store:
+        for file in (tmp_path / "t").rglob("*.*"):
+            store.client().put_object(Bucket=BUCKET, Key=str(file.relative_to(tmp_path)), Body=file.read_bytes())
+        for name, value in {**store.spark, READS_COPIES: "true"}.items():
+            session.conf.set(name.removeprefix("spark.hadoop."), value)
+        rows = scan_files(session, TableRef(f"s3a://{BUCKET}/t"), 0)
+    # The rows stay readable after the mirror is replaced.
+    mirror._mirrors.clear()
+    gc.collect()
+
+    expected = history.read_pinned(spark, table, 0)
+    assert rows.dtypes == expected.dtypes
+    assert rows.orderBy("id").collect() == expected.orderBy("id").collect()
 
 
 @pytest.mark.parametrize(
