@@ -10,7 +10,12 @@ from deltalake import DeltaTable
 from lakelog import Lake
 from lakelog.api import copying
 from lakelog.errors import Conflict, InvalidRecords, InvalidRequest
+from lakelog.job.databases import prepare_databases
+from lakelog.job.engines import Engines
+from lakelog.job.settings import load
 from lakelog.sources.configured import parse_source
+from lakelog.sources.jdbc import rebuild
+from lakelog.sources.jdbc.source import JdbcSource
 from tests.databases.replicas import LOGIN, read_published, read_rows, run
 
 pytestmark = pytest.mark.long
@@ -157,3 +162,64 @@ def test_a_suite_for_the_old_columns_does_not_stop_a_rebuild(postgres, spark, cl
     suite.write_text(suite.read_text().replace("amount", "total"))
     run(cli, "run --all")
     assert read_published("t").to_pylist() == [{"id": 1, "total": 5}]
+
+
+def configure(postgres, here, more=""):
+    login = f'jdbc = "{postgres.url}"\nuser = "reader"\npassword = "env:DB_PASSWORD"'
+    (here / "lakelog.toml").write_text(f'root = "./lake"\n[databases.shop]\n{login}\n{more}')
+    return load(config=str(here / "lakelog.toml"))
+
+
+def test_a_rebuild_that_keeps_failing_stops_only_its_topic(postgres, spark, cli, here, monkeypatch):
+    def fail(lake, temporary):
+        raise Conflict("The store is busy.")
+
+    postgres.execute("CREATE TABLE t (id int PRIMARY KEY, n int); CREATE TABLE other (id int PRIMARY KEY, n int)")
+    settings = configure(postgres, here)
+    monkeypatch.setattr(rebuild, "list_interrupted", lambda lake: ["t_rebuild_0123456789ab"])
+    monkeypatch.setattr(rebuild, "_finish", fail)
+
+    prepared, (plan,) = prepare_databases(settings, Engines.of(Lake(spark, "./lake")))
+    assert list(prepared.sources) == ["other"]
+    assert plan.error.exit_code == 75
+    assert "The store is busy" in plan.build_report().skipped["public.t"]
+    assert "is unfinished" in run(cli, "apply", 75).err
+
+
+def test_a_renamed_key_does_not_conflict_with_key_columns(postgres, spark, here):
+    def prepare(key):
+        settings = configure(postgres, here, f'key_columns = ["{key}"]')
+        prepared, (plan,) = prepare_databases(settings, Engines.of(Lake(spark, "./lake")))
+        assert isinstance(prepared.sources["t"][0], JdbcSource)
+        return plan.build_report().warnings
+
+    postgres.execute("CREATE TABLE t (id int, n int)")
+    assert prepare("id") == []
+    # The setting may be corrected before the topic follows the rename, or afterwards.
+    postgres.execute("ALTER TABLE t RENAME id TO t_id")
+    assert prepare("t_id") == []
+    postgres.execute("ALTER TABLE t RENAME t_id TO id")
+    (warning,) = prepare("t_id")
+    assert "keeps its key (id). Correct key_columns" in warning
+
+
+def test_a_column_is_replaced_by_another_of_its_name(postgres, cli, here):
+    postgres.execute(
+        """
+        CREATE TABLE t (id int PRIMARY KEY, at int, state boolean, price int);
+        INSERT INTO t VALUES (1, 1, true, 5), (2, 9000, false, 6);
+        """
+    )
+    run(cli, f"replicate {postgres.url} {LOGIN} --cursor at")
+    postgres.execute(
+        "ALTER TABLE t ADD cents int; UPDATE t SET cents = 100 * price; ALTER TABLE t DROP price;"
+        " ALTER TABLE t RENAME cents TO price"
+    )
+    run(cli, "run --all")
+    assert read_rows("t") == [(1, 1, True, 500), (2, 9000, False, 600)]
+
+    postgres.execute("ALTER TABLE t DROP state")
+    run(cli, "run --all")
+    postgres.execute("ALTER TABLE t ADD state text DEFAULT 'open'")
+    run(cli, "run --all")
+    assert read_rows("t") == [(1, 1, "open", 500), (2, 9000, "open", 600)]

@@ -11,6 +11,11 @@ import pyarrow
 import pytest
 from pyarrow import parquet
 
+from lakelog import Lake
+from lakelog.errors import NotReady
+from lakelog.job.databases import prepare_databases
+from lakelog.job.engines import Engines
+from lakelog.job.settings import load
 from lakelog.sources.databases import chunks
 from tests.api.kafka import topics
 from tests.api.kafka.broker import running
@@ -90,6 +95,25 @@ def test_directory_of_messages(cli, here, reads):
     assert "skip_unreadable = true" in run(cli, "run --all", 2).err
     configure(here, source + '\nskip_unreadable = true\ntables.logs.key_columns = ["id"]')
     assert "9999.ndjson" in run(cli, "run --all").err and read_rows("vans") == [(2, "vans"), (5, "last")]
+
+
+def test_a_widened_log_is_read_with_spark(cli, spark, here):
+    folder = here / "in"
+    folder.mkdir()
+    configure(here, 'directory = "./in"\ndecode = "debezium"')
+    write_lines(folder, change("vans", "c", 1, "first", 10))
+    run(cli, "run --all")
+    for kind in ("INT", "BIGINT"):
+        run(cli, f"topic configure vans --value 'name STRING, seats {kind}'")
+    write_lines(folder, change("vans", "c", 2, "second", 20))
+    native = Lake("./lake")
+    with pytest.raises(NotReady):
+        native.topic("vans").loads()
+
+    engines = Engines(native, lambda: Lake(spark, "./lake"))
+    settings, _ = prepare_databases(load(config=str(here / "lakelog.toml")), engines)
+    (source,) = settings.sources["vans"]
+    assert source.append(engines.start_spark().topic("vans")).records == 1
 
 
 def test_dms_folders(cli, here):

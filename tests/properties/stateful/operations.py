@@ -12,11 +12,14 @@ from dataclasses import dataclass, replace
 
 import pytest
 from deltalake import DeltaTable
+from pyspark.sql.types import LongType
 
 from lakelog.api.sync import restrict_to_listed_keys, sync_rows
-from lakelog.errors import ExpectedOffsetMismatch, LogIncomplete, OffsetOutOfRange, Refused
+from lakelog.errors import ExpectedOffsetMismatch, InvalidRequest, LogIncomplete, OffsetOutOfRange, Refused
 from lakelog.model.mapping import RowMapping
 from lakelog.sources.directory import DirectorySource, append_new_files
+from lakelog.sources.jdbc.rebuild import rebuild_topic
+from lakelog.sources.kafka_resync import _delete_rows
 from tests.properties.stateful.episode import Episode, assert_same, collect, encode
 from tests.properties.stateful.model import Message, Model, Timeline, compute_partition, starts_with
 
@@ -106,6 +109,18 @@ def sync_listed_keys(episode):
     narrow = functools.partial(restrict_to_listed_keys, broadcast=True)
     sync_rows(episode.topic._context, frame, RowMapping(), narrow=narrow)
     _follow_sync(episode, [message for message in model.compare_dump(rows, episode.clock())[1] if message.key in keys])
+
+
+@operation(1.5, when=lambda episode: episode.model.log)
+def resync(episode):
+    """Delete rows by their offsets, as for the keys that Kafka has lost. A key that has changed since stays."""
+    model = episode.model
+    records = episode.random.sample(model.log, (len(model.log) + 1) // 2)
+    places = [(record.partition, record.offset) for record in records]
+    episode.note(f"{places}")
+    _delete_rows(episode.topic, episode.lake.spark.createDataFrame(places, "partition INT, offset BIGINT"))
+    keys = {key for key, record in model.find_live(model.timeline).items() if record in records}
+    _follow_sync(episode, [message for message in model.compare_dump([], episode.clock())[1] if message.key in keys])
 
 
 @operation(6, when=lambda episode: episode.sent)
@@ -424,8 +439,7 @@ def copy(episode):
     model, partitions = episode.model, episode.random.choice([1, 2, 2, 3])
     episode.types[episode.random.choice(["qty", "rev", episode.create_name("c")])] = "BIGINT"
     episode.note(f"{partitions} partitions, {episode.ddl}")
-    visible = {(row["_partition"], row["_offset"]) for row in collect(episode.reader.deleted())}
-    expired = {record for record in model.expirable if (record.partition, record.offset) not in visible}
+    expired = _find_expired_tombstones(episode)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         name = episode.create_name("t")
@@ -433,6 +447,29 @@ def copy(episode):
     assert any("quarantined" in str(warning.message) for warning in caught) == bool(model.quarantine)
     model.fields = list(episode.types)
     model.copy(partitions, expired)
+
+
+@operation(0.6, when=lambda episode: episode.model.timeline)
+def rebuild(episode):
+    """Convert a column under the topic's own name, as a replica does. Named snapshots prevent it."""
+    model, topic, name = episode.model, episode.topic, episode.random.choice(["qty", "rev"])
+    episode.note(name)
+    convert = functools.partial(rebuild_topic, topic, {}, {name: LongType()}, "Its type changed", "[section]")
+    if named := [snapshot for snapshot in model.snapshots if "@" not in snapshot]:
+        with pytest.raises(InvalidRequest, match="would lose its snapshot"):
+            convert()
+        for snapshot in named:
+            topic.delete_snapshot(snapshot)
+    expired = _find_expired_tombstones(episode)
+    convert()
+    episode.types[name] = "BIGINT"
+    episode.use(episode.lake.topic(topic.name))
+    model.copy(model.partitions, expired)
+
+
+def _find_expired_tombstones(episode):
+    visible = {(row["_partition"], row["_offset"]) for row in collect(episode.reader.deleted())}
+    return {record for record in episode.model.expirable if (record.partition, record.offset) not in visible}
 
 
 # Steps on widened tables are slow, because only Spark reads them. An import has ordinary tables again.

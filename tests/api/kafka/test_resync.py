@@ -1,0 +1,31 @@
+"""Which missing keys a Kafka source deletes. `test_guide.py` finds such keys with a real broker."""
+
+import pytest
+
+from lakelog import Lake
+from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.sources import kafka_resync
+from lakelog.sources.kafka_compaction import UNKNOWN_CLEANUP, Cleanup
+from lakelog.sources.kafka_reader import Connection
+from lakelog.sources.kafka_source import KafkaSource
+
+pytestmark = pytest.mark.long
+
+
+def test_keys_that_may_be_missing_for_another_reason_are_not_deleted(lake, monkeypatch):
+    source = KafkaSource("orders", "127.0.0.1:9092", missing_keys="delete")
+    topic = lake.create_topic("orders", key="id STRING", value="total INT")
+    native = Lake(lake.root, clock=lake.clock).topic("orders")
+    token = SourceToken.of(source.identity, [LedgerEntry("0:0", 0, "", more={"label": "first"})])
+    topic.append([{"key": {"id": "loaded"}, "value": {"total": 1}}], token=token)
+    native.append([{"key": {"id": "backfilled"}, "value": {"total": 2}}])
+
+    def resync(offset, cleanup):
+        missing = lake.spark.sql(f"SELECT 0 AS `partition`, {offset}L AS `offset`")
+        monkeypatch.setattr(kafka_resync, "_find_missing_rows", lambda *arguments: missing)
+        return kafka_resync.resync(topic, source, Connection(source.bootstrap_servers, "orders"), None, cleanup)
+
+    for offset, cleanup in ((0, UNKNOWN_CLEANUP), (1, Cleanup("compact", 100))):
+        (warning,) = resync(offset, cleanup).warnings
+        assert "no longer has 1 key that the topic has" in warning
+    assert native.ends() == {0: 2}
