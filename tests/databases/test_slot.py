@@ -5,7 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from lakelog import Conflict
+from lakelog import Lake
+from lakelog.job import lease
+from lakelog.job.holder import LeaseHolder
 from lakelog.sources.databases import slot_feed
 from lakelog.sources.jdbc import slot, slot_loading
 from tests.databases.replicas import LOGIN, assert_equal, list_appended, read_rows, run, run_json
@@ -30,7 +32,7 @@ def run_all(cli, code=0):
         item["topic"]
         for item in summary["runs"]
         for step in item["steps"][:1]
-        for source in step["report"].get("sources", ())
+        for source in (step["report"] or {}).get("sources", ())
         if any("all rows" in batch["names"] for batch in source["batches"])
     }
     return summary, reads
@@ -142,16 +144,18 @@ def test_slot_advances_past_quiet_and_failing_topics(spark, postgres, cli, here,
     assert read_slot(postgres, "confirmed_flush_lsn") >= end
 
     def fail(*arguments, **options):
-        raise Conflict("The log is busy.")
+        raise RuntimeError("An executor was lost.")
 
     postgres.execute("DELETE FROM items WHERE id = 4; INSERT INTO items VALUES (5, 'e')")
     held = read_slot(postgres, "confirmed_flush_lsn")
     with monkeypatch.context() as patch:
         patch.setattr(slot_loading, "append_changes", fail)
-        run_all(cli, 75)
+        (entry,) = run_all(cli, 1)[0]["runs"][0]["backlog"]
+        assert entry["count"] == 2
+        assert entry["retained_bytes"] > 0
         assert read_slot(postgres, "confirmed_flush_lsn") == held
         patch.setattr(slot_feed, "HOLD_MS", 0)
-        run_all(cli, 75)
+        run_all(cli, 1)
         assert read_slot(postgres, "confirmed_flush_lsn") > held
     assert run_all(cli)[1] == {"items"}
     assert read_rows("items") == [(1, "a"), (5, "e")]
@@ -169,3 +173,72 @@ def test_renamed_enum_value_and_generated_identity(postgres, cli, here):
     postgres.execute("ALTER TYPE state RENAME VALUE 'new' TO 'open'")
     run_all(cli)
     assert read_rows("items") == [(1, "open")]
+
+
+@pytest.mark.long
+def test_slot_waits_for_other_runs(spark, postgres, cli, here, monkeypatch):
+    postgres.execute("CREATE TABLE items (id int PRIMARY KEY); CREATE TABLE quiet (id int PRIMARY KEY)")
+    replicate(cli, postgres)
+
+    # A topic with a schedule of its own.
+    monkeypatch.setattr(slot_feed, "HOLD_MS", 0)
+    postgres.execute("INSERT INTO items VALUES (1)")
+    run(cli, "run quiet")
+    summary, reads = run_all(cli)
+    assert reads == set()
+    assert list_appended(summary) == {"items": 1}
+
+    # A topic whose table another process is reading in full.
+    postgres.execute("TRUNCATE items; INSERT INTO items VALUES (2)")
+    with monkeypatch.context() as patch:
+        patch.setattr(LeaseHolder, "here", lambda: LeaseHolder("elsewhere", 1))
+        lease.acquire(Lake(spark, "./lake"), "items", "other-run")
+    held = read_slot(postgres, "confirmed_flush_lsn")
+    run_all(cli, 75)
+    assert read_slot(postgres, "confirmed_flush_lsn") == held
+
+
+@pytest.mark.long
+def test_no_slot_is_left_unnoticed(postgres, cli, here, monkeypatch):
+    postgres.execute("CREATE TABLE items (id int PRIMARY KEY)")
+    config = Path("lakelog.toml")
+    run(cli, f"replicate {postgres.url} --user cdc --name shop --slot lakelog --include itmes", 2)
+    assert postgres.execute("SELECT FROM pg_replication_slots UNION ALL SELECT FROM pg_publication") == ""
+
+    config.write_text(config.read_text().replace("itmes", "items"))
+    run_all(cli)
+    with monkeypatch.context() as patch:
+        patch.setattr(slot_feed, "RETAINED_WARNING_BYTES", -1)
+        postgres.execute("ALTER PUBLICATION lakelog SET (publish = 'insert')")
+        assert "of log on the server" in run(cli, "run --all", 2).err
+
+    config.write_text(config.read_text().replace('slot = "lakelog"', ""))
+    (warning,) = run_all(cli)[0]["databases"][0]["warnings"]
+    assert warning.startswith("The slot lakelog is no longer read")
+    postgres.execute(warning.partition("Run ")[2])
+    assert run_all(cli)[0]["databases"][0]["warnings"] == []
+
+
+@pytest.mark.long
+def test_infinite_dates_in_a_catalog(spark, postgres, here):
+    postgres.execute(
+        "CREATE TABLE items (id int PRIMARY KEY, day date); INSERT INTO items VALUES (1, NULL), (2, NULL), (3, NULL)"
+    )
+    Path("lakelog.toml").write_text(
+        f'root = "followed"\ndatabases.shop = {{jdbc = "{postgres.url}", user = "cdc", slot = "lakelog"}}'
+    )
+    spark.sql("CREATE SCHEMA followed")
+    try:
+        lake = Lake(spark, "followed")
+        lake.run()
+        postgres.execute("UPDATE items SET day = 'infinity' WHERE id < 3; DELETE FROM items WHERE id = 1")
+        (report,) = lake.run()
+        (batch,) = report.steps[0].report["sources"][0]["batches"]
+        assert batch["names"][0].startswith("log ")
+        ((warning, count),) = batch["warnings"].items()
+        assert "The column day of public.items has infinity" in warning
+        assert count == 2
+        rows = spark.table(report.published["table"]).selectExpr("id", "string(day)").collect()
+        assert sorted(map(tuple, rows)) == [(2, "9999-12-31"), (3, None)]
+    finally:
+        spark.sql("DROP SCHEMA followed CASCADE")
