@@ -40,7 +40,7 @@ def read(log: TopicLog, end: LogEnd) -> SegmentLayout:
 
 def read_with_count(bronze: TableReader, end: LogEnd) -> tuple[SegmentLayout, int]:
     """Read the segments, and the number of records in them, from a table pinned at the version of ``end``."""
-    appended, records = _read_appended_segments(bronze, end, end.tails)
+    appended, records = _read_appended_segments(bronze, end, end.tails, counting=True)
     return assemble(appended, read_checkpoints(bronze), end), records
 
 
@@ -132,9 +132,13 @@ def assemble(
 
 
 def _read_appended_segments(
-    bronze: TableReader, end: LogEnd, partitions: Collection[int]
+    bronze: TableReader, end: LogEnd, partitions: Collection[int], *, counting: bool = False
 ) -> tuple[dict[int, list[Segment]], int]:
-    """Return each partition's segments as their batch rows describe them, and the number of records present."""
+    """Return each partition's segments as their batch rows describe them, and the number of records present.
+
+    Without ``counting`` that number is 0, and Parquet's statistics skip the records.
+    """
+    kept = "true" if counting else "control IS NOT NULL"
     selected = ">= 0" if len(partitions) == len(end.tails) else f"IN ({format_sql_list(partitions)})"
     rows = bronze.select(f"""
         SELECT `partition`, segment, count(*) - count(batch_offset) AS present, max(batch_offset) + 1 AS end_offset,
@@ -149,7 +153,7 @@ def _read_appended_segments(
                    CAST(get_json_object(control, '$.first') AS BIGINT) AS first_ms,
                    CAST(get_json_object(control, '$.largest') AS BIGINT) AS largest_ms,
                    get_json_object(control, '$.undated') = 'true' AS undated
-            FROM t WHERE `partition` {selected} AND segment >= 0
+            FROM t WHERE `partition` {selected} AND segment >= 0 AND {kept}
         ) AS parsed GROUP BY `partition`, segment
     """)
     described = {(row["partition"], row["segment"]): row for row in rows if row["end_offset"] is not None}
