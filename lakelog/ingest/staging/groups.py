@@ -28,12 +28,15 @@ def collect_groups(rows: DataFrame, now: int, rules: RowRules | None = None) -> 
     )
     accepted = F.lit(True) if rules is None or not rules.quarantine else screening.is_accepted(rules)
     order = F.when(accepted, F.col("row_order"))
-    groups = rows.groupBy("src", "block", F.shiftright("row_order", 33).alias("task"), "partition").agg(
+    task = F.shiftright("row_order", 33).alias("task")
+    # Warnings divide the groups further. To aggregate a string, Spark would sort all rows.
+    groups = rows.groupBy("src", "block", task, "partition", *list_warning_columns(rows)).agg(
         F.count(order).alias("records"),
         F.count(F.lit(1)).alias("all"),
         F.sum(F.when(accepted, F.col("octets"))).alias("octets"),
         F.min("row_order").alias("least"),
         F.max("row_order").alias("greatest"),
+        F.coalesce(F.min(order), F.min("row_order")).alias("first"),
         F.min_by(time_ms, order).alias("first_ms"),
         F.min_by(F.unix_millis("timestamp") == -1, order).alias("undated"),
         F.max(F.when(accepted, time_ms)).alias("largest_ms"),
@@ -41,13 +44,12 @@ def collect_groups(rows: DataFrame, now: int, rules: RowRules | None = None) -> 
         F.count_if(is_file_problem()).alias("of_files"),
         F.count_if(F.col("expected_offset") > UNCONDITIONAL).alias("conditional"),
         F.count_if(F.col("expected_offset") < UNCONDITIONAL).alias("below"),
-        *[F.struct(F.min(name), F.count(name)).alias(name) for name in list_warning_columns(rows)],
         *[F.struct(F.bit_and(name), F.count(name)).alias(name) for name in list_masks(rows)],
         *([] if rules is None else screening.build_aggregates(rules)),
     )
     with plan_once(rows.sparkSession):
         return sorted(
-            groups.collect(), key=lambda row: ((row["src"] or "").encode(), row["block"], row["task"], row["least"])
+            groups.collect(), key=lambda row: ((row["src"] or "").encode(), row["block"], row["task"], row["first"])
         )
 
 
@@ -55,11 +57,12 @@ def count_warnings(rows: DataFrame, groups: list[Row]) -> dict[str, int]:
     """Return each per-record warning with the number of records that it affects."""
     warnings: dict[str, int] = {}
     for name in list_warning_columns(rows):
-        for sentence, count in (group[name] for group in groups):
-            if count and name == FILE_NOTES:
+        for group in groups:
+            sentence = group[name]
+            if sentence and name == FILE_NOTES:
                 warnings |= dict.fromkeys(sentence.split("\n"), 0)
-            elif count:
-                warnings[sentence] = warnings.get(sentence, 0) + count
+            elif sentence:
+                warnings[sentence] = warnings.get(sentence, 0) + group["all"]
     return warnings
 
 
