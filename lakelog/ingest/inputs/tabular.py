@@ -131,6 +131,8 @@ class TabularInput:
         columns, prefix = self.columns, "_" if self.flat else ""
         validate_names(list(columns), types, flat=self.flat, ignore_unknown=ignore_unknown)
         problems = [get_column(self.rows, CORRUPT, "string")]
+        # Spark copies the rows once they are numbered. Unpacking the parsed values first spares it their structs.
+        added = {ROW_ORDER: F.monotonically_increasing_id()}
 
         def convert(name: str, target: DataType | str, *, lenient: bool = False) -> Column:
             if name not in columns:
@@ -138,8 +140,9 @@ class TabularInput:
             known = self._find_parsed(name, target)
             if known is not None:
                 assert not isinstance(target, str)
-                text = F.col(quote_identifier(name))
-                parsed, mismatch = complete_conversion(text, known, target.simpleString(), name, self.origin.formats)
+                added[PARSED + name] = known
+                text, found = F.col(quote_identifier(name)), F.col(quote_identifier(PARSED + name))
+                parsed, mismatch = complete_conversion(text, found, target.simpleString(), name, self.origin.formats)
                 problems.append(mismatch)
                 return parsed
             column, problem = convert_column(
@@ -201,7 +204,7 @@ class TabularInput:
             value_names = set(types.value.names)
             present = StructType([field for field in self.rows.schema if field.name in value_names])
             has_value &= ~tombstone | F.expr(build_not_null_sql("", present))
-        rows = self.rows.withColumn(ROW_ORDER, F.monotonically_increasing_id()).select(
+        rows = self.rows.withColumns(added).select(
             F.col(SRC).alias("src"),
             F.col(BLOCK).alias("block"),
             F.col(LINE if LINE in self.rows.columns else ROW_ORDER).alias("line"),
