@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
     from pyspark.sql.types import DataType
 
-# Files of at least this many bytes are read in pieces.
-SPLIT_BYTES = 8 << 20
+# Files of at least this many bytes are read in pieces. Arrow's parser then saves more than the additional job costs.
+SPLIT_BYTES = 2 << 20
 # The extensions that Hadoop decompresses besides those of `tasks.CODECS`.
 HADOOP_CODECS = (".deflate", ".snappy")
 PIECE_COLUMNS = "src STRING, block BIGINT, number BIGINT, data BINARY"

@@ -183,9 +183,18 @@ def _detect_same_dialect(src: str, data: bytes, first: CsvLayout, settings: CsvS
 
 
 def _read_from_outside(data: bytes, layout: CsvLayout, settings: CsvSettings, *, is_start: bool) -> Reading:
-    if not is_start and is_regular(data, layout, settings):
+    body = _drop_header(data, layout, settings) if is_start else data
+    if body and is_regular(body, layout, settings):
         return Reading(OUTSIDE, 0, 0)
     return _summarize(parse_records(io.BytesIO(data), layout, settings, 1 if is_start else 2), layout, 0)
+
+
+def _drop_header(data: bytes, layout: CsvLayout, settings: CsvSettings) -> bytes | None:
+    """Return a file's first piece from line 2 on, or None unless line 1 is the entire header."""
+    header, line_end, body = data.partition(b"\n")
+    is_first_line = layout.has_header and not layout.skip_lines
+    is_complete = is_regular(header.removeprefix(codecs.BOM_UTF8) + line_end, layout, settings)
+    return body if is_first_line and is_complete else None
 
 
 def _read_from_inside(data: bytes, layout: CsvLayout, settings: CsvSettings) -> Reading:
@@ -266,12 +275,12 @@ def read_pieces(
         layout, notes, spans = plans[src]
         first_line, skipped_lines, continued_in = spans[key]
         data = b"".join([piece[find_line(piece, skipped_lines) :], *map(continuations.__getitem__, continued_in)])
-        columns = None if first_line == 1 else _split_regular(data, layout, settings)
-        if columns is None:
+        body = _drop_header(data, layout, settings) if first_line == 1 else data
+        if not body or (columns := _split_regular(body, layout, settings)) is None:
             records = parse_records(io.BytesIO(data), layout, settings, first_line)
             results = build_batches(src, records, layout, settings, is_start=first_line == 1, notes=notes)
         else:
-            results = iter([_build_regular_batch(src, columns, first_line, data.count(b"\n"), notes)])
+            results = iter([_build_regular_batch(src, columns, max(first_line, 2), body.count(b"\n"), notes)])
         for batch in results:
             yield batch.append_column("block", pyarrow.repeat(block, batch.num_rows))
 

@@ -32,6 +32,8 @@ USUAL = [
 ]
 UNUSUAL = ['"\n\n,,\n"', '"' + "long\n" * 40 + '"', "\ufeffa", "a,b", "\udcff", '",\n"""', '"a\rb"', '"\n"', 'a""']
 BROKEN = ['"a"b', '"open', "a\rb"]
+HEADERS = ["id,a,b", "id,a,b", ",id,a", "id,a,", "id, a, b", '5" title\nid,a,b', 'id,"a\n1",b']
+HEADERS += ['\ufeff"id","a",b', '\ufeff"a\n1",id,b', "\nid,a,b"]
 START_ROWS = 30
 
 
@@ -39,7 +41,7 @@ def write_random_file(rng: random.Random) -> tuple[bytes, CsvOptions]:
     delimiter, newline = rng.choice(",,;\t|"), rng.choice(["\n", "\r\n"])
     encoding, null = rng.choice(["utf-8", "utf-8", "cp1251"]), rng.choice([None, "NA"])
     fields = rng.choice([USUAL[:3], USUAL, USUAL * 20 + UNUSUAL, USUAL + UNUSUAL, USUAL * 30 + BROKEN])
-    header = rng.choice(["id,a,b", "id,a,b", ",id,a", "id,a,", "id, a, b", '5" title\nid,a,b', 'id,"a\n1",b'])
+    header = rng.choice(HEADERS)
     start = rng.choice(["1,2,3", "1,2,3", '1,"\\"a\\", b",3']) if "title" not in header else "1,2,3"
     rows = [header, *[start] * START_ROWS]
     if start != "1,2,3":
@@ -96,6 +98,14 @@ def test_pieces_give_the_rows_of_the_whole_file(monkeypatch):
             assert actual == read_whole(data, settings), seed
             compared += 1
     assert compared > 200 and len(built_by_arrow) > 1000
+
+
+@pytest.mark.parametrize("header", [b"id,a\n", b'\xef\xbb\xbf"id","a"\r\n'])
+def test_first_piece_of_a_regular_file_is_parsed_by_arrow(monkeypatch, header):
+    data, settings = header + b"1,2\n" * 30, build_settings(CsvOptions())
+    expected = read_whole(data, settings)
+    monkeypatch.delattr(csv_pieces, "build_batches")
+    assert read_in_pieces(data, settings, [0]) == expected
 
 
 @pytest.mark.parametrize(("lines", "problem"), [(5, "is not closed"), (500, "longer than the limit of 200 bytes")])
