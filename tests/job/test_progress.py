@@ -10,9 +10,14 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pyarrow.parquet
 import pytest
 
 from lakelog import Lake
+from lakelog.cli.main import main
+from lakelog.job import entry
+from lakelog.storage import activity
+from lakelog.storage.activity import Activity
 from tests.api.sources.inputs import write
 from tests.job.processes import COMMAND, ended, start
 from tests.races.processes import REPOSITORY
@@ -69,6 +74,46 @@ def test_no_bar_without_terminal() -> None:
         [sys.executable, "-c", APPENDING], cwd=REPOSITORY, capture_output=True, text=True, check=True
     )
     assert (process.stdout, process.stderr) == ("orders: append: done\n", "")
+
+
+@pytest.mark.parametrize(
+    ("totals", "text", "is_large"),
+    [
+        (Activity(9, 40, 1_200_000_000, 3_000_000), "1.2 GB read, 3,000,000 rows, 9 of 40 tasks", True),
+        (Activity(0, 1, 0, 250_000), "250,000 rows, 0 of 1 task", True),
+        (Activity(3, 30, 0, 96), "3 of 30 tasks", True),
+        (Activity(1, 2, 900, 4), "900 bytes read, 1 of 2 tasks", False),
+    ],
+)
+def test_activity_shows_the_totals_that_spark_knows(totals: Activity, text: str, is_large: bool) -> None:
+    assert (totals.describe(), totals.is_large) == (text, is_large)
+
+
+@pytest.mark.long
+@pytest.mark.classic("Spark Connect clients cannot see task progress")
+@pytest.mark.parametrize("program", ["cli", "job"])
+def test_long_load_prints_bytes_and_rows_without_terminal(
+    lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], program: str
+) -> None:
+    lake.create_topic("orders", key="BIGINT", value="BIGINT")
+    # The first file's task ends long before the second's.
+    (tmp_path / "in").mkdir()
+    for name, count in (("a", 1000), ("b", 300_000)):
+        numbers = pyarrow.array(range(count))
+        pyarrow.parquet.write_table(pyarrow.table({"key": numbers, "value": numbers}), tmp_path / f"in/{name}.parquet")
+    toml = tmp_path / "lakelog.toml"
+    toml.write_text(f'root = "{lake.root}"\n[topics.orders]\nsources = ["./in"]\n')
+    monkeypatch.setattr(activity, "LINE_SECONDS", 0.05)
+    monkeypatch.setattr(activity, "MIN_ROWS", 1000)
+    if program == "cli":
+        label = "orders: appending 1 file"
+        code = main(["append", "orders", str(tmp_path / "in"), "--root", lake.root])
+    else:
+        label = r"orders: (append|merge): running"
+        code = entry.run("run", ["--topic", "orders", "--config", str(toml)])
+    assert code == 0
+    line = rf"(?m)^{label} for \d+ s: [\d.]+ \w+ read, [\d,]+ rows, \d+ of \d+ tasks$"
+    assert re.search(line, capsys.readouterr().err)
 
 
 @pytest.mark.long
