@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.lake_context import LakeContext
-from lakelog.errors import Conflict, Damaged, InvalidConfig, InvalidRequest, LakelogError, NotFound, TopicNotFound
+from lakelog.errors import Conflict, Damaged, InvalidConfig, InvalidRequest, NotFound, TopicNotFound
 from lakelog.ingest.inputs.inference import combine_settings, infer_topic
 from lakelog.maintenance import create, delete, intents
 from lakelog.maintenance.transfer import load, manifest
@@ -208,8 +208,8 @@ def delete_topic(context: LakeContext, name: str, *, dry_run: bool) -> TopicDele
 
 
 def _find_published(context: LakeContext, name: str) -> str | None:
-    """Return the topic's published table, if it has one. A topic that cannot be read must still be deletable."""
-    with contextlib.suppress(LakelogError):
+    """Return the topic's published table, if it has one. Failing to read either must not stop a deletion."""
+    with contextlib.suppress(Exception):
         if table := ownership.find_owned(context.open_topic(name).log):
             return str(table)
     return None

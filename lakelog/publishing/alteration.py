@@ -20,7 +20,14 @@ from lakelog.model.records import format_ddl
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import Change, plan_type_changes
 from lakelog.publishing import columns
-from lakelog.publishing.conversion import Conversion, fold_name, has_required_parts, index_fields, to_topic_type
+from lakelog.publishing.conversion import (
+    Conversion,
+    fold_name,
+    has_char,
+    has_required_parts,
+    index_fields,
+    to_topic_type,
+)
 from lakelog.publishing.definition import DECLARED_TYPE, DEFAULT, Definition
 from lakelog.publishing.ownership import Predecessor
 from lakelog.publishing.target import SETTING
@@ -133,6 +140,10 @@ def plan(log: TopicLog, definition: Definition, predecessor: Predecessor | None,
                 raise _refuse(log, definition, problem, "Give both the same type") from None
             retyped.append(existing.name)
         else:
+            # Spark pads a column by its declared type, which Delta does not update, so readers would not see the field.
+            if has_char(existing.dataType) and (added := [change.path for change in found if change.added]):
+                problem = f"Delta cannot add {'.'.join(added[0])} to the column {existing.name}, which has a CHAR field"
+                raise _refuse(log, definition, problem, "Add it as a column of its own")
             changes += [replace(change, path=_respell(definition.schema, change.path)) for change in found]
     alteration = Alteration(changes, [field.name for name, field in stored.items() if name in former], retyped, renamed)
     # The stored rows have no value for a new key column, so each would be deleted and inserted again.

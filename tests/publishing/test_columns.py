@@ -103,6 +103,19 @@ def test_a_new_column_does_not_overwrite_the_users(lake, spark, adopt):
     assert read_published(topic) == [(1, 3, True, "sales", "Oslo")]
 
 
+@pytest.mark.parametrize("adopt", ["catalog"], indirect=True)
+def test_a_field_is_added_beside_varchar_and_rejected_beside_char(lake, adopt):
+    adopt("(id INT, a STRUCT<c: CHAR(2)>, b STRUCT<v: VARCHAR(2)>) USING delta", "VALUES (1, struct('c'), struct('v'))")
+    topic = lake.topic("old")
+    with pytest.raises(Refused, match="cannot add a.z to the column a, which has a CHAR field"):
+        topic.configure(value="a STRUCT<c: STRING, z: INT>, b STRUCT<v: STRING>")
+    topic.configure(value="a STRUCT<c: STRING>, b STRUCT<v: STRING, z: INT>")
+    topic.append([{"id": number, "a": {"c": "c"}, "b": {"v": "v", "z": 4}} for number in (1, 2)])
+    topic.merge()
+    topic.publish()
+    assert read_published(topic) == [(number, ("c ",), ("v", 4)) for number in (1, 2)]
+
+
 def test_deleting_the_topic_says_that_the_table_stays(lake, spark, cli):
     name = get_name(create_published(lake))
     deleted = cli(["topic", "delete", "customers", "--yes", "--root", lake.root])
