@@ -7,7 +7,7 @@ import pytest
 from pyarrow import parquet
 
 from lakelog.errors import InvalidRecords, InvalidRequest
-from lakelog.ingest.files import csv, lines
+from lakelog.ingest.files import lines, tasks
 from lakelog.ingest.identity import identify_files
 from lakelog.ingest.inputs.opening import FileOptions, detect_format, open_files
 from tests.ingest.saved_files import write
@@ -108,7 +108,7 @@ def test_bulk_load_keeps_the_given_order(topic, tmp_path):
 
 @pytest.mark.long
 def test_files_that_only_spark_can_open_are_detected(spark, tmp_path, monkeypatch):
-    for module in (csv, lines):
+    for module in (tasks, lines):
         monkeypatch.setattr(module, "resolve_local_files", lambda spark, uris: None)
     table = open_files(spark, write(tmp_path, {"a.csv": "", "b [1].csv": CSV.replace(",", ";")}), FileOptions())
     assert list(table.columns) == ["id", "name"]
