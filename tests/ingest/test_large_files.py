@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import contextvars
 import gzip
+import os
 
 import pytest
 
-from lakelog.errors import InvalidRecords
+from lakelog.errors import InvalidRecords, Refused
 from lakelog.ingest.files import lines, tasks
-from lakelog.ingest.inputs.opening import FileOptions, open_input
+from lakelog.ingest.inputs.inference import types_like
+from lakelog.ingest.inputs.opening import FileOptions, open_input, parse_request
 from lakelog.log import bulk
+from lakelog.storage import frames
 from lakelog.storage.statement import override_conf
 from tests.ingest.large_files import treat_as_large
+from tests.serverless import simulate_serverless
 
 ROWS = 900
 CSV = "id,note\n" + "".join(f'{index},"note\r\n{index}"\r\n' for index in range(ROWS))
@@ -77,3 +82,43 @@ def test_bulk_load_of_many_chunks_keeps_the_order(topic, tmp_path, monkeypatch):
     loaded = topic.load(write(tmp_path / "a.csv", CSV), identity="a", chunk=200)
     assert (loaded.chunks, loaded.records) == (5, ROWS)
     assert topic.read().filter("offset = key.id").count() == ROWS
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("form", ["csv", "json"])
+def test_file_that_spark_wrote_loads_after_a_correction(topic, tmp_path, form):
+    rows = topic.spark.range(0, ROWS, 1, 1).selectExpr("id", "'wrong' AS note")
+    rows.write.format(form).option("header", "true").save(str(tmp_path / "out"))
+    (part,) = (tmp_path / "out").glob("part-*")
+    assert part.with_name(f".{part.name}.crc").exists()
+    part.write_text(part.read_text().replace("wrong", "right"))
+    request = parse_request(topic.spark, str(tmp_path / "out"), None, topic.types)
+    assert sorted(request.rows.select("key.id", "value.note").collect()) == [(index, "right") for index in range(ROWS)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_remote", [False, True])
+def test_file_that_is_replaced_while_its_parts_are_read_is_refused(topic, tmp_path, monkeypatch, is_remote):
+    if is_remote:
+        monkeypatch.setattr(tasks, "resolve_local_files", lambda spark, uris: None)
+    path, checkpoint = write(tmp_path / "a.csv", CSV), frames.checkpoint_lazily
+    os.utime(path, (0, 0))
+
+    def replace_file(rows):
+        write(tmp_path / "a.csv", CSV.replace('"note', '"text'))
+        return checkpoint(rows)
+
+    monkeypatch.setattr(frames, "checkpoint_lazily", replace_file)
+    with pytest.raises(Refused, match=r"a\.csv changed while it was being read") as refused:
+        topic.append(path)
+    assert refused.value.name == "SOURCE_CHANGED"
+
+
+@pytest.mark.long
+def test_types_are_inferred_without_a_place_for_the_pieces(spark, tmp_path, monkeypatch):
+    treat_as_large(monkeypatch)
+    path = write(tmp_path / "a.csv", CSV)
+    with simulate_serverless(spark):
+        # No topic has been opened in a new context, so there is no scratch space.
+        types = contextvars.Context().run(types_like, spark, path, key_columns=["id"])
+    assert types == {"key": "id BIGINT", "value": "note STRING"}

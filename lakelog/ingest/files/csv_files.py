@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import unquote
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import InvalidRequest, NotReady, Refused
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.files import csv, csv_pieces, tasks
 from lakelog.ingest.files.csv_pieces import PieceKey, Survey, cut_pieces
 from lakelog.ingest.files.detection import CsvLayout, CsvSettings, HeaderError, detect_csv_layout
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.files.lines import has_long_line
-from lakelog.ingest.files.tasks import SAMPLE_BYTES, SampledStream, describe_read_error
+from lakelog.ingest.files.tasks import SAMPLE_BYTES, FileState, SampledStream, describe_read_error
 from lakelog.ingest.values import canonical
 from lakelog.ingest.values.canonical import convert_texts
 from lakelog.model.records import format_ddl
@@ -54,13 +55,15 @@ def read_csv(
 
     Raises:
         InvalidRequest: The encoding or the header is invalid.
+        Refused: A large file changed while its pieces were read (SOURCE_CHANGED).
 
-    Cost: for remote files, two small Spark jobs. One job reads the large files and caches their text, and a small one
-    follows if records span pieces. The rows are parsed lazily.
+    Cost: for remote files, two small Spark jobs, or three if one is large. One job reads the large files and caches
+    their text, and a small one follows if records span pieces. The rows are parsed lazily.
     """
     tasks.ship_modules(canonical.__name__, csv.__name__, csv_pieces.__name__, __name__)
     uris = tasks.list_input_files(spark.read.text(list(paths)))
-    sizes = tasks.read_sizes(spark, paths, uris)
+    states = tasks.read_states(spark, paths, uris)
+    sizes = {uri: state.size for uri, state in states.items()}
     large = {uri for uri in sizes if sizes[uri] >= SPLIT_BYTES and _has_plain_lines(spark, uri, settings)}
     path, layout = _detect_first_layout(spark, paths, {uri: uri in large for uri in sizes}, settings)
     is_large_input = sum(sizes.values()) >= tasks.LARGE_INPUT_BYTES
@@ -71,9 +74,14 @@ def read_csv(
     columns = f"src STRING, line BIGINT, problem STRING, rest BOOLEAN, raw STRING, {texts}, notes STRING"
     values = "".join(f", v{index} {format_ddl(data_type)}" for index, data_type in typed.items())
 
-    parts, whole = [], set(sizes)
+    parts, whole, split = [], set(sizes), None
     if large and csv_pieces.is_splittable(layout):
-        pieces, read_pieces, unsplit = _split_files(spark, sorted(large), layout, settings)
+        # On serverless compute, only a topic has a place to cache the pieces, and inference has no topic.
+        with contextlib.suppress(NotReady):
+            split = _split_files(spark, sorted(large), layout, settings)
+    if split is not None:
+        _require_unchanged({uri: states[uri] for uri in large}, tasks.read_states(spark, paths, uris))
+        pieces, read_pieces, unsplit = split
         convert = functools.partial(convert_columns, read=read_pieces, types=type_names)
         parts.append(pieces.mapInArrow(convert, f"{columns}, block BIGINT{values}"))
         whole = whole - large | unsplit
@@ -89,6 +97,16 @@ def _to_paths(uris: Iterable[str]) -> list[str]:
     return [tasks.escape_glob(unquote(uri)) for uri in uris]
 
 
+def _require_unchanged(before: Mapping[str, FileState], after: Mapping[str, FileState]) -> None:
+    """Refuse a file whose pieces may come from different versions, because each task opens it anew."""
+    if changed := sorted(format_file_path(uri) for uri in before if after.get(uri) != before[uri]):
+        raise Refused(
+            f"{changed[0]} changed while it was being read. Nothing was written. Retry when the file is complete.",
+            name="SOURCE_CHANGED",
+            file=changed[0],
+        )
+
+
 def _has_plain_lines(spark: SparkSession, uri: str, settings: CsvSettings) -> bool:
     """Return whether Spark can split a file into lines. It would buffer a line of any length."""
     if tasks.get_codec(uri) or uri.endswith(HADOOP_CODECS):
@@ -100,9 +118,9 @@ def _has_plain_lines(spark: SparkSession, uri: str, settings: CsvSettings) -> bo
         return False
 
 
-def _read_lines(spark: SparkSession, uris: Iterable[str]) -> DataFrame:
+def _read_lines(spark: SparkSession, uris: Sequence[str]) -> DataFrame:
     """Read the lines of files as bytes, with any carriage returns."""
-    lines = spark.read.option("lineSep", "\n").text(_to_paths(uris))
+    lines = tasks.create_text_reader(spark, uris).option("lineSep", "\n").text(_to_paths(uris))
     return lines.selectExpr(
         "_metadata.file_path AS src", "_metadata.file_block_start AS block", "binary(value) AS text"
     )

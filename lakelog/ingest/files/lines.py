@@ -22,6 +22,7 @@ from lakelog.ingest.files.tasks import (
     MAX_BATCH_CHARACTERS,
     MAX_BATCH_RECORDS,
     SampledStream,
+    create_text_reader,
     describe_long_record,
     describe_read_error,
     get_codec,
@@ -61,6 +62,7 @@ def read_lines(spark: SparkSession, paths: Sequence[str], limit: int = MAX_RECOR
     sizes = read_sizes(spark, paths, uris)
     rows: DataFrame
     if kinds <= {"plain"}:
+        text = create_text_reader(spark, uris).text(list(paths)) if local else text
         rows = text.selectExpr("_metadata.file_path AS src", "_metadata.file_block_start AS block", "value AS text")
         rows = spread_rows(rows, list(sizes.values())) if all(uri.endswith(".gz") for uri in uris) else rows
     else:

@@ -8,7 +8,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import unquote
 
 from lakelog.ingest.files import detection
@@ -17,7 +17,7 @@ from lakelog.storage.location import resolve_local_path
 
 if TYPE_CHECKING:
     import pyarrow
-    from pyspark.sql import DataFrame, SparkSession
+    from pyspark.sql import DataFrame, DataFrameReader, SparkSession
 
 CODECS = {"gz": "gzip", "bz2": "bz2", "zst": "zstd", "zstd": "zstd", "lz4": "lz4"}
 # The number of decompressed bytes from which a file's layout is detected.
@@ -30,6 +30,14 @@ LARGE_INPUT_BYTES = 1 << 20
 SPREAD_BYTES, MAX_SPREAD_TASKS = 4 << 20, 1000
 # The number of consecutive rows that stay together.
 SPREAD_ROWS = 1 << 16
+WITHOUT_CHECKSUMS = {"fs.file.impl": "org.apache.hadoop.fs.RawLocalFileSystem", "fs.file.impl.disable.cache": "true"}
+
+
+class FileState(NamedTuple):
+    """The size of a file, and the time of its last change in microseconds."""
+
+    size: int
+    modified: int
 
 
 def escape_glob(path: str) -> str:
@@ -48,15 +56,36 @@ def resolve_local_files(spark: SparkSession, uris: Sequence[str]) -> list[str] |
     return paths if len(paths) == len(uris) else None
 
 
-def read_sizes(spark: SparkSession, paths: Sequence[str], uris: Sequence[str]) -> dict[str, int]:
-    """Return the size of each of the files ``uris``, which ``paths`` expand to. Remote files take a small Spark job."""
+def read_states(spark: SparkSession, paths: Sequence[str], uris: Sequence[str]) -> dict[str, FileState]:
+    """Return the state of each of the files ``uris``, which ``paths`` expand to. Remote ones take a Spark job."""
     local = resolve_local_files(spark, uris)
     if local is not None:
-        return {
-            uri: os.path.getsize(path) if os.path.isfile(path) else 0 for uri, path in zip(uris, local, strict=True)
-        }
-    files = spark.read.format("binaryFile").load(list(paths)).select("_metadata.file_path", "length")
-    return {row["file_path"]: row["length"] for row in sorted(files.collect())}
+        return dict(zip(uris, map(_read_local_state, local), strict=True))
+    files = spark.read.format("binaryFile").load(list(paths))
+    rows = files.selectExpr("_metadata.file_path", "length", "unix_micros(modificationTime)").collect()
+    return {uri: FileState(size, modified) for uri, size, modified in sorted(rows)}
+
+
+def _read_local_state(path: str) -> FileState:
+    if not os.path.isfile(path):
+        return FileState(0, 0)
+    status = os.stat(path)
+    return FileState(status.st_size, status.st_mtime_ns // 1000)
+
+
+def read_sizes(spark: SparkSession, paths: Sequence[str], uris: Sequence[str]) -> dict[str, int]:
+    """Return the sizes from `read_states`."""
+    return {uri: state.size for uri, state in read_states(spark, paths, uris).items()}
+
+
+def create_text_reader(spark: SparkSession, uris: Sequence[str]) -> DataFrameReader:
+    """Create a reader that ignores the hidden checksums of local files, as Python does.
+
+    Spark leaves a checksum beside each file that it writes, and would reject the file after a line was corrected.
+    """
+    names = map(os.path.split, resolve_local_files(spark, uris) or ())
+    has_checksums = any(os.path.exists(f"{folder}/.{name}.crc") for folder, name in names)
+    return spark.read.options(**WITHOUT_CHECKSUMS) if has_checksums else spark.read
 
 
 def ship_modules(*names: str) -> None:
