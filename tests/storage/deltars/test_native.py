@@ -325,8 +325,8 @@ def test_latest_views_share_one_version(root: str, monkeypatch: pytest.MonkeyPat
         opened.append((str(ref), version))
         return open_table(ref, version)
 
-    open_table = table.open_table
-    monkeypatch.setattr(table, "open_table", counted)
+    open_table = table.open_or_reuse
+    monkeypatch.setattr(table, "open_or_reuse", counted)
     query = "SELECT (SELECT count(*) FROM orders) + 10 * (SELECT count(*) FROM orders_deleted)"
     assert Lake(root).sql(query, engine="duckdb", at=at).collect() == [(12,)]
     assert opened.count((f"{root}/orders/silver", None if at is None else 1)) == 1
