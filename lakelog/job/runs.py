@@ -25,7 +25,7 @@ from lakelog.storage.deltars import table as native_table
 from lakelog.storage.deltars import writing
 from lakelog.storage.deltars.stores import explain_unwritable
 from lakelog.storage.lock import table_lock
-from lakelog.storage.statement import disable_codegen, lock_for_commit, override_conf
+from lakelog.storage.statement import lock_for_commit, override_conf, small_statement
 
 if TYPE_CHECKING:
     import pyarrow
@@ -163,7 +163,7 @@ def _compact_with_spark(spark: SparkSession, table: TableRef, expiry: Expiry) ->
     )
     with override_conf(spark, {"spark.databricks.delta.optimize.minFileSize": str(SPARK_SMALL_FILE_BYTES)}):
         history.optimize(spark, table)
-    with lock_for_commit(spark, table), tables.translate_errors(table), disable_codegen(spark):
+    with lock_for_commit(spark, table), tables.translate_errors(table), small_statement(spark):
         spark.sql(f"DELETE FROM {table.sql()} WHERE {condition}").collect()  # noqa: S608
 
 

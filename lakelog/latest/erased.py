@@ -24,7 +24,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.storage import catalog, frames, history, tables
 from lakelog.storage.reader import select_if_exists
 from lakelog.storage.small_table import SmallTable
-from lakelog.storage.statement import disable_codegen
+from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -142,7 +142,7 @@ def purge_deleted_rows(spark: SparkSession, table: TableRef) -> None:
         Conflict: Retries ran out.
         InvalidRequest: The catalog forbids it (CATALOG_RESTRICTED).
     """
-    with tables.translate_errors(table), disable_codegen(spark):
+    with tables.translate_errors(table), small_statement(spark):
         features = spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["tableFeatures"]
     if "deletionVectors" in (features or ()):
         retry_on_conflict(table, lambda: history.purge(spark, table))

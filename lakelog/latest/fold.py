@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Any
 from lakelog.latest.key_ranges import MAX_RANGES, find_ranges, list_key_fields
 from lakelog.log import bronze
 from lakelog.metadata.log_rows import RECORD_COLUMNS
-from lakelog.model.limits import BROADCAST_MAX_BYTES, BROADCAST_MAX_ROWS, INTERPRETED_MAX_ROWS, SINGLE_TASK_MAX_RECORDS
+from lakelog.model.limits import BROADCAST_MAX_BYTES, BROADCAST_MAX_ROWS, SINGLE_TASK_MAX_RECORDS
 from lakelog.model.records import Types, build_size_sql, sum_header_bytes
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames
-from lakelog.storage.statement import disable_codegen
+from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -85,7 +85,7 @@ class RankedRange:
             for index, field in enumerate(list_key_fields(self.types.key))
         ]
         totals = F.sum(key).alias("key"), F.sum(value).alias("value"), F.collect_set("bucket").alias("buckets")
-        with disable_codegen(self.rows.sparkSession, self.size <= INTERPRETED_MAX_ROWS):
+        with small_statement(self.rows.sparkSession, self.size):
             return self.rows.filter(self.is_winner()).agg(*totals, *fields).collect()[0]
 
 
@@ -98,7 +98,7 @@ def rank_range(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int],
     size = sum(end - start[index] for index, end in ends.items())
     rows = read_with_versions(log, start, ends, at)
     if size <= SINGLE_TASK_MAX_RECORDS:
-        with disable_codegen(log.spark, size <= INTERPRETED_MAX_ROWS):
+        with small_statement(log.spark, size):
             return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, rows.coalesce(1))), size)
     if log.rule.versioned:
         return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, rows)), size)

@@ -20,7 +20,7 @@ from lakelog.latest.fold import RankedRange, rank_range
 from lakelog.latest.initial_load import compute_initial_changes, count_initial_files, is_large_range
 from lakelog.metadata.control_rows import CONTROL_BUCKET, select_fingerprint
 from lakelog.metadata.progress import LogPosition, Progress, build_row_digest_sql
-from lakelog.model.limits import INTERPRETED_MAX_ROWS, SINGLE_TASK_MAX_RECORDS
+from lakelog.model.limits import INTERPRETED_MAX_BYTES, INTERPRETED_MAX_ROWS, SINGLE_TASK_MAX_RECORDS
 from lakelog.model.names import TableRef
 from lakelog.model.records import round_offset_down
 from lakelog.model.retry import raise_if_locked
@@ -29,7 +29,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.storage import tables
 from lakelog.storage.errors import get_condition, has_error_marker
 from lakelog.storage.reader import TableReader, open_table
-from lakelog.storage.statement import disable_codegen, plan_once
+from lakelog.storage.statement import plan_once, small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -40,8 +40,6 @@ PROGRESS_MOVED = "LAKELOG_PROGRESS_MOVED"
 OVERWRITE_THRESHOLD = 0.5
 # It always does so in a table of up to this many bytes, and otherwise whenever about this fraction of rows has changed.
 SMALL_TABLE_BYTES, SORT_FRACTION = 1 << 20, 0.1
-# A small merge into a table of up to this many bytes runs without code generation.
-INTERPRETED_MAX_BYTES = 256 << 10
 # The most offsets that a commit's predicate lists. Delta stores the predicate in the commit file.
 MAX_PREDICATE_OFFSETS = 100_000
 # A merge that replaces more rows than that overwrites their key range, if this has at most so many rows per change.
@@ -123,9 +121,8 @@ def prepare_upsert(
     ranked = None if initial_load else rank_range(log, state.next, ends, bronze_version)
     silver_version = None if state.empty else state.version
     reader = open_table(log.spark, table)
-    is_few = ranked is not None and max(ranked.size, state.totals()["inserted"]) <= INTERPRETED_MAX_ROWS
-    is_tiny = is_few and reader.size() <= INTERPRETED_MAX_BYTES
-    with disable_codegen(log.spark, is_tiny):
+    rows = None if ranked is None else _estimate_rows(ranked, state, reader)
+    with small_statement(log.spark, rows):
         compared = (
             compute_initial_changes(log, state.next, ends, bronze_version)
             if ranked is None
@@ -137,7 +134,7 @@ def prepare_upsert(
 
     def commit() -> int | None:
         try:
-            with tables.translate_errors(table), disable_codegen(log.spark, is_tiny):
+            with tables.translate_errors(table), small_statement(log.spark, rows):
                 return upsert.commit()
         except Exception as error:
             if get_condition(error).startswith("DELTA_MULTIPLE_SOURCE_ROW"):
@@ -148,6 +145,15 @@ def prepare_upsert(
 
     step = MergeStep(state.next, ends, compared.counts, compared.late_after_delete)
     return PendingCommit(winners, step, commit, upsert.suggest_deletion_vectors())
+
+
+def _estimate_rows(ranked: RankedRange, state: Progress, reader: TableReader) -> int | None:
+    """Return the rows on the larger side of a merge, or None if the table has too many bytes for `small_statement`."""
+    rows = max(ranked.size, state.totals()["inserted"])
+    # In a catalog, reading the size takes a Spark job.
+    if rows <= INTERPRETED_MAX_ROWS and reader.size() > INTERPRETED_MAX_BYTES:
+        return None
+    return rows
 
 
 def write_progress(log: TopicLog, before: Progress, after: Progress, *, now: int) -> bool:

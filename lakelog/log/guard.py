@@ -14,7 +14,6 @@ from lakelog.errors import OUTCOME_UNKNOWN, Damaged, NotFound, TopicNotFound
 from lakelog.log.tokens import TOKEN_PARTITION, Token
 from lakelog.metadata.log_rows import STATE_SEGMENT, any_of, read_log_rows
 from lakelog.model.hints import repair_hint
-from lakelog.model.limits import INTERPRETED_MAX_ROWS
 from lakelog.model.names import TableRef, quote_identifier, quote_literal
 from lakelog.model.segments import OffsetAssignment, Tail
 from lakelog.model.spark_functions import F
@@ -22,7 +21,7 @@ from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import commit_file, commits, table_properties, tables
 from lakelog.storage.errors import LOG_GONE, get_condition, has_error_marker, summarize_error
-from lakelog.storage.statement import disable_codegen, lock_for_commit
+from lakelog.storage.statement import lock_for_commit, small_statement
 from lakelog.storage.table_properties import IDENTITY
 
 if TYPE_CHECKING:
@@ -159,7 +158,7 @@ def insert(
         with (
             lock_for_commit(spark, table),
             tables.translate_errors(table),
-            disable_codegen(spark, count <= INTERPRETED_MAX_ROWS),
+            small_statement(spark, count),
         ):
             # A mounted file system may cache a directory as missing, so confirm through the table properties.
             if (
@@ -235,7 +234,7 @@ def find_committed_version(
     if token is not None:
         locations.append((partition == TOKEN_PARTITION) & (segment == token.segment))
     try:
-        with tables.translate_errors(log.table), disable_codegen(log.spark):
+        with tables.translate_errors(log.table), small_statement(log.spark):
             if not read_log_rows(log).filter(any_of(locations) & (F.col("batch") == batch_id)).limit(1).count():
                 return None
         return tables.resolve_commit_version(log.spark, log.table, user_metadata)

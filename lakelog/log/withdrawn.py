@@ -17,7 +17,7 @@ from lakelog.metadata.log_rows import WITHDRAWN_SEGMENT, build_control_row
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import tables
-from lakelog.storage.statement import disable_codegen
+from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import Row
@@ -74,7 +74,7 @@ def describe_orphaned_tokens(log: TopicLog, spans: Mapping[int, tuple[int, int]]
     token_rows = table.filter((F.col("partition") == TOKEN_PARTITION) & (F.col("segment") >= 0))
     token_rows = token_rows.select("batch", "control", F.unix_millis("appended_at").alias("ms"))
     records = table.filter(in_spans & F.col("control").isNull()).groupBy("partition", "batch").count()
-    with tables.translate_errors(log.table), disable_codegen(log.spark):
+    with tables.translate_errors(log.table), small_statement(log.spark):
         parsed = [(row, json.loads(row["control"])) for row in token_rows.collect()]
         counts = {(row["partition"], row["batch"]): row["count"] for row in records.collect()}
     valid = [

@@ -11,7 +11,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import tables
 from lakelog.storage.reader import TableReader
-from lakelog.storage.statement import disable_codegen
+from lakelog.storage.statement import small_statement
 
 
 def read_creation_time(log: TopicLog) -> int:
@@ -46,7 +46,7 @@ def read_batch_starts(log: TopicLog, batches: Collection[str]) -> dict[tuple[str
     records, holes = (
         F.coalesce(F.get_json_object("control", f"$.{name}").cast("bigint"), F.lit(0)) for name in ("records", "holes")
     )
-    with tables.translate_errors(log.table), disable_codegen(log.spark):
+    with tables.translate_errors(log.table), small_statement(log.spark):
         starts = rows.select("batch", "partition", (F.col("offset") + 1 - records - holes).alias("start")).collect()
     return {(row["batch"], row["partition"]): int(row["start"]) for row in starts if row["start"] is not None}
 

@@ -19,7 +19,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, table_properties, tables
 from lakelog.storage.reader import select_if_exists
-from lakelog.storage.statement import disable_codegen
+from lakelog.storage.statement import small_statement
 from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION
 
 if TYPE_CHECKING:
@@ -91,7 +91,7 @@ def record(log: TopicLog, verdict: Verdict, *, now: int) -> None:
         for finding in verdict.findings
     ]
     frame = frames.create_local_frame(log.spark, COLUMNS, rows).coalesce(1)
-    with disable_codegen(log.spark):
+    with small_statement(log.spark):
         if table_properties.read(log.spark, table) is None:
             try:
                 tables.create(frame, table, properties={FORMAT: str(FORMAT_VERSION), **STATS_PROPERTIES})
@@ -136,7 +136,7 @@ def read_verdicts(log: TopicLog, *, door: str | None = None, limit: int = 100) -
         stored = stored.filter(F.col("door") == door)
     rank = F.dense_rank().over(frames.build_global_window(F.col("at").desc(), "run"))
     newest = stored.withColumn("n", rank).filter(F.col("n") <= limit).withColumn("ms", F.unix_millis("at"))
-    with tables.translate_errors(locate_table(log.root)), disable_codegen(log.spark):
+    with tables.translate_errors(locate_table(log.root)), small_statement(log.spark):
         collected = newest.orderBy("n", F.col("rule").asc_nulls_first()).collect()
     return _parse_verdicts(collected)
 

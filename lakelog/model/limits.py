@@ -2,6 +2,8 @@
 
 # Statements over at most this many records run without code generation.
 INTERPRETED_MAX_ROWS = 10_000
+# A merge does so only if the latest table also has at most this many bytes.
+INTERPRETED_MAX_BYTES = 256 << 10
 
 # Up to this many records are written or ranked by a single task, without a shuffle.
 SINGLE_TASK_MAX_RECORDS = 100_000

@@ -34,7 +34,7 @@ from lakelog.publishing.target import SETTING
 from lakelog.storage import table_properties, tables
 from lakelog.storage.catalog import skip_if_restricted
 from lakelog.storage.commits import build_tag_conf, create_commit_tag
-from lakelog.storage.statement import disable_codegen, lock_for_commit, override_conf
+from lakelog.storage.statement import lock_for_commit, override_conf, small_statement
 from lakelog.storage.table_properties import PREFIX
 
 if TYPE_CHECKING:
@@ -99,7 +99,7 @@ def require_unused(log: TopicLog, definition: Definition, known: Collection[str]
     stored = index_fields(definition.schema)
     new = index_fields(columns.build_schema(log.types)).keys() - set(map(fold_name, known))
     for name in sorted(stored[folded].name for folded in new & stored.keys()):
-        with tables.translate_errors(definition.table), disable_codegen(log.spark):
+        with tables.translate_errors(definition.table), small_statement(log.spark):
             is_empty = definition.rows.filter(f"{quote_identifier(name)} IS NOT NULL").isEmpty()
         if not is_empty or name in definition.computed:
             problem = f"the topic's new column {name} would overwrite the table's own column of that name"

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from lakelog.model.mapping import find_references
 from lakelog.model.names import TableRef
 from lakelog.storage import frames, history, tables
-from lakelog.storage.statement import disable_codegen, override_conf, use_writer_conf
+from lakelog.storage.statement import override_conf, small_statement, use_writer_conf
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row, SparkSession
@@ -101,7 +101,7 @@ class Definition:
     @cached_property
     def detail(self) -> Row:
         """The result of DESCRIBE DETAIL."""
-        with tables.translate_errors(self.table), disable_codegen(self.spark):
+        with tables.translate_errors(self.table), small_statement(self.spark):
             return self.spark.sql(f"DESCRIBE DETAIL {self.table.sql()}").collect()[0]
 
     @property
@@ -195,7 +195,7 @@ def _read_computed_from_log(spark: SparkSession, location: str) -> dict[str, Com
         for kind in ("json", "parquet")
     )
     schemas = commits.unionAll(checkpoints).filter("schema IS NOT NULL")
-    with disable_codegen(spark):
+    with small_statement(spark):
         newest = schemas.orderBy("file", ascending=False).limit(1).collect()[0]["schema"]
     computed = {}
     for field in json.loads(newest)["fields"]:

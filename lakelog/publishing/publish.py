@@ -35,7 +35,7 @@ from lakelog.storage.catalog import DELETION_VECTORS
 from lakelog.storage.commits import create_commit_tag
 from lakelog.storage.lock import table_lock
 from lakelog.storage.reader import open_table
-from lakelog.storage.statement import disable_codegen, lock_for_commit
+from lakelog.storage.statement import lock_for_commit, small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -208,7 +208,7 @@ class _Write:
 
     @cached_property
     def _is_empty(self) -> bool:
-        with tables.translate_errors(self.table), disable_codegen(self.log.spark):
+        with tables.translate_errors(self.table), small_statement(self.log.spark):
             return self._stored.isEmpty()
 
     @cached_property
@@ -335,7 +335,7 @@ class _Write:
     def _fill(self, live: DataFrame, conversion: Conversion) -> None:
         """Write the rows of an empty table."""
         # Delta commits nothing if both sides are empty.
-        with tables.translate_errors(self.log.silver), disable_codegen(self.log.spark):
+        with tables.translate_errors(self.log.silver), small_statement(self.log.spark):
             if live.isEmpty():
                 return
         values = conversion.build_assignments() | columns.build_time_assignment(self.log)
@@ -384,7 +384,7 @@ class _Write:
         options = {"txnAppId": f"lakelog-{self.log.uuid}", "txnVersion": str(self.state.version + 1)}
         # Delta rejects a write to an identity column, even without rows.
         needed = set(map(fold_name, [*columns.build_table_schema(self.log).names, *self._conversion.partitioned_by]))
-        with lock_for_commit(spark, table), tables.translate_errors(table), disable_codegen(spark):
+        with lock_for_commit(spark, table), tables.translate_errors(table), small_statement(spark):
             stored = tables.read(spark, table)
             empty = stored.select(*[quote_identifier(name) for name in stored.columns if fold_name(name) in needed])
             writer = empty.limit(0).writeTo(table.sql())

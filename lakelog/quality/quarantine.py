@@ -28,7 +28,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import Change, plan_type_changes, widen_column
 from lakelog.storage import history, table_properties, tables
-from lakelog.storage.statement import disable_codegen
+from lakelog.storage.statement import small_statement
 from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY
 
 if TYPE_CHECKING:
@@ -234,7 +234,7 @@ def find_attempts(log: TopicLog, *, token: str | None, digest: str | None, since
         return []
     if since is not None:
         matches = matches & (F.unix_millis("time") > since)
-    with tables.translate_errors(log.quarantine), disable_codegen(log.spark):
+    with tables.translate_errors(log.quarantine), small_statement(log.spark):
         handled = F.max(F.col("outcome").isNotNull() | F.col("claim").isNotNull()) & F.lit(token is None)
         batches = (
             stored.filter(matches & F.col("batch").isNotNull())
@@ -312,7 +312,7 @@ def claim(log: TopicLog, selected: DataFrame, token: str) -> int:
 
 def list_claims(log: TopicLog, selected: DataFrame) -> list[str]:
     """Return the tokens of the requeues that have claimed any selected record."""
-    with tables.translate_errors(log.quarantine), disable_codegen(log.spark):
+    with tables.translate_errors(log.quarantine), small_statement(log.spark):
         return sorted(
             row["claim"] for row in selected.filter(F.col("claim").isNotNull()).select("claim").distinct().collect()
         )

@@ -19,7 +19,7 @@ from lakelog.model.mapping import RowMapping
 from lakelog.model.spark_functions import F
 from lakelog.quality import quarantine
 from lakelog.storage import frames, tables
-from lakelog.storage.statement import disable_codegen
+from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -140,7 +140,7 @@ def _find_quarantined_batches(topic: Topic, missing: Mapping[int, Sequence[Mappi
         (F.col("partition") == F.col("index")) & (F.col("offset") >= F.col("first")) & (F.col("offset") < F.col("end"))
     )
     in_batch &= (F.col("epoch") >= F.col("begun")) & (F.col("epoch") < F.col("ended"))
-    with tables.translate_errors(log.quarantine), disable_codegen(log.spark):
+    with tables.translate_errors(log.quarantine), small_statement(log.spark):
         return sorted(
             row["number"] for row in restored.join(F.broadcast(spans), in_batch).select("number").distinct().collect()
         )

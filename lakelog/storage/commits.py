@@ -16,7 +16,7 @@ from lakelog.model.spark_functions import F
 from lakelog.storage import commit_cache, commit_file
 from lakelog.storage.errors import translate_errors
 from lakelog.storage.session import get_conf
-from lakelog.storage.statement import disable_codegen
+from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import Row, SparkSession
@@ -91,7 +91,7 @@ def read_version_if_untagged(spark: SparkSession, table: TableRef, tag: str) -> 
     if is_tag_set(spark, tag):
         return None
     try:
-        with translate_errors(table), disable_codegen(spark):
+        with translate_errors(table), small_statement(spark):
             return int(spark.sql(f"DESCRIBE HISTORY {table.sql()} LIMIT 1").select("version").collect()[0]["version"])
     except NotFound:
         return -1
@@ -143,7 +143,7 @@ def _read_last_commit(spark: SparkSession, table: TableRef, tag: str) -> Written
 
 def _find_untagged_create(spark: SparkSession, table: TableRef, before: int) -> int | None:
     """Find the first CREATE or REPLACE without user metadata after version ``before``."""
-    with translate_errors(table), disable_codegen(spark):
+    with translate_errors(table), small_statement(spark):
         commits = spark.sql(f"DESCRIBE HISTORY {table.sql()}").filter(
             (F.col("version") > before) & F.col("userMetadata").isNull()
         )
@@ -157,7 +157,7 @@ def find_untagged_restore(spark: SparkSession, table: TableRef, target: int, bef
     If two processes ran the same RESTORE, either may get the other's commit. The last is the one that can have reverted
     a write in between, so that is the one to check.
     """
-    with translate_errors(table), disable_codegen(spark):
+    with translate_errors(table), small_statement(spark):
         restores = spark.sql(f"DESCRIBE HISTORY {table.sql()}").filter(
             f"version > {before} AND operation = 'RESTORE' AND operationParameters['version'] = '{int(target)}'"
             " AND userMetadata IS NULL"
@@ -180,7 +180,7 @@ def _find_by_tag(spark: SparkSession, table: TableRef, tag: str, *, is_own: bool
     identity = (tag[:TAG_ID_LENGTH] if tag.startswith('{"commit"') else tag).encode().hex()
     newest = commit_file.read_latest_commit(spark, table)
     if newest is None:
-        with translate_errors(table), disable_codegen(spark):
+        with translate_errors(table), small_statement(spark):
             (newest,) = spark.sql(f"DESCRIBE HISTORY {table.sql()} LIMIT 1").collect()
     predicate = (newest["operationParameters"] or {}).get("predicate") or ""
     if newest["operation"] != COMPACTION and (tag in (newest["userMetadata"] or "") or identity in predicate):
@@ -190,7 +190,7 @@ def _find_by_tag(spark: SparkSession, table: TableRef, tag: str, *, is_own: bool
     in_predicate = F.col("operationParameters")["predicate"].contains(identity)
     is_match = (F.col("userMetadata").contains(tag) | in_predicate) & (F.col("operation") != COMPACTION)
     for limit in (" LIMIT 100", ""):
-        with translate_errors(table), disable_codegen(spark):
+        with translate_errors(table), small_statement(spark):
             commits = spark.sql(f"DESCRIBE HISTORY {table.sql()}{limit}")
             matches = commits.filter(is_match).select("version", "operationMetrics").limit(1).collect()
         if matches:

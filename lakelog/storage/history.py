@@ -14,12 +14,12 @@ from lakelog.storage.commits import (
     read_version_if_untagged,
 )
 from lakelog.storage.statement import (
-    disable_codegen,
     ignore_retention,
     ignore_retention_for_analysis,
     lock_for_commit,
     override_conf,
     plan_once,
+    small_statement,
 )
 from lakelog.storage.tables import build_version_query, overwrite, read, translate_errors
 
@@ -54,7 +54,7 @@ def read_commits(spark: SparkSession, table: TableRef) -> list[Row]:
 
     Cost: one Spark job that opens every commit file.
     """
-    with translate_errors(table), disable_codegen(spark):
+    with translate_errors(table), small_statement(spark):
         age = (F.unix_millis(F.current_timestamp()) - F.unix_millis("timestamp")).alias("age")
         parameters = F.map_filter("operationParameters", lambda name, _: name.isin("properties", "version")).alias(
             "operationParameters"

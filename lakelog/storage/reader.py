@@ -23,7 +23,7 @@ from lakelog.storage import commit_cache, commit_file, history, table_properties
 from lakelog.storage.commit_file import is_absent
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.local_tables import can_skip_spark, pass_to_spark
-from lakelog.storage.statement import disable_codegen
+from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -103,7 +103,7 @@ class SparkReader:
         # Spark's own parameter markers stay unbound under Delta's SQL parser.
         bound = re.sub(r":(\w+)", lambda match: quote_literal(strings[match[1]]), query)
         statement = "WITH t AS (SELECT * FROM {rows}) " + bound.replace("{", "{{").replace("}", "}}")
-        with tables.translate_errors(self.ref), disable_codegen(self.spark):
+        with tables.translate_errors(self.ref), small_statement(self.spark):
             return [row.asDict() for row in self.spark.sql(statement, rows=self._rows).collect()]
 
     def history(self, limit: int) -> list[Any]:
@@ -116,7 +116,7 @@ class SparkReader:
         return tables.read_size(self.spark, self.ref)
 
     def files(self) -> list[str]:
-        with tables.translate_errors(self.ref), disable_codegen(self.spark):
+        with tables.translate_errors(self.ref), small_statement(self.spark):
             return history.list_input_files(self._rows)
 
 

@@ -8,6 +8,7 @@ import weakref
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
+from lakelog.model.limits import INTERPRETED_MAX_ROWS
 from lakelog.model.names import TableRef
 from lakelog.storage import commit_cache
 from lakelog.storage.location import is_connect_session
@@ -81,9 +82,18 @@ def _get_write_lock(spark: SparkSession) -> threading.RLock:
 
 
 @contextlib.contextmanager
-def disable_codegen(spark: SparkSession, when: bool = True) -> Iterator[None]:
-    """Run statements over few rows without code generation, and as `plan_once` does. Threads may overlap."""
-    with _share_override(spark, NO_CODEGEN_CONF) if when else contextlib.nullcontext(), plan_once(spark, when):
+def small_statement(spark: SparkSession, rows: int | None = 0) -> Iterator[None]:
+    """Run statements over few rows without code generation, and as `plan_once` does. Threads may overlap.
+
+    Args:
+        spark: The session.
+        rows: How many rows the statements process. Leave it out for metadata. If it is None, which means unknown, or
+            above `INTERPRETED_MAX_ROWS`, the session's settings apply.
+    """
+    if rows is None or rows > INTERPRETED_MAX_ROWS:
+        yield
+        return
+    with _share_override(spark, NO_CODEGEN_CONF), plan_once(spark):
         yield
 
 
@@ -91,7 +101,9 @@ def disable_codegen(spark: SparkSession, when: bool = True) -> Iterator[None]:
 def plan_once(spark: SparkSession, when: bool = True) -> Iterator[None]:
     """Disable adaptive execution, which replans and starts a job for each shuffle, for statements that shuffle little.
 
-    It stays on in a session with many shuffle partitions. Threads that share a session may overlap.
+    Unlike `small_statement`, this keeps code generation, so the statements may scan many rows.
+
+    Adaptive execution stays on in a session with many shuffle partitions. Threads that share a session may overlap.
     """
     partitions = (when and get_conf(spark, "spark.sql.shuffle.partitions")) or ""
     few = partitions.isdigit() and int(partitions) <= FEW_SHUFFLE_PARTITIONS

@@ -35,7 +35,7 @@ from lakelog.storage.errors import translate_errors as translate_errors
 from lakelog.storage.errors import translate_input_errors as translate_input_errors
 from lakelog.storage.filesystem import is_leftover_directory, remove
 from lakelog.storage.frames import is_cached
-from lakelog.storage.statement import disable_codegen, enforce_retention, lock_for_commit, override_conf, plan_once
+from lakelog.storage.statement import enforce_retention, lock_for_commit, override_conf, plan_once, small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, DataFrameWriterV2, Row, SparkSession
@@ -176,25 +176,25 @@ def replace(
 
 def read_size(spark: SparkSession, table: TableRef) -> int:
     """Return the size of the table's live files in bytes. Cost: at most one small Spark job."""
-    with translate_errors(table), disable_codegen(spark):
+    with translate_errors(table), small_statement(spark):
         return int(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["sizeInBytes"])
 
 
 def count_files(spark: SparkSession, table: TableRef) -> int:
     """Return the number of the table's live files. Cost: at most one small Spark job."""
-    with translate_errors(table), disable_codegen(spark):
+    with translate_errors(table), small_statement(spark):
         return int(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["numFiles"])
 
 
 def read_partition_columns(spark: SparkSession, table: TableRef) -> tuple[str, ...]:
     """Return the table's partition columns. Cost: at most one small Spark job."""
-    with translate_errors(table), disable_codegen(spark):
+    with translate_errors(table), small_statement(spark):
         return tuple(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["partitionColumns"])
 
 
 def read_table_id(spark: SparkSession, table: TableRef) -> str:
     """Return Delta's table ID, which changes if the table is recreated. Cost: at most one small Spark job."""
-    with translate_errors(table), disable_codegen(spark):
+    with translate_errors(table), small_statement(spark):
         return str(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["id"])
 
 
@@ -249,7 +249,7 @@ def find_version_at(spark: SparkSession, table: TableRef, at: datetime.datetime)
     Cost: one Spark job that opens every commit file.
     """
     ms = (at - datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)) // datetime.timedelta(milliseconds=1)
-    with translate_errors(table), disable_codegen(spark):
+    with translate_errors(table), small_statement(spark):
         commits = spark.sql(f"DESCRIBE HISTORY {table.sql()}").select("version", F.unix_millis("timestamp").alias("ms"))
         version, oldest_ms = commits.agg(F.max(F.when(F.col("ms") <= ms, F.col("version"))), F.min("ms")).collect()[0]
     if version is None:
@@ -265,7 +265,7 @@ def read_history(spark: SparkSession, table: TableRef, limit: int) -> list[Row]:
     """Read the latest commits, newest first. Cost: one small Spark job, or none for one commit on local disk."""
     if limit == 1 and (latest := commit_file.read_latest_commit(spark, table)) is not None:
         return [latest]
-    with translate_errors(table), disable_codegen(spark):
+    with translate_errors(table), small_statement(spark):
         return list(spark.sql(f"DESCRIBE HISTORY {table.sql()} LIMIT {int(limit)}").collect())
 
 

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from lakelog.storage.statement import override_conf
+import pytest
+
+from lakelog.model.limits import INTERPRETED_MAX_ROWS
+from lakelog.storage.statement import override_conf, small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -52,3 +55,15 @@ def test_settings_are_restored_after_any_interruption(spark: SparkSession) -> No
         assert {name: spark.conf.get(name, None) for name in BEFORE} == BEFORE
     # Two settings are applied and then restored.
     assert interrupted == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize(
+    ("rows", "expected"),
+    [(0, "false"), (INTERPRETED_MAX_ROWS, "false"), (INTERPRETED_MAX_ROWS + 1, "true"), (None, "true")],
+)
+def test_only_statements_known_to_be_small_are_interpreted(
+    spark: SparkSession, rows: int | None, expected: str
+) -> None:
+    names = ["spark.sql.codegen.wholeStage", "spark.sql.adaptive.enabled"]
+    with override_conf(spark, dict.fromkeys(names, "true")), small_statement(spark, rows):
+        assert [spark.conf.get(name) for name in names] == [expected, expected]

@@ -13,7 +13,7 @@ from lakelog.model.json_values import to_json_value
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 from lakelog.storage.frames import prepare_for_collect
-from lakelog.storage.statement import disable_codegen
+from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession
@@ -83,7 +83,7 @@ def parse_key(spark: SparkSession, key: Any, data_type: DataType) -> ParsedKey:
     if key is None:
         raise InvalidRequest("key=None: the key must not be null.")
     rows = parse_request(spark, [{"key": key}], None, Types(data_type, StringType())).rows
-    with disable_codegen(spark):
+    with small_statement(spark):
         row = prepare_for_collect(rows.select("key", "problem", F.xxhash64("key").alias("hash"))).collect()[0]
     if row["problem"] is not None:
         raise InvalidRequest(f"key={key!r}: {row['problem'].partition(chr(9))[2]}")

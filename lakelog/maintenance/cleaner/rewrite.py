@@ -28,14 +28,14 @@ from lakelog.metadata.log_rows import STATE_SEGMENT, any_of, build_segment_filte
 from lakelog.metadata.segments import query_with_fallback
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.cleaning_policy import Segment, merge_offset_ranges
-from lakelog.model.limits import INTERPRETED_MAX_ROWS, SINGLE_TASK_MAX_BYTES
+from lakelog.model.limits import SINGLE_TASK_MAX_BYTES
 from lakelog.model.records import build_lookup, build_size_sql, sum_header_bytes
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
 from lakelog.storage import history, tables
 from lakelog.storage.errors import has_error_marker
-from lakelog.storage.statement import disable_codegen
+from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -199,7 +199,7 @@ def rewrite(
     written = guarded.coalesce(1) if small else guarded
     metadata = build_metadata("clean", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
     try:
-        with disable_codegen(log.spark, small and sum(segment.records for _, segment in run) <= INTERPRETED_MAX_ROWS):
+        with small_statement(log.spark, sum(segment.records for _, segment in run) if small else None):
             return tables.replace(written, log.table, where, user_metadata=metadata)
     except Exception as error:
         if not has_error_marker(error, STATE_MOVED):

@@ -46,7 +46,7 @@ from lakelog.publishing.ownership import find_owned
 from lakelog.quality import quarantine
 from lakelog.snapshots import take, time_travel
 from lakelog.storage import catalog, frames, history, table_properties, tables
-from lakelog.storage.statement import disable_codegen
+from lakelog.storage.statement import small_statement
 
 RETRY_ADVICE = "Try again; the next write will resume the erasure."
 
@@ -63,7 +63,7 @@ class KeyDigests:
         """Compute the digests of a key, with one single-row Spark job."""
         variants = _list_equivalent_keys(key.value)
         rows = keys.build_key_frame(log.spark, variants, key.kind)
-        with disable_codegen(log.spark):
+        with small_statement(log.spark):
             collected = rows.selectExpr(
                 f"{build_key_digest_sql(log.uuid, key.kind)} AS digest", "to_json(struct(key)) AS text"
             ).collect()

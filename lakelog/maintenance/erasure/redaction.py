@@ -21,7 +21,7 @@ from lakelog.model.retry import retry_on_conflict
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, table_properties, tables
-from lakelog.storage.statement import disable_codegen
+from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -57,10 +57,10 @@ def find(log: TopicLog, quoted: Sequence[str]) -> Redactions:
     stored = verdicts.read_rows(log)
     verdict_rows, run_rows = [], []
     if stored is not None:
-        with tables.translate_errors(verdicts.locate_table(log.root)), disable_codegen(log.spark):
+        with tables.translate_errors(verdicts.locate_table(log.root)), small_statement(log.spark):
             verdict_rows = _select_rule_results(stored).collect()
     if table_properties.read(log.spark, get_runs_table(log.root)) is not None:
-        with tables.translate_errors(get_runs_table(log.root)), disable_codegen(log.spark):
+        with tables.translate_errors(get_runs_table(log.root)), small_statement(log.spark):
             run_rows = _select_reports(tables.read(log.spark, get_runs_table(log.root)), log).collect()
     redacted_keys = [(row["run"], row["rule"], _redact_keys(log, row, quoted)) for row in verdict_rows]
     redacted_reports = [

@@ -30,7 +30,7 @@ from lakelog.model.widening import widen_column
 from lakelog.storage import frames, history, tables
 from lakelog.storage.errors import has_error_marker
 from lakelog.storage.reader import open_table
-from lakelog.storage.statement import disable_codegen, plan_once
+from lakelog.storage.statement import plan_once, small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -106,8 +106,8 @@ def compute_changes(log: TopicLog, state: TopicState, target: Target) -> Changes
 
 
 def _rank_keys(log: TopicLog, state: TopicState, target: Target, evidence: Evidence) -> Changes:
-    small, interpreted = target.records <= SINGLE_TASK_MAX_RECORDS, target.records <= INTERPRETED_MAX_ROWS
-    with tables.translate_errors(log.name), disable_codegen(log.spark, interpreted):
+    small = target.records <= SINGLE_TASK_MAX_RECORDS
+    with tables.translate_errors(log.name), small_statement(log.spark, target.records):
         records = evidence.read_records(log, state.end).filter("key IS NOT NULL")
         records = records.withColumns({"version": log.rule.version(), "bucket": build_bucket(log)})
         own = records.filter(target.contains())
@@ -115,10 +115,10 @@ def _rank_keys(log: TopicLog, state: TopicState, target: Target, evidence: Evide
         own = frames.checkpoint_lazily(add_ranks(log, own.coalesce(1) if small else own))
         load = RankedRange(log.types, own, target.records)
     # The tables can be large even if the load is small. The count scans them in parallel, with generated code.
-    with tables.translate_errors(log.name), plan_once(log.spark, interpreted):
+    with tables.translate_errors(log.name), plan_once(log.spark, target.records <= INTERPRETED_MAX_ROWS):
         candidates = frames.checkpoint_lazily(_read_candidates(log, state, target, evidence, load, records))
         candidates.count()
-    with tables.translate_errors(log.name), disable_codegen(log.spark, interpreted):
+    with tables.translate_errors(log.name), small_statement(log.spark, target.records):
         keys = _compare(log, state, target, candidates, single_task=small)
         keys = keys.withColumn("replaces", F.col("replaces") & F.lit(not evidence.settled))
         keys = keys.withColumns({"change": F.expr(VISIBLE_CHANGE), "derived": F.expr(_build_derived_sql(log, target))})

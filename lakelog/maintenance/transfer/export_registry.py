@@ -26,7 +26,7 @@ from lakelog.storage import frames, tables
 from lakelog.storage.errors import summarize_error
 from lakelog.storage.lock import table_lock
 from lakelog.storage.small_table import SmallTable
-from lakelog.storage.statement import disable_codegen, use_writer_conf
+from lakelog.storage.statement import small_statement, use_writer_conf
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -81,7 +81,7 @@ def _list_directories(log: TopicLog) -> list[str]:
     rows = _open_table(log).read(log.spark)
     if rows is None:
         return []
-    with tables.translate_errors(get_table(log.root)), disable_codegen(log.spark):
+    with tables.translate_errors(get_table(log.root)), small_statement(log.spark):
         return sorted(row[0] for row in rows.filter(F.col("uuid") == log.uuid).select("directory").collect())
 
 
