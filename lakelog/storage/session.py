@@ -278,6 +278,8 @@ def local_session(
         "spark.databricks.delta.snapshotPartitions": "2",
         # One append and one merge generate more classes than Spark's default cache of 100 holds.
         "spark.sql.codegen.cache.maxEntries": "1000",
+        # Each task holds a batch of rows whatever their size. Spark's 4,096 would fill the heap with large documents.
+        "spark.sql.parquet.columnarReaderBatchSize": "128",
         "spark.sql.catalogImplementation": "in-memory",
         # Capturing a column's call site for error messages costs more than building the column.
         "spark.python.sql.dataFrameDebugging.enabled": "false",

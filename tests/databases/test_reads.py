@@ -1,6 +1,10 @@
-"""What a read of a real server returns, and how it fails. These tests need no topic."""
+"""What a read of a real server returns, and how it fails. Most of these tests need no topic."""
+
+import subprocess
+import sys
 
 import pytest
+from deltalake import DeltaTable
 
 from lakelog.errors import Conflict, InvalidConfig, InvalidRequest
 from lakelog.job.settings import load
@@ -194,3 +198,20 @@ def test_mysql_streams_without_a_temporary_table(mysql, spark):
     before = count_temporary_tables()
     assert rows.selectExpr("sum(length(body))").collect()[0][0] == 900 * 30000
     assert count_temporary_tables() == before
+
+
+@pytest.mark.long
+def test_documents_that_would_fill_the_heap_are_published(tmp_path):
+    with PostgreSQL() as server:
+        server.execute(
+            """
+            CREATE TABLE documents (id int PRIMARY KEY, body text);
+            INSERT INTO documents SELECT i, i || repeat('z', 500000) FROM generate_series(1, 1500) i;
+            """
+        )
+        login = f'jdbc = "{server.url}"\nuser = "{USER}"\npassword = "env:DB_PASSWORD"\n'
+        session = 'master = "local[2]"\nmemory = "1g"\n'
+        (tmp_path / "lakelog.toml").write_text(f'root = "./lake"\n[session]\n{session}[databases.shop]\n{login}')
+        subprocess.run([sys.executable, "-m", "lakelog.cli.main", "run", "--all"], check=True)
+    keys = DeltaTable("lake/documents/published").to_pyarrow_dataset().to_table(columns=["id"])
+    assert sorted(keys["id"].to_pylist()) == list(range(1, 1501))
