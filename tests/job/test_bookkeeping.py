@@ -13,10 +13,12 @@ from lakelog import Conflict, Lake
 from lakelog.api.lake_table import NEW_LAKE_DEFAULTS
 from lakelog.job import lease, runs
 from lakelog.job.run import build_unstarted
+from lakelog.maintenance import small_files
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage.deltars import writing
 from tests.api.sources.inputs import DAY
 from tests.job.lazy_runs import deliver, run_lazily
+from tests.quality.test_quarantine import create_gated_topic, make_record
 
 
 def record_run(lake, topic, run_id):
@@ -148,3 +150,13 @@ def test_compaction_keeps_tokens_ledger_and_restore(lake, clock, tmp_path):
     assert run_lazily(lake, source)[0] == ["append", "merge", "clean"]
     assert [row["key"] for row in topic.read().orderBy("offset").collect()] == ["a", "early", "late", "b"]
     assert topic.verify().problems == []
+
+
+@pytest.mark.long
+def test_small_files_of_the_quarantine_are_combined(lake, tmp_path, monkeypatch):
+    topic = create_gated_topic(lake, tmp_path)
+    for key in "ab":
+        topic.append([make_record(key, -1)])
+    monkeypatch.setattr(small_files, "MIN_FILES_TO_COMPACT", 2)
+    assert small_files.combine_small_files(topic.log, topic._context.prepare_write())["quarantine"][1] == 1
+    assert topic.quarantined().count() == 2

@@ -4,9 +4,15 @@ import random
 
 import pytest
 
+from lakelog import Lake
+from lakelog.log import ledger
+from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.log.loads import Appends
 from lakelog.log.source_positions import find_superseded
 from lakelog.maintenance import ledger_trimming
 from lakelog.sources import offsets
+from lakelog.sources.jdbc.state import ReadState, read_last_state
+from tests.maintenance.topics import DAY
 
 
 def build_kafka_entries(seed):
@@ -78,3 +84,33 @@ def test_the_last_entry_of_each_snapshot_and_epoch_stays():
 @pytest.mark.parametrize("fields", [{"compared": "dump"}, {"lives": [[0, 1]]}])
 def test_comparisons_and_reinstated_entries_stay(fields):
     assert select_unneeded(**fields) == []
+
+
+@pytest.mark.long
+def test_maintain_trims_the_ledger_and_a_restore_finds_its_position(lake, clock, monkeypatch):
+    monkeypatch.setattr(ledger_trimming, "MIN_ENTRIES", 2)
+    topic = lake.create_topic("t", key="STRING", value="STRING")
+    native = Lake(lake.root, clock=clock).topic("t")
+
+    def load(*numbers):
+        for number in numbers:
+            token = ReadState(number, "layout", None, 0, f"read {number}").build_token("db")
+            native.append([{"key": "k", "value": str(number)}], token=token)
+
+    def list_stored():
+        return sorted(content["name"] for rows in Appends(topic.log).tokens.values() for _, content in rows)
+
+    native.append([{"key": "f", "value": "x"}], token=SourceToken.of("folder", [LedgerEntry("a.csv", 1, "digest")]))
+    load(1, 2, 3)
+    topic.snapshot("early")
+    load(4, 5, 6)
+    clock.tick(40 * DAY)
+    load(7, 8)
+    topic.merge()
+    topic.maintain()
+    assert list_stored() == ["a.csv", "read 3", "read 6", "read 7", "read 8"]
+    assert list(ledger.read_entries(topic.log, "db")) == ["read 8"]
+
+    topic.restore("early")
+    assert read_last_state(topic.log, "db").number == 3
+    assert topic.verify().problems == []
