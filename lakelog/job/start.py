@@ -33,6 +33,7 @@ from lakelog.model.snapshot_id import check_name, parse_duration_ms
 from lakelog.model.text import choose_hint
 from lakelog.sources.protocol import Source
 from lakelog.storage.deltars.table import Table
+from lakelog.storage.log_store import LOCAL_LOG_STORE
 from lakelog.storage.session import has_launcher, is_running
 
 if TYPE_CHECKING:
@@ -280,6 +281,7 @@ def _open_engines(
     """Open the lake without Spark if this process has no session yet and delta-rs can serve, and otherwise on Spark."""
     settings = settings.with_sources([source for listed in sources.values() for source in listed])
     settings = settings.with_sources(settings.list_streams())
+    settings = _add_local_log_store(settings) if is_repeated else settings
     has_spark = has_launcher() or ("pyspark" in sys.modules and is_running())
     is_reachable = not has_spark and (settings.connect_store() or settings.get_local_directory() is not None)
     native = open_native(settings.lake_root(), system_clock) if is_reachable else None
@@ -291,6 +293,13 @@ def _open_engines(
         native,
         lambda: caller.open_lake(replace(settings, brief=is_last and _is_little_work(native, settings, sources))),
     )
+
+
+def _add_local_log_store(settings: Settings) -> Settings:
+    """Keep the listings of a local lake's Delta logs quick as they grow, unless the user has chosen a LogStore."""
+    if settings.get_local_directory() is None or any("delta.logStore." in name for name in settings.spark):
+        return settings
+    return replace(settings, spark={**settings.spark, "spark.delta.logStore.file.impl": LOCAL_LOG_STORE})
 
 
 def _is_little_work(lake: Lake, settings: Settings, sources: Mapping[str, Sequence[Source]]) -> bool:
