@@ -28,6 +28,7 @@ from lakelog.model.hints import configure_hint
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, INTERRUPTED, Run
 from lakelog.model.waiting import wait_in_steps
+from lakelog.sources.directory_watch import watch_directory
 from lakelog.storage.crashes import hide_py4j_logs
 from lakelog.storage.session import has_launcher
 
@@ -206,7 +207,7 @@ class ContinuousRun:
         is_recent = time.monotonic() - state.audited_at < AUDIT_INTERVAL_SECONDS
         return replace(
             self._leases.adapt(request),
-            sources=watch_sources(request.sources),
+            sources=[watch_directory(source) for source in watch_sources(request.sources)],
             watcher=QUIET,
             audited=state.audited if is_recent else None,
         )

@@ -147,6 +147,10 @@ class DirectorySource(Source):
             UNFINISHED_ENDS
         )
 
+    def select_complete(self, listing: Listing) -> Listing:
+        """Return the part of a listing to load now. A single run takes every file that has its final name."""
+        return listing
+
     def check(self, topic: Topic) -> None:
         """Check that the directory can be listed and that no appended file has changed."""
         find_new_files(topic, self)
@@ -296,7 +300,7 @@ def append_new_files(
             them.
     """
     done: list[TakenBatch] = []
-    listing = find_new_files(topic, source)
+    listing = source.select_complete(find_new_files(topic, source))
     try:
         # This terminates: each race lost to another process leaves fewer files to append.
         while True:
@@ -306,7 +310,7 @@ def append_new_files(
                 is_corrected = any(name in listing.corrected for name in batch)
                 result = _append(topic, source, batch, listing.epoch, is_corrected=is_corrected)
                 if result is None:
-                    listing = find_new_files(topic, source)
+                    listing = source.select_complete(find_new_files(topic, source))
                     break
                 result = replace(result, warnings={**result.warnings, **warnings})
                 done.append(_build_batch_result(result, batch))

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 import time
+from types import SimpleNamespace
 
 import psutil
 import pytest
@@ -18,7 +19,7 @@ from lakelog.job import steps
 from lakelog.job.freshness import read_freshness
 from lakelog.job.runs import get_runs_table
 from lakelog.maintenance import maintain, small_files
-from lakelog.sources import kafka_reader
+from lakelog.sources import directory_watch, kafka_reader
 from lakelog.sources.kafka_watch import WatchedKafkaSource
 from lakelog.storage import tables
 from tests.api.kafka import topics
@@ -46,6 +47,8 @@ settings = {"publish.table" = true}
 sources = [{kafka = "stream", bootstrap_servers = "%s", options = {"kafka.default.api.timeout.ms" = "30000"}}]
 [alerts]
 webhook = "env:HOOK"
+"""
+SESSION = """
 [session]
 master = "local[2]"
 memory = "1g"
@@ -142,6 +145,30 @@ def test_catalog_lake_follows_the_restore_and_erasure_of_another_process(spark, 
         assert not read_freshness(orders.lake, [orders.topic], {})["orders"].running
 
 
+def test_dump_that_is_being_written_waits_for_its_end(spark, tmp_path, monkeypatch):
+    config = tmp_path / "lakelog.toml"
+    config.write_text((FILES % "").replace('"./in"', '{directory = "./in", sync = true}'))
+    write(tmp_path / "in", "1.ndjson", "a", "b", "c")
+    lake = Lake(spark, str(tmp_path / "lake"))
+    lake.apply(config)
+
+    def write_more(seconds):
+        write(tmp_path / "in", "2.ndjson", "a", "b", value="new")
+
+    def script():
+        write(tmp_path / "in", "2.ndjson", "a", value="new")
+        with monkeypatch.context() as patch:
+            patch.setattr(directory_watch, "QUIET_SECONDS", 3600)
+            patch.setattr(directory_watch, "time", SimpleNamespace(time_ns=time.time_ns, sleep=write_more))
+            yield
+        assert read_published(tmp_path, "files") == {"a": "x", "b": "x", "c": "x"}
+        yield
+
+    (report,) = lake.run(config, every="0.001 s", stop=Script(script()))
+    assert report.error is None
+    assert read_published(tmp_path, "files") == {"a": "new", "b": "new"}
+
+
 def test_database_is_followed_through_a_restart(spark, tmp_path, monkeypatch):
     monkeypatch.setenv("DB_PASSWORD", PASSWORD)
     config = tmp_path / "lakelog.toml"
@@ -225,7 +252,7 @@ def test_kills_an_outage_and_a_revert_end_with_the_right_tables(spark, tmp_path,
     ):
         stack.callback(lambda: service.process and kill(service.process))
         topics.create(broker, "stream", 2)
-        (tmp_path / "lakelog.toml").write_text('root = "./lake"\n' + FILES % "" + STREAM % broker.address)
+        (tmp_path / "lakelog.toml").write_text('root = "./lake"\n' + FILES % "" + STREAM % broker.address + SESSION)
         lake = Lake(spark, str(tmp_path / "lake"))
         lake.apply(tmp_path / "lakelog.toml")
         write(tmp_path / "in", "1.ndjson", "a", "b")

@@ -111,6 +111,10 @@ def test_maintain_trims_the_ledger_and_a_restore_finds_its_position(lake, clock,
     assert list_stored() == ["a.csv", "read 3", "read 6", "read 7", "read 8"]
     assert list(ledger.read_entries(topic.log, "db")) == ["read 8"]
 
+    topic.revert(topic.loads()[3])
+    assert topic.get("k")["value"] == "8"
+    assert read_last_state(topic.log, "db").number == 8
+
     topic.restore("early")
     assert read_last_state(topic.log, "db").number == 3
     assert topic.verify().problems == []

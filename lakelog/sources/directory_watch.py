@@ -1,0 +1,40 @@
+"""Keep a continuous run from loading half a file.
+
+A run that looks every few seconds meets nearly every file that is written under its final name. Half a dump would
+delete rows, and the rest of any file would then stop the source with SOURCE_FILE_CHANGED.
+"""
+
+from __future__ import annotations
+
+import itertools
+import time
+from dataclasses import dataclass, fields, replace
+
+from lakelog.model.names import to_local_path
+from lakelog.sources.directory import DirectorySource, Listing
+from lakelog.sources.listing import is_unchanged
+from lakelog.sources.protocol import Source
+
+# A file counts as complete once it has not changed for this long. It must not exceed `MTIME_TOLERANCE_MS`, after which
+# an unchanged directory is not looked at again.
+QUIET_SECONDS = 2.0
+
+
+@dataclass(frozen=True)
+class WatchedDirectorySource(DirectorySource):
+    """A local directory whose files are loaded once they have stopped changing."""
+
+    def select_complete(self, listing: Listing) -> Listing:
+        """Wait for recently written files. Leave one that changes, and those after it, to a later cycle."""
+        # The clock of a file server may be ahead.
+        ages = {file: abs(time.time_ns() - file.modified) / 1e9 for file in listing.new}
+        time.sleep(QUIET_SECONDS - min([QUIET_SECONDS, *ages.values()]))
+        complete = itertools.takewhile(lambda file: ages[file] >= QUIET_SECONDS or is_unchanged(file), listing.new)
+        return replace(listing, new=list(complete))
+
+
+def watch_directory(source: Source) -> Source:
+    """Return a local directory as a watched one, and any other source as it is. An object store shows whole files."""
+    if type(source) is not DirectorySource or to_local_path(source.directory) is None:
+        return source
+    return WatchedDirectorySource(**{field.name: getattr(source, field.name) for field in fields(source)})

@@ -1,0 +1,44 @@
+"""A continuous run loads a local file only once it has stopped changing."""
+
+import os
+from types import SimpleNamespace
+
+import pytest
+
+from lakelog.sources import directory_watch
+from lakelog.sources.directory import DirectorySource, Listing
+from lakelog.sources.listing import list_files
+
+NOW = 1_800_000_000
+
+
+def select(folder, monkeypatch, ages, meanwhile=lambda: None):
+    """Return the names of the files to load, and the seconds waited for them."""
+    for name, age in ages.items():
+        (folder / name).write_text("x")
+        os.utime(folder / name, (NOW - age, NOW - age))
+    pauses = []
+
+    def sleep(seconds):
+        pauses.append(seconds)
+        meanwhile()
+
+    monkeypatch.setattr(directory_watch, "time", SimpleNamespace(time_ns=lambda: NOW * 10**9, sleep=sleep))
+    listing = Listing(sorted(list_files(str(folder), recursive=False)), 0, [], 0)
+    source = directory_watch.watch_directory(DirectorySource(str(folder)))
+    return [file.name for file in source.select_complete(listing).new], sum(pauses)
+
+
+@pytest.mark.parametrize(("age", "seconds"), [(60, 0), (1, 1), (0, 2), (-3600, 0)])
+def test_only_a_recent_file_is_waited_for(tmp_path, monkeypatch, age, seconds):
+    assert select(tmp_path, monkeypatch, {"a": 60, "b": age}) == (["a", "b"], seconds)
+
+
+def test_growing_file_holds_back_later_ones(tmp_path, monkeypatch):
+    names, _ = select(tmp_path, monkeypatch, {"a": 0, "b": 0, "c": 60}, lambda: (tmp_path / "b").write_text("xy"))
+    assert names == ["a"]
+
+
+def test_object_store_is_not_waited_for():
+    source = DirectorySource("s3://bucket/in")
+    assert directory_watch.watch_directory(source) is source
