@@ -307,6 +307,8 @@ def main(plan: Plan) -> None:
     if unknown := sorted(set(plan.parts) - set(PARTS)):
         raise SystemExit(f"Unknown name {unknown[0]!r}. Choose from {', '.join(PARTS)}.")
     sys.stdout.write(f"Continuous runs: {RATE} messages a second into {plan.rows:,} keys (lakelog, baseline, ratio)\n")
+    # Without this, a SIGTERM would leave the broker and the contender running.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     with tempfile.TemporaryDirectory(prefix="lakelog-bench-") as temporary:
         folder = (plan.work or Path(temporary)).resolve()
         with broker.running(folder / "broker") as kafka:
