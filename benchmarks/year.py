@@ -23,7 +23,7 @@ from pyarrow import parquet
 from benchmarks.scheduled import SMALL_CHANGES, SMALL_KEYS, check_rows, run_job, write_configuration, write_rows
 from benchmarks.table import Line, show
 from lakelog import Lake, local_session
-from lakelog.api.lake import system_clock
+from lakelog.api.base_lake import system_clock
 from lakelog.job import lease, runs
 from lakelog.job.steps import COMPACTION_COMMITS
 from lakelog.log.ledger import LedgerEntry, SourceToken

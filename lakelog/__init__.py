@@ -17,7 +17,6 @@ from lakelog import aliases
 
 if TYPE_CHECKING:
     from lakelog.api.commit_log import CommitLog
-    from lakelog.api.lake import Lake
     from lakelog.api.topic import Topic
     from lakelog.errors import (
         Conflict,
@@ -39,6 +38,7 @@ if TYPE_CHECKING:
         VersionMismatch,
     )
     from lakelog.ingest.inputs.inference import types_like
+    from lakelog.job.lake import Lake
     from lakelog.latest.bootstrap import Bootstrap
     from lakelog.log.read import Fetched
     from lakelog.model.databases import Compared
@@ -89,7 +89,7 @@ if TYPE_CHECKING:
 
 _HOMES = {
     "api.commit_log": ("CommitLog",),
-    "api.lake": ("Lake",),
+    "job.lake": ("Lake",),
     "sources.streaming": ("BatchAppender",),
     "api.topic": ("Topic",),
     "errors": (

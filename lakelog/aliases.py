@@ -9,6 +9,7 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 
 MOVED_MODULES = {
+    "lakelog.api.lake": "lakelog.job.lake",
     "lakelog.api.sources.streaming": "lakelog.sources.streaming",
     "lakelog.cleaning_results": "lakelog.model.results",
     "lakelog.commit_log": "lakelog.api.commit_log",
@@ -16,7 +17,7 @@ MOVED_MODULES = {
     "lakelog.ingest.inference": "lakelog.ingest.inputs.inference",
     "lakelog.inputs.identity": "lakelog.ingest.identity",
     "lakelog.inputs.inference": "lakelog.ingest.inputs.inference",
-    "lakelog.lake.lake": "lakelog.api.lake",
+    "lakelog.lake.lake": "lakelog.job.lake",
     "lakelog.quality.verbs": "lakelog.model.point_in_time",
     "lakelog.quality_results": "lakelog.model.results",
     "lakelog.reader_results": "lakelog.model.results",

@@ -26,7 +26,7 @@ from lakelog.snapshots import retention
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
 
 
 @dataclass(frozen=True)
@@ -38,7 +38,7 @@ class _Plan:
     comments: Mapping[str, str] = field(default_factory=dict)
 
 
-def apply_declarations(lake: Lake, declarations: Mapping[str, TopicDeclaration], *, dry_run: bool) -> Applied:
+def apply_declarations(lake: BaseLake, declarations: Mapping[str, TopicDeclaration], *, dry_run: bool) -> Applied:
     """Validate all declarations, then create or update the topics that differ. Safe to repeat.
 
     Raises:
@@ -60,7 +60,7 @@ def apply_declarations(lake: Lake, declarations: Mapping[str, TopicDeclaration],
     return Applied(lake.root, dry_run, [plan.change for plan in plans])
 
 
-def _plan_creation(lake: Lake, name: str, declared: TopicDeclaration, defaults: Mapping[str, str]) -> _Plan:
+def _plan_creation(lake: BaseLake, name: str, declared: TopicDeclaration, defaults: Mapping[str, str]) -> _Plan:
     check_topic_name(name)
     if declared.key is None or declared.value is None:
         raise InvalidConfig("the topic does not exist. Declare its key and value to create it.")
@@ -76,7 +76,7 @@ def _plan_creation(lake: Lake, name: str, declared: TopicDeclaration, defaults: 
     return _Plan(TopicChange(name, CREATE, changes, [], list(settings.warnings().values())), declared)
 
 
-def _plan_update(lake: Lake, name: str, declared: TopicDeclaration, defaults: Mapping[str, str]) -> _Plan:
+def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults: Mapping[str, str]) -> _Plan:
     context = TopicContext(lake.spark, lake.root, name, lake.clock, lambda: defaults)
     log, stored, settings = context.log, context.settings, config.parse(declared.settings)
     if declared.key is not None:
@@ -148,7 +148,7 @@ def _require_unchanged(topic: str, item: str, actual: object, declared: object) 
         )
 
 
-def _execute(lake: Lake, plans: list[_Plan]) -> None:
+def _execute(lake: BaseLake, plans: list[_Plan]) -> None:
     applied: list[str] = []
     for plan in plans:
         name, pending = plan.change.topic, plan.pending

@@ -387,9 +387,9 @@ def _record_class_archive(settings: Settings) -> Iterator[bool]:
 
 def exercise_lake(spark: SparkSession, root: str) -> None:
     """Run the main operations on a small lake, so that the classes they load end up in the archive."""
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
 
-    lake = Lake(spark, root)
+    lake = BaseLake(spark, root)
     topic = lake.create_topic(
         "orders", key="id BIGINT", value="name STRING, at TIMESTAMP", config={"compaction.strategy": "timestamp"}
     )

@@ -15,7 +15,7 @@ from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.model.names import check_topic_name
 
 if TYPE_CHECKING:
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
     from lakelog.job.draft import ConfigDraft
     from lakelog.job.init import Choices
     from lakelog.job.sampling import Sample
@@ -141,7 +141,7 @@ def _complete(call: CommandContext, topic: str, sample: Sample, given: Choices, 
     return replace(given, **proposals)
 
 
-def _make_room(call: CommandContext, lake: Lake, draft: ConfigDraft, topic: str, *, start_over: bool) -> None:
+def _make_room(call: CommandContext, lake: BaseLake, draft: ConfigDraft, topic: str, *, start_over: bool) -> None:
     """Delete what an earlier attempt left, if the user asked for that, and otherwise refuse to touch it."""
     from lakelog.job.init import drop_published, find_published
 
@@ -168,7 +168,7 @@ def _make_room(call: CommandContext, lake: Lake, draft: ConfigDraft, topic: str,
 
 
 def _print_outcome(
-    call: CommandContext, lake: Lake, draft: ConfigDraft, topic: str, section: Any, *, dry_run: bool
+    call: CommandContext, lake: BaseLake, draft: ConfigDraft, topic: str, section: Any, *, dry_run: bool
 ) -> None:
     from lakelog.publishing import target
 

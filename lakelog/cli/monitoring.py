@@ -20,7 +20,7 @@ from lakelog.job.flags import CheckFlags, VerifyFlags
 from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
     from lakelog.job.freshness import Freshness
     from lakelog.model.results import TopicStatus
@@ -92,7 +92,7 @@ def _build_entry(status: Any, freshness: Freshness | None) -> dict[str, Any]:
     return entry
 
 
-def _write_page(lake: Lake, statuses: Sequence[Any], freshness: Mapping[str, Freshness], file: Path) -> None:
+def _write_page(lake: BaseLake, statuses: Sequence[Any], freshness: Mapping[str, Freshness], file: Path) -> None:
     """Write the status page, using the engine that the lake was opened with."""
     from lakelog.cli.html import page
     from lakelog.cli.html.overview import read_overview

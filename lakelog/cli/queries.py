@@ -207,7 +207,7 @@ def _translate_query_errors(engine: str) -> Iterator[None]:
 
 
 def _check_at(at: str | None) -> None:
-    from lakelog.api.lake import system_clock
+    from lakelog.api.base_lake import system_clock
     from lakelog.model.point_in_time import is_snapshot_reference, parse_version_or_time
 
     if not is_snapshot_reference(at):

@@ -35,7 +35,7 @@ from lakelog.model.queries import ALLOWED_KEYWORDS, ALLOWED_STATEMENTS, strip_le
 from lakelog.storage.prerequisites import get_cache_dir
 
 if TYPE_CHECKING:
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
 
 Main = Callable[[Sequence[str], Signals], int]
 PROMPT, CONTINUATION_PROMPT = "lakelog> ", "      -> "
@@ -90,7 +90,7 @@ class Shell:
     main: Main
     options: Sequence[str]
     verbs: Mapping[str, Sequence[str]]
-    lake: Callable[[], Lake] | None = None
+    lake: Callable[[], BaseLake] | None = None
     engine: str = "duckdb"
     _columns: dict[str, list[str]] = field(default_factory=dict)
 

@@ -25,7 +25,7 @@ from lakelog.storage.activity import print_activity
 from lakelog.storage.crashes import translate_crash, translate_crashes
 
 if TYPE_CHECKING:
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
     from lakelog.job.cycles import Cycle
     from lakelog.job.engines import Engines
@@ -50,7 +50,7 @@ class JobContext:
     """A command's arguments (``given``), the lake, the sources to append from, and the settings."""
 
     given: Namespace
-    lake: Lake
+    lake: BaseLake
     sources: Sequence[Source] = ()
     settings: Settings = field(default_factory=Settings)
 

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
 
-from lakelog.api.lake import Lake
+from lakelog.api.base_lake import BaseLake
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError
 from lakelog.job.databases import prepare_databases
 from lakelog.job.each_topic import TopicOutcomes
@@ -42,7 +42,7 @@ class CompareOptions:
 
 
 def compare_topics(
-    lake: Lake,
+    lake: BaseLake,
     settings: Settings,
     topic: str | None,
     options: CompareOptions,
@@ -57,7 +57,7 @@ def compare_topics(
 
 
 class _Comparer:
-    def __init__(self, lake: Lake, settings: Settings, options: CompareOptions, say: Callable[[str], None]) -> None:
+    def __init__(self, lake: BaseLake, settings: Settings, options: CompareOptions, say: Callable[[str], None]) -> None:
         self._lake, self._settings, self._options, self._say = lake, settings, options, say
         self._outcomes = TopicOutcomes()
         self._warnings: dict[str, list[str]] = {}

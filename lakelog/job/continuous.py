@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from lakelog.api.lake import Lake, system_clock
+from lakelog.api.base_lake import BaseLake, system_clock
 from lakelog.errors import Conflict, LakelogError
 from lakelog.job import lease
 from lakelog.job.alerts import Alerts
@@ -63,7 +63,7 @@ class ContinuousRun:
     """
 
     def __init__(
-        self, load_settings: Callable[[], Settings], options: RunOptions, caller: Caller, lake: Lake | None = None
+        self, load_settings: Callable[[], Settings], options: RunOptions, caller: Caller, lake: BaseLake | None = None
     ) -> None:
         self._load_settings = load_settings
         self._options = options

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from dataclasses import replace
 
+from lakelog.api.base_lake import BaseLake
 from lakelog.api.declarations import apply_declarations
-from lakelog.api.lake import Lake
 from lakelog.errors import InvalidConfig
 from lakelog.job.engines import Engines
 from lakelog.job.settings import Settings
@@ -57,7 +57,7 @@ def prepare_databases(
     return replace(settings, sources=sources), plans
 
 
-def apply_settings(lake: Lake, settings: Settings, topic: str | None, *, dry_run: bool) -> Applied:
+def apply_settings(lake: BaseLake, settings: Settings, topic: str | None, *, dry_run: bool) -> Applied:
     """Create or update the declared topics and those of the databases, or only one of them."""
     if not settings.databases or topic in settings.topics:
         return apply_declarations(lake, settings.select_topics(topic), dry_run=dry_run)

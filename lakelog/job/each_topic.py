@@ -12,7 +12,7 @@ from lakelog.model.results import Repaired, Result, Verdict, Verified
 from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
 
 
@@ -52,7 +52,7 @@ def find_failure(result: Result) -> LakelogError | None:
     return getattr(result, "failure", None)
 
 
-def list_topics(lake: Lake, select: Callable[[Topic], bool] | None) -> list[str]:
+def list_topics(lake: BaseLake, select: Callable[[Topic], bool] | None) -> list[str]:
     """Return all topics, or those that ``select`` accepts. One that cannot be opened stays, to report its error."""
     if select is None:
         return lake.topics()
@@ -67,7 +67,7 @@ def list_topics(lake: Lake, select: Callable[[Topic], bool] | None) -> list[str]
 
 
 def apply_to_topics(
-    lake: Lake,
+    lake: BaseLake,
     names: Sequence[str],
     operate: Callable[[Topic], Result],
     *,

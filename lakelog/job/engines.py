@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Collection
 
-from lakelog.api.lake import Lake
+from lakelog.api.base_lake import BaseLake
 from lakelog.api.lake_table import LakeTable
 from lakelog.errors import LakelogError
 from lakelog.job import lease, runs
@@ -29,15 +29,15 @@ class Engines:
         starting: Held while Spark starts, which redirects the output of the whole process. Hold it to print.
     """
 
-    def __init__(self, native: Lake | None, open_lake: Callable[[], Lake]) -> None:
+    def __init__(self, native: BaseLake | None, open_lake: Callable[[], BaseLake]) -> None:
         self.native = native
-        self.started: Lake | None = None
+        self.started: BaseLake | None = None
         self.starting = threading.RLock()
         self._open_lake = open_lake
         self._failure: LakelogError | None = None
 
     @classmethod
-    def of(cls, lake: Lake) -> Engines:
+    def of(cls, lake: BaseLake) -> Engines:
         """Use a lake that is already open."""
         is_reached = can_skip_spark(lake.spark if lake.has_session else None, LakeTable(None, lake.root).table)
         engines = cls(open_native(lake.root, lake.clock) if is_reached else None, lambda: lake)
@@ -47,16 +47,16 @@ class Engines:
     def isolate(self) -> Engines:
         """Return engines with a session of their own, for a thread. lakelog changes settings around statements."""
 
-        def open_clone() -> Lake:
+        def open_clone() -> BaseLake:
             lake = self.start_spark()
-            return Lake(clone_session(lake.spark), lake.root, clock=lake.clock) if lake.has_session else lake
+            return BaseLake(clone_session(lake.spark), lake.root, clock=lake.clock) if lake.has_session else lake
 
         isolated = Engines(self.native, open_clone)
         isolated.starting = self.starting
         return isolated
 
     @property
-    def cheapest(self) -> Lake:
+    def cheapest(self) -> BaseLake:
         """The lake without a session if possible, and otherwise on Spark."""
         return self.native or self.start_spark()
 
@@ -71,7 +71,7 @@ class Engines:
         """Let the next call of `start_spark` try again after a failure."""
         self._failure = None
 
-    def start_spark(self) -> Lake:
+    def start_spark(self) -> BaseLake:
         """Return the lake on Spark. If Spark fails to start, later calls raise the same error without trying again."""
         if self.started is not None:
             return self.started
@@ -86,7 +86,7 @@ class Engines:
             return self.started
 
 
-def open_native(root: str, clock: Callable[[], int]) -> Lake | None:
+def open_native(root: str, clock: Callable[[], int]) -> BaseLake | None:
     """Open a lake without a session. Return None unless leases and run records can be written that way."""
     ref = LakeTable(None, root).table
     if not can_skip_spark(None, ref):
@@ -96,9 +96,9 @@ def open_native(root: str, clock: Callable[[], int]) -> Lake | None:
         if FORMAT not in table.properties or find_unsupported_feature(table):
             return None
         if is_object_store(root):
-            return None if explain_uncoordinated(root) else Lake(None, root, clock=clock)
+            return None if explain_uncoordinated(root) else BaseLake(None, root, clock=clock)
         with table_lock(None, ref):
-            return Lake(None, root, clock=clock) if is_locked(ref) and supports_commits(ref) else None
+            return BaseLake(None, root, clock=clock) if is_locked(ref) and supports_commits(ref) else None
     except LakelogError:
         # Spark either copes or reports the problem.
         return None

@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from lakelog.api.lake import Lake
+from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
 from lakelog.errors import LakelogError
 from lakelog.job import lease, runs
@@ -87,7 +87,7 @@ def read_last_runs(table: TableReader, ignored_errors: Collection[str] = ()) -> 
 
 
 def read_freshness(
-    lake: Lake, topics: Sequence[Topic], sources: Mapping[str, Sequence[Source]]
+    lake: BaseLake, topics: Sequence[Topic], sources: Mapping[str, Sequence[Source]]
 ) -> dict[str, Freshness]:
     """Return the freshness of topics. The given sources are measured now; for others, the last run's figure counts."""
     last_runs: dict[str, LastRun] = {}

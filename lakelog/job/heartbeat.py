@@ -12,7 +12,7 @@ import threading
 from collections.abc import Iterator
 from dataclasses import replace
 
-from lakelog.api.lake import Lake
+from lakelog.api.base_lake import BaseLake
 from lakelog.job import runs
 from lakelog.job.lease import HUNG_AFTER_MS, Lease, get_session, read_newest
 from lakelog.model.names import to_local_path
@@ -27,7 +27,7 @@ MAX_INTERVAL_SECONDS = 30.0
 
 
 @contextlib.contextmanager
-def keep_alive(lake: Lake, lease: Lease, *, lease_ms: int) -> Iterator[None]:
+def keep_alive(lake: BaseLake, lease: Lease, *, lease_ms: int) -> Iterator[None]:
     """Renew a lease whenever half of it has elapsed, for at most `HUNG_AFTER_MS` or until another run takes over."""
     # Spark may resolve a path that looks local on another machine, or on its default file system.
     remote = to_local_path(lake.root) is not None and resolve_local_path(get_session(lake), lake.root) is None
@@ -38,7 +38,7 @@ def keep_alive(lake: Lake, lease: Lease, *, lease_ms: int) -> Iterator[None]:
         yield
 
 
-def _renew_until_stopped(lake: Lake, lease: Lease, lease_ms: int, ended: threading.Event) -> None:
+def _renew_until_stopped(lake: BaseLake, lease: Lease, lease_ms: int, ended: threading.Event) -> None:
     started, table = lake.clock(), runs.get_runs_table(lake.root)
     while not ended.wait(min(MAX_INTERVAL_SECONDS, lease_ms / 8000)):
         now = lake.clock()

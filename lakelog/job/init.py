@@ -29,7 +29,7 @@ from lakelog.storage import filesystem, frames, table_properties, tables
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
 
 # The value of an option that declines its proposal.
 NONE = "none"
@@ -197,13 +197,13 @@ def is_same_topic(existing: Mapping[str, Any], section: Mapping[str, Any]) -> bo
     return all(existing.get(name) == section.get(name) for name in ("key", "order_by", "sources"))
 
 
-def find_published(lake: Lake, topic: str) -> TableRef | None:
+def find_published(lake: BaseLake, topic: str) -> TableRef | None:
     """Return the table that ``publish.table=true`` names for a topic, if it exists."""
     table = TableRef.of(lake.root, topic, DEFAULT_NAME)
     return None if table_properties.read(lake.spark, table) is None else table
 
 
-def drop_published(lake: Lake, table: TableRef) -> None:
+def drop_published(lake: BaseLake, table: TableRef) -> None:
     """Delete a table from `find_published`, with its files."""
     if table.path is None:
         tables.drop(lake.spark, table)

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api.lake import Lake
+from lakelog.api.base_lake import BaseLake
 from lakelog.api.lake_table import RUNS_SCHEMA
 from lakelog.errors import Conflict
 from lakelog.job import runs
@@ -96,7 +96,7 @@ class Lease:
 
 
 def acquire(
-    lake: Lake,
+    lake: BaseLake,
     topic: str,
     run: str,
     *,
@@ -134,7 +134,7 @@ def acquire(
 
 
 def acquire_free(
-    lake: Lake, run_ids: Mapping[str, str], *, lease_ms: int = LEASE_MS, known: Reports = NO_REPORTS
+    lake: BaseLake, run_ids: Mapping[str, str], *, lease_ms: int = LEASE_MS, known: Reports = NO_REPORTS
 ) -> dict[str, Lease]:
     """Acquire the leases of those topics that no other run holds. Return each topic's lease, whoever holds it.
 
@@ -198,7 +198,7 @@ def _try_insert(spark: SparkSession | None, table: TableReader, leases: Sequence
     return all(holders.get(lease.topic) == lease for lease in leases)
 
 
-def renew_if_due(lake: Lake, lease: Lease, *, lease_ms: int = LEASE_MS) -> Lease:
+def renew_if_due(lake: BaseLake, lease: Lease, *, lease_ms: int = LEASE_MS) -> Lease:
     """Renew a lease if half of it has elapsed. After a commit conflict, return it unchanged.
 
     Raises:
@@ -290,7 +290,7 @@ def _read_reports(table: TableReader, leases: Sequence[Lease]) -> dict[str, Any]
     return {row["run_id"]: json.loads(row["report"]) for row in rows}
 
 
-def compact_if_due(lake: Lake) -> None:
+def compact_if_due(lake: BaseLake) -> None:
     """Compact the runs table if it has many files, and drop the rows that are past ``run.retention.ms``."""
     spark, table = get_session(lake), runs.get_runs_table(lake.root)
 
@@ -306,7 +306,7 @@ def compact_if_due(lake: Lake) -> None:
     runs.compact_if_due(spark, table, find_expiry)
 
 
-def get_session(lake: Lake) -> SparkSession | None:
+def get_session(lake: BaseLake) -> SparkSession | None:
     """Return the lake's Spark session, or None if it has none."""
     return lake.spark if lake.has_session else None
 

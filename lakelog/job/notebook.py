@@ -8,7 +8,7 @@ import threading
 import warnings
 from datetime import timedelta
 
-from lakelog.api.lake import Lake
+from lakelog.api.base_lake import BaseLake
 from lakelog.errors import InvalidConfig, LakelogError, extend_message
 from lakelog.job.compare import CompareOptions as CompareOptions
 from lakelog.job.compare import compare_topics
@@ -51,7 +51,7 @@ class _PythonCaller(Caller):
 
 
 def run(
-    lake: Lake,
+    lake: BaseLake,
     config: str | os.PathLike[str] | None,
     topic: str | None,
     parallel: int,
@@ -75,13 +75,13 @@ def run(
     raise error from (error.__cause__ if original is error else original)
 
 
-def apply(lake: Lake, config: str | os.PathLike[str] | None, *, dry_run: bool) -> Applied:
+def apply(lake: BaseLake, config: str | os.PathLike[str] | None, *, dry_run: bool) -> Applied:
     """Create or update the declared topics."""
     return apply_settings(lake, _load(lake, config), None, dry_run=dry_run)
 
 
 def compare(
-    lake: Lake, config: str | os.PathLike[str] | None, topic: str | None, options: CompareOptions
+    lake: BaseLake, config: str | os.PathLike[str] | None, topic: str | None, options: CompareOptions
 ) -> list[Compared]:
     """Compare one topic or all, and return the results or raise the first error other than a difference."""
     _reject_topic_as_config(lake, config)
@@ -93,7 +93,7 @@ def compare(
     return [result for result in outcomes.results if isinstance(result, Compared)]
 
 
-def _reject_topic_as_config(lake: Lake, config: str | os.PathLike[str] | None) -> None:
+def _reject_topic_as_config(lake: BaseLake, config: str | os.PathLike[str] | None) -> None:
     """Catch ``lake.run("orders")``, which is natural for someone who knows ``lakelog run orders``."""
     if isinstance(config, str) and not os.path.isfile(config) and config in lake.topics():
         raise InvalidConfig(
@@ -101,5 +101,5 @@ def _reject_topic_as_config(lake: Lake, config: str | os.PathLike[str] | None) -
         )
 
 
-def _load(lake: Lake, config: str | os.PathLike[str] | None) -> Settings:
+def _load(lake: BaseLake, config: str | os.PathLike[str] | None) -> Settings:
     return load(root=lake.root, config=None if config is None else os.fspath(config))

@@ -10,7 +10,7 @@ import platform
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from lakelog.api.lake import Lake
+from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import read_log_end
@@ -61,7 +61,7 @@ def hash_configuration(topic: Topic, sources: Sequence[Source]) -> str:
     return hashlib.sha256(json.dumps(content, sort_keys=True, default=str).encode()).hexdigest()
 
 
-def get_versions(lake: Lake | None) -> dict[str, str]:
+def get_versions(lake: BaseLake | None) -> dict[str, str]:
     """Return the versions of lakelog, Python, Spark and Delta. Spark's comes from the session, if there is one."""
     from lakelog import __version__
 

@@ -12,7 +12,7 @@ from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.storage.crashes import translate_crashes
 
 if TYPE_CHECKING:
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
     from lakelog.model.loads import Reverted
     from lakelog.model.results import Published, Restored
 
@@ -34,7 +34,7 @@ class Republished:
         }
 
 
-def republish(lake: Lake, change: Reverted | Restored) -> Republished:
+def republish(lake: BaseLake, change: Reverted | Restored) -> Republished:
     """Bring the topic's published table up to date, if it has one. An error is returned, because the change stands."""
     from lakelog.api.publishing import publish_audited
 

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from os import PathLike
 from typing import Any
 
-from lakelog.api.lake import Lake
+from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
 from lakelog.errors import Damaged, LakelogError, NotReady
 from lakelog.job import heartbeat, lease, report_files, runs
@@ -297,7 +297,7 @@ def _pass_on(work: RunContext, before: Mapping[str, Any], after: Mapping[str, An
     return {name: value for name, value in work.schedule.items() if is_current or name not in ("idle_until", "sources")}
 
 
-def _add_lease_renewal(lake: Lake, state: _RunState, progress: ProgressCallback, lease_ms: int) -> ProgressCallback:
+def _add_lease_renewal(lake: BaseLake, state: _RunState, progress: ProgressCallback, lease_ms: int) -> ProgressCallback:
     """Wrap a progress callback so that it also renews the lease during a long step."""
 
     def report_and_renew(done: int, total: int) -> None:

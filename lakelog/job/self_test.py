@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api.lake import Lake
+from lakelog.api.base_lake import BaseLake
 from lakelog.errors import UNSUPPORTED_FEATURE, ExpectedOffsetMismatch, LakelogError, NotFound, NotReady
 from lakelog.job.interrupt import Interrupted
 from lakelog.job.settings import Settings
@@ -65,7 +65,7 @@ class Skipped(Exception):
     """The capability cannot be tested here, for the given reason."""
 
 
-def run_self_test(lake: Lake, files_dir: str | None = None, *, debug: bool = False) -> Iterator[Check]:
+def run_self_test(lake: BaseLake, files_dir: str | None = None, *, debug: bool = False) -> Iterator[Check]:
     """Yield one check per capability, as it finishes. A failure skips only the capabilities that depend on it.
 
     Args:
@@ -128,7 +128,7 @@ class SelfTest:
 
     topic: Topic
 
-    def __init__(self, lake: Lake, files_dir: str | None) -> None:
+    def __init__(self, lake: BaseLake, files_dir: str | None) -> None:
         self.lake, self.spark = lake, lake.spark
         self.name = f"selftest_{uuid.uuid4().hex[:12]}"
         if not files_dir and re.fullmatch(r"local(\[.*\])?", get_conf(self.spark, "spark.master") or ""):
@@ -265,7 +265,7 @@ class SelfTest:
         if not all(importlib.util.find_spec(name) for name in (*NATIVE_PACKAGES, "duckdb")):
             raise Skipped("the native extra is not installed")
         try:
-            rows = Lake(self.lake.root).topic(self.name).to_arrow().to_pylist()
+            rows = BaseLake(self.lake.root).topic(self.name).to_arrow().to_pylist()
         except LakelogError as error:
             if error.name == UNSUPPORTED_FEATURE:
                 raise Skipped(str(error)) from error

@@ -67,7 +67,7 @@ else:
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
 
 CONFIG_FILE = "lakelog.toml"
 FILE_TYPES = {"root": str, "session": dict, "defaults": dict, "topics": dict, "databases": dict, "alerts": dict}
@@ -195,7 +195,7 @@ class Settings:
             return ""
         return f" Run `lakelog apply` to create the topics that {CONFIG_FILE} declares."
 
-    def check_configured_topics(self, lake: Lake) -> list[str]:
+    def check_configured_topics(self, lake: BaseLake) -> list[str]:
         """Return a warning for each configured topic that does not exist. Reads the lake table if any is configured."""
         known: list[str] = []
         with contextlib.suppress(LakelogError):
@@ -223,7 +223,7 @@ class Settings:
             brief=self.brief,
         )
 
-    def open_lake(self) -> Lake:
+    def open_lake(self) -> BaseLake:
         """Open the lake on the session from `open_session`.
 
         Raises:
@@ -231,26 +231,26 @@ class Settings:
             NotReady: Spark cannot start.
         """
         root = self.lake_root()
-        from lakelog.api.lake import Lake
+        from lakelog.api.base_lake import BaseLake
         from lakelog.storage.deltars.stores import use_settings
         from lakelog.storage.object_store import explain_spark_only_writes
 
         session = self.open_session()
         # A run that is interrupted by a signal is recorded without Spark.
         use_settings(self.spark, s3_writer=explain_spark_only_writes(session, root))
-        return Lake(session, root)
+        return BaseLake(session, root)
 
-    def open_native(self) -> Lake:
+    def open_native(self) -> BaseLake:
         """Open the lake read-only, without a Spark session.
 
         Raises:
             InvalidRequest: No root is set, or it cannot be read without Spark.
         """
-        from lakelog.api.lake import Lake
+        from lakelog.api.base_lake import BaseLake
         from lakelog.storage.deltars.stores import use_settings
 
         use_settings(self.spark)
-        return Lake(None, self.lake_root())
+        return BaseLake(None, self.lake_root())
 
 
 def load(

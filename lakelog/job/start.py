@@ -12,7 +12,7 @@ from functools import partial
 from os import PathLike
 from typing import TYPE_CHECKING, NamedTuple
 
-from lakelog.api.lake import Lake, system_clock
+from lakelog.api.base_lake import BaseLake, system_clock
 from lakelog.api.topic import Topic
 from lakelog.errors import InvalidRequest, LakelogError, TopicNotFound, extend_message
 from lakelog.job import report_files, runs
@@ -92,7 +92,7 @@ class Caller:
     def check(self, settings: Settings, topics: Sequence[str]) -> None:
         """Raise an error that is visible before the lake is opened."""
 
-    def open_lake(self, settings: Settings) -> Lake:
+    def open_lake(self, settings: Settings) -> BaseLake:
         """Open the lake on Spark. This is called only if there is work for Spark, and may be called in any thread."""
         lake = settings.open_lake()
         self.signals.register_session(lake.spark)
@@ -126,7 +126,7 @@ def start_run(
     options: RunOptions,
     caller: Caller | None = None,
     *,
-    lake: Lake | None = None,
+    lake: BaseLake | None = None,
 ) -> Run | RunSummary:
     """Run one topic or all, and write the report and the metrics. Spark starts when a step first needs it.
 
@@ -181,7 +181,7 @@ def prepare_run(
     warn: Callable[[str], None],
     engines: Engines | None = None,
     *,
-    lake: Lake | None = None,
+    lake: BaseLake | None = None,
 ) -> PreparedRun:
     """Check the options, open the lake unless ``engines`` has it, and create the topics of new database tables."""
     sources, wait_ms = _validate(settings, options)
@@ -302,7 +302,7 @@ def _add_local_log_store(settings: Settings) -> Settings:
     return replace(settings, spark={**settings.spark, "spark.delta.logStore.file.impl": LOCAL_LOG_STORE})
 
 
-def _is_little_work(lake: Lake, settings: Settings, sources: Mapping[str, Sequence[Source]]) -> bool:
+def _is_little_work(lake: BaseLake, settings: Settings, sources: Mapping[str, Sequence[Source]]) -> bool:
     """Return whether the topics' tables and their new input are known to be small."""
     if settings.list_streams():
         return False

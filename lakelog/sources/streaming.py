@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api.lake import Lake
+from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
 from lakelog.errors import InvalidRequest, Refused
 from lakelog.ingest.inputs.flattening import has_flat_columns
@@ -79,7 +79,7 @@ class BatchAppender:
         spark = batch.sparkSession
         mapping = RowMapping.of(self.select, self.where, self.delete_when, self.preset, self.partial, self.ignore_nulls)
         entry = LedgerEntry(f"batch {number}", 0, "", more={"number": number})
-        topic, query = Lake(spark, self.root).topic(self.topic), f"stream {read_query_id(spark, self.checkpoint)}"
+        topic, query = BaseLake(spark, self.root).topic(self.topic), f"stream {read_query_id(spark, self.checkpoint)}"
         source: DataFrame | KafkaRecords = batch
         if self.decode:
             source = KafkaRecords(batch, Decoding.of(self.decode, "decode"), partitioned=not self.partition_by_key)

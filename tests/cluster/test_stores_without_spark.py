@@ -24,7 +24,7 @@ from deltalake import DeltaTable, write_deltalake
 from pyarrow import parquet
 
 from lakelog import Conflict, Damaged, InvalidRequest, Lake, NotFound
-from lakelog.api.lake import system_clock
+from lakelog.api.base_lake import system_clock
 from lakelog.cli import doctor
 from lakelog.job import lease, runs
 from lakelog.job.engines import open_native

@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
-from lakelog.api.lake import Lake as AnyLake
 from lakelog.cli.html.overview import read_overview
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage.local_tables import READER_VARIABLE
@@ -46,7 +45,7 @@ def test_nightly_runs_and_status_page(lake: Lake, clock: Clock, cli: Callable[..
     topic.commit("billing", topic.start())
     assert run(lake, "orders", [DirectorySource(str(tmp_path / "nowhere"))]).exit_code == 5
 
-    native = AnyLake(None, lake.root, clock=clock)
+    native = Lake(None, lake.root, clock=clock)
     by_rust = read_overview(native, {"orders": native.topic("orders").status()})
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv(READER_VARIABLE, "spark")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from lakelog.api.lake import Lake
+from lakelog import Lake
 from lakelog.errors import InvalidRequest, TopicNotFound
 from lakelog.model.names import TableRef
 from lakelog.storage import commit_file, filesystem, lock

@@ -22,7 +22,7 @@ from lakelog.job.source_options import parse_inputs
 from lakelog.storage.object_store import describe_concurrency_risk, get_startup_conf
 
 if TYPE_CHECKING:
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
     from lakelog.job.settings import Settings
     from lakelog.model.results import Result
     from lakelog.sources.configured import Source
@@ -123,7 +123,7 @@ class CommandContext:
         sources: Sequence[Source] = (),
         files: Sequence[str] = (),
         brief: bool = False,
-    ) -> Lake:
+    ) -> BaseLake:
         """Open the lake on a Spark session. Checks that need no Spark run first, so that mistakes fail fast.
 
         The session can read ``sources`` and ``files``. ``brief`` means that the command gives Spark little data.
@@ -135,7 +135,7 @@ class CommandContext:
         root.validate_lake(settings, topics, creating=creating, writing=writing)
         return self.start_spark(settings, writing=creating or writing)
 
-    def start_spark(self, settings: Settings, *, writing: bool) -> Lake:
+    def start_spark(self, settings: Settings, *, writing: bool) -> BaseLake:
         """Open the lake on a Spark session, and warn a writer if concurrent writers could lose its commits."""
         with output.show_spinner("starting Spark"):
             lake = settings.open_lake()
@@ -146,7 +146,7 @@ class CommandContext:
                 output.print_message(f"Warning: {warning}")
         return lake
 
-    def open_for_reading(self, topics: Sequence[str] = (), engine: str = "auto") -> Lake:
+    def open_for_reading(self, topics: Sequence[str] = (), engine: str = "auto") -> BaseLake:
         """Open the lake for reading, without Spark if ``engine`` and the root allow it."""
         from lakelog.cli.console import root
 

@@ -11,13 +11,13 @@ from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext
 
 if TYPE_CHECKING:
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
     from lakelog.job.republish import Republished
     from lakelog.model.loads import Reverted
     from lakelog.model.results import Restored
 
 
-def announce_publish(lake: Lake, topics: Sequence[str], *, no_publish: bool) -> None:
+def announce_publish(lake: BaseLake, topics: Sequence[str], *, no_publish: bool) -> None:
     """Say in a preview what would happen to the published tables."""
     from lakelog.publishing.target import locate
 
@@ -29,7 +29,7 @@ def announce_publish(lake: Lake, topics: Sequence[str], *, no_publish: bool) -> 
 
 def publish_and_report(
     call: CommandContext,
-    lake: Lake,
+    lake: BaseLake,
     changes: Sequence[Reverted | Restored],
     print_change: Callable[[Any], None],
     *,
@@ -49,7 +49,7 @@ def publish_and_report(
         raise typer.Exit(error.exit_code)
 
 
-def _publish(call: CommandContext, lake: Lake, change: Reverted | Restored, *, no_publish: bool) -> Republished:
+def _publish(call: CommandContext, lake: BaseLake, change: Reverted | Restored, *, no_publish: bool) -> Republished:
     from lakelog.job.republish import Republished, republish
     from lakelog.publishing.state import is_due
 

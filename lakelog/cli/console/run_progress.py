@@ -8,7 +8,7 @@ import sys
 import traceback
 from collections.abc import Callable, Iterator, Sequence
 
-from lakelog.api.lake import Lake
+from lakelog.api.base_lake import BaseLake
 from lakelog.cli.console import output, reports, root
 from lakelog.cli.console.context import CommandContext
 from lakelog.cli.console.failure import convert_failure
@@ -47,7 +47,7 @@ class TerminalCaller(Caller):
         """Fail on problems that are visible in the local file system."""
         root.validate_lake(settings, topics, writing=True, creating=bool(settings.databases) and not topics)
 
-    def open_lake(self, settings: Settings) -> Lake:
+    def open_lake(self, settings: Settings) -> BaseLake:
         """Start Spark behind a spinner."""
         return self.call.start_spark(settings, writing=True)
 

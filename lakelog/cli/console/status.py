@@ -13,7 +13,7 @@ from lakelog.model.results import BROKEN, FAILED, INTERRUPTED
 from lakelog.model.text import format_count, format_size
 
 if TYPE_CHECKING:
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
     from lakelog.job.freshness import Freshness
     from lakelog.model.results import CleaningStatus, PublishedStatus, TopicStatus
@@ -53,7 +53,7 @@ class TopicFailure:
 
 
 def read_each_topic(
-    lake: Lake, names: Sequence[str], read: Callable[[Topic], T], engine: str
+    lake: BaseLake, names: Sequence[str], read: Callable[[Topic], T], engine: str
 ) -> list[T | TopicFailure]:
     """Call a function on each topic and return the results, with an `TopicFailure` for each topic that fails.
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, TypeVar
 
-from lakelog.api.lake import Lake
+from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
 from lakelog.cli.html import activity, growth
 from lakelog.cli.html.growth import Series
@@ -96,7 +96,7 @@ class Overview:
 
 
 def read_overview(
-    lake: Lake, statuses: Mapping[str, TopicStatus | LakelogError], freshness: Mapping[str, Freshness] | None = None
+    lake: BaseLake, statuses: Mapping[str, TopicStatus | LakelogError], freshness: Mapping[str, Freshness] | None = None
 ) -> Overview:
     """Read the page's data, given each topic's status or the error that reading it raised."""
     now = lake.clock()
@@ -106,7 +106,7 @@ def read_overview(
     return Overview(lake.root, growth.from_epoch_ms(now), topics)
 
 
-def _read_topic(lake: Lake, name: str, status: TopicStatus | LakelogError, now: int) -> TopicView:
+def _read_topic(lake: BaseLake, name: str, status: TopicStatus | LakelogError, now: int) -> TopicView:
     view = TopicView(name)
 
     def try_read(section: str, read: Callable[[], T], default: T) -> T:
@@ -142,7 +142,7 @@ def _read_topic(lake: Lake, name: str, status: TopicStatus | LakelogError, now: 
     return view
 
 
-def _read_runs(lake: Lake, topic: str) -> list[dict[str, Any]]:
+def _read_runs(lake: BaseLake, topic: str) -> list[dict[str, Any]]:
     table, predicate = TableRef.of(lake.root, "_lakelog", "runs"), f"verb = 'run' AND topic = {quote_literal(topic)}"
     reports = []
     for row in _select(lake, table, "report", predicate, f"ORDER BY started_at DESC LIMIT {MAX_RUNS}"):
@@ -163,7 +163,7 @@ def _read_runs(lake: Lake, topic: str) -> list[dict[str, Any]]:
     return sorted(reports, key=lambda report: (growth.get_start_time(report), report.get("lease") or 0), reverse=True)
 
 
-def _read_snapshots(lake: Lake, topic: Topic, predicate: str, retention: int) -> list[SnapshotLifetime]:
+def _read_snapshots(lake: BaseLake, topic: Topic, predicate: str, retention: int) -> list[SnapshotLifetime]:
     times = "unix_millis(created_at) AS created, unix_millis(kept_until) AS until"
     table = TableRef.of(lake.root, "_lakelog", "snapshots")
     rows = _select(lake, table, f"name, id, version, form, automatic, note, {times}", predicate, "ORDER BY created, id")
@@ -192,7 +192,7 @@ def _read_snapshots(lake: Lake, topic: Topic, predicate: str, retention: int) ->
     return snapshots
 
 
-def _read_verdicts(lake: Lake, predicate: str) -> list[dict[str, Any]]:
+def _read_verdicts(lake: BaseLake, predicate: str) -> list[dict[str, Any]]:
     table, ms = TableRef.of(lake.root, "_lakelog", "verdicts"), "unix_millis(`at`)"
     newest = f"ORDER BY ms DESC LIMIT {MAX_VERDICTS}"
     runs = _select(lake, table, f"run, door, outcome, version, {ms} AS ms", f"{predicate} AND rule IS NULL", newest)
@@ -215,7 +215,7 @@ def _read_verdicts(lake: Lake, predicate: str) -> list[dict[str, Any]]:
 
 
 def _read_consumer_groups(
-    lake: Lake, predicate: str, status: TopicStatus, now: int, retention_ms: int
+    lake: BaseLake, predicate: str, status: TopicStatus, now: int, retention_ms: int
 ) -> list[ConsumerGroup]:
     table = TableRef.of(lake.root, "_lakelog", "positions")
     groups = []
@@ -235,7 +235,7 @@ def _read_consumer_groups(
     return groups
 
 
-def _read_history(lake: Lake, table: TableRef) -> tuple[list[Any], int]:
+def _read_history(lake: BaseLake, table: TableRef) -> tuple[list[Any], int]:
     """Return a table's newest commits and its current size."""
     try:
         opened = open_table(lake.spark if lake.has_session else None, table)
@@ -257,6 +257,6 @@ def _build_sizes(history: list[Any], size: int) -> Series:
     return growth.build_size_series(commits, size)
 
 
-def _select(lake: Lake, table: TableRef, columns: str, predicate: str, suffix: str) -> list[dict[str, Any]]:
+def _select(lake: BaseLake, table: TableRef, columns: str, predicate: str, suffix: str) -> list[dict[str, Any]]:
     query = f"SELECT {columns} FROM t WHERE {predicate} {suffix}"  # noqa: S608 - topic names and ids are validated
     return select_if_exists(lake.spark if lake.has_session else None, table, query)

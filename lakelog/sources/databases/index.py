@@ -14,7 +14,7 @@ from lakelog.storage.reader import select_if_exists
 from lakelog.storage.small_table import SmallTable
 
 if TYPE_CHECKING:
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
 
 COLUMNS = "stream STRING, kind STRING, name STRING, content STRING"
 
@@ -22,7 +22,7 @@ COLUMNS = "stream STRING, kind STRING, name STRING, content STRING"
 class StreamIndex:
     """One stream's rows. Each has a kind (``table``, ``file`` or ``kafka``), a name, and a JSON object."""
 
-    def __init__(self, lake: Lake, stream: str) -> None:
+    def __init__(self, lake: BaseLake, stream: str) -> None:
         self._table, self._stream = TableRef.of(lake.root, "_lakelog", "streams"), stream
         spark, query = (
             lake.spark if lake.has_session else None,
@@ -38,7 +38,7 @@ class StreamIndex:
         """Return the entries of a kind by name. Changes to them are stored by `save`."""
         return self._entries.setdefault(kind, {})
 
-    def save(self, lake: Lake) -> None:
+    def save(self, lake: BaseLake) -> None:
         """Store the entries that have changed, in one commit."""
         current = {
             (kind, name): json.dumps(content, sort_keys=True)

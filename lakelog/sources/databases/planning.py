@@ -41,7 +41,7 @@ from lakelog.sources.protocol import ProgressCallback, Source, ignore_progress
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
 
 READERS: Mapping[str, Callable[[Database, Lakes], DatabaseReader]] = {
@@ -78,7 +78,7 @@ class FailedSource(DatabaseSource):
         raise self.error
 
 
-def read_owners(lake: Lake) -> dict[str, str]:
+def read_owners(lake: BaseLake) -> dict[str, str]:
     """Return the ``replica.of`` of each topic that can be opened, which is blank for most. Starts no Spark job."""
     owners = dict.fromkeys(lake.topics() if lake.is_lake() else [], "")
     for name in owners:

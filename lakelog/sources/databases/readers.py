@@ -32,7 +32,7 @@ from lakelog.sources.protocol import Source
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
-    from lakelog.api.lake import Lake
+    from lakelog.api.base_lake import BaseLake
 
 DEFAULT_SCHEMAS = (None, "public", "dbo")
 
@@ -40,13 +40,13 @@ DEFAULT_SCHEMAS = (None, "public", "dbo")
 class Lakes(Protocol):
     """A lake whose Spark session starts on demand. ``started`` is the lake on Spark, once something has needed it."""
 
-    started: Lake | None
+    started: BaseLake | None
 
     @property
-    def cheapest(self) -> Lake:
+    def cheapest(self) -> BaseLake:
         """The lake without a session if possible."""
 
-    def start_spark(self) -> Lake:
+    def start_spark(self) -> BaseLake:
         """Return the lake on Spark."""
 
     def list_running_elsewhere(self, topics: Collection[str]) -> list[str]:

@@ -15,7 +15,7 @@ from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api import copying
-from lakelog.api.lake import Lake
+from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
 from lakelog.errors import Invalid, InvalidRequest, LakelogError, NotFound, extend_message
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
@@ -62,7 +62,7 @@ def rebuild_topic(
 
     Cost: two copies of the log, and a merge of each.
     """
-    lake = Lake(topic.spark, topic._context.root, clock=topic.clock)
+    lake = BaseLake(topic.spark, topic._context.root, clock=topic.clock)
     select = []
     for name, old in flatten_types(topic.types).items():
         converted = _build_conversion_sql(quote_identifier(name), old, retyped.get(name, old))
@@ -92,12 +92,12 @@ def rebuild_topic(
     topic._context.refresh()
 
 
-def list_interrupted(lake: Lake) -> list[str]:
+def list_interrupted(lake: BaseLake) -> list[str]:
     """List the topics that have the name of a temporary one. Starts no Spark job."""
     return [name for name in (lake.topics() if lake.is_lake() else []) if TEMPORARY_NAME.fullmatch(name)]
 
 
-def finish_interrupted(lake: Lake) -> dict[str, LakelogError]:
+def finish_interrupted(lake: BaseLake) -> dict[str, LakelogError]:
     """Finish the rebuilds that have made their first copy. The next load repeats one that has not.
 
     Returns:
@@ -144,7 +144,7 @@ def _build_plan(topic: Topic, renamed: Mapping[str, str]) -> dict[str, Any]:
     }
 
 
-def _finish(lake: Lake, temporary: str) -> None:
+def _finish(lake: BaseLake, temporary: str) -> None:
     """Replace a topic by its temporary copy. Each step can be repeated."""
     try:
         stored = lake.topic(temporary)._context.properties
@@ -164,7 +164,7 @@ def _finish(lake: Lake, temporary: str) -> None:
     lake.delete_topic(temporary)
 
 
-def _copy(lake: Lake, old: str, new: str, **options: Any) -> Topic:
+def _copy(lake: BaseLake, old: str, new: str, **options: Any) -> Topic:
     with warnings.catch_warnings():
         # They are about what stays with the old name, such as the quality suites.
         warnings.simplefilter("ignore", UserWarning)
