@@ -58,8 +58,9 @@ def replicate(
     from lakelog.cli.console.run_progress import TerminalCaller
     from lakelog.cli.running import report_run
     from lakelog.job.databases import apply_settings
+    from lakelog.job.preparation import RunOptions
     from lakelog.job.replicate import Draft, build_section, choose_name
-    from lakelog.job.start import RunOptions, list_runs, start_run
+    from lakelog.job.start import list_runs, start_run
     from lakelog.sources.jdbc.catalog import list_tables
 
     given = {"user": user, "password": password, "driver": driver, "include": include, "exclude": exclude}

@@ -86,8 +86,9 @@ def build_failure(error: LakelogError, topic: str | None = None, report: str | N
 
 def _run(args: Namespace, signals: Signals) -> Outcome:
     """Run every step that is due. A run that cannot start also produces a report."""
+    from lakelog.job.preparation import Caller
     from lakelog.job.run import QUIET, Watcher
-    from lakelog.job.start import Caller, start_run
+    from lakelog.job.start import start_run
 
     class JobCaller(Caller):
         def convert_error(self, error: BaseException) -> LakelogError:

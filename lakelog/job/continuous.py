@@ -20,10 +20,10 @@ from lakelog.job.cycles import Cycle, parse_interval_ms
 from lakelog.job.engines import Engines
 from lakelog.job.held_leases import HeldLeases
 from lakelog.job.interrupt import Interrupted
+from lakelog.job.preparation import Caller, PreparedRun, RunOptions, add_databases, prepare_run
 from lakelog.job.run import QUIET, RunRequest, build_unstarted, write_files
 from lakelog.job.run_all import RunSummary, run_all, summarize
 from lakelog.job.settings import Settings
-from lakelog.job.start import Caller, PreparedRun, RunOptions, add_databases, prepare_run
 from lakelog.model.hints import configure_hint
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, INTERRUPTED, Run

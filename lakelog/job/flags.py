@@ -12,7 +12,7 @@ from lakelog.job.placeholders import fill_topic
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
     from lakelog.job.compare import CompareOptions
-    from lakelog.job.start import RunOptions
+    from lakelog.job.preparation import RunOptions
     from lakelog.model.results import Cleaned, Merged, Repaired, Verified
 
 F = TypeVar("F", bound="Flags")
@@ -92,7 +92,7 @@ class RunFlags(Flags):
 
     def to_options(self, topic: str | None, root: str, directories: Sequence[str] = ()) -> RunOptions:
         """Build the options of a run of one topic, or of all."""
-        from lakelog.job.start import RunOptions
+        from lakelog.job.preparation import RunOptions
 
         return RunOptions(
             topic=topic,

@@ -14,9 +14,10 @@ from lakelog.job.compare import CompareOptions as CompareOptions
 from lakelog.job.compare import compare_topics
 from lakelog.job.cycles import Cycle
 from lakelog.job.databases import apply_settings
+from lakelog.job.preparation import Caller, RunOptions
 from lakelog.job.run_all import RunSummary
 from lakelog.job.settings import Settings, load
-from lakelog.job.start import Caller, RunOptions, list_runs, start_run
+from lakelog.job.start import list_runs, start_run
 from lakelog.model.databases import Compared
 from lakelog.model.declarations import Applied
 from lakelog.model.results import Run

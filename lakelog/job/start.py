@@ -2,123 +2,22 @@
 
 from __future__ import annotations
 
-import contextlib
-import math
-import sys
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
-from datetime import timedelta
-from functools import partial
-from os import PathLike
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Callable
+from dataclasses import replace
 
 from lakelog.api.base_lake import BaseLake, system_clock
-from lakelog.api.topic import Topic
-from lakelog.errors import InvalidRequest, LakelogError, TopicNotFound, extend_message
-from lakelog.job import report_files, runs
+from lakelog.errors import LakelogError
+from lakelog.job import runs
 from lakelog.job.alerts import Alerts
-from lakelog.job.cycles import Cycle
-from lakelog.job.engines import Engines, open_native
-from lakelog.job.interrupt import Interrupted, Signals
+from lakelog.job.continuous import ContinuousRun
+from lakelog.job.engines import Engines
+from lakelog.job.interrupt import Interrupted
 from lakelog.job.lease import get_session
-from lakelog.job.placeholders import fill_topic_in_error
-from lakelog.job.run import QUIET, RunRequest, Watcher, build_unstarted, execute, record, write_files
+from lakelog.job.preparation import Caller, RunOptions, add_databases, explain_failure, prepare_run
+from lakelog.job.run import build_unstarted, execute, record, write_files
 from lakelog.job.run_all import RunSummary, run_all
 from lakelog.job.settings import Settings
-from lakelog.job.source_options import select_sources
-from lakelog.metadata.progress import read_progress
-from lakelog.model.arguments import is_int
 from lakelog.model.results import Run
-from lakelog.model.snapshot_id import check_name, parse_duration_ms
-from lakelog.model.text import choose_hint
-from lakelog.sources.protocol import Source
-from lakelog.storage.deltars.table import Table
-from lakelog.storage.log_store import LOCAL_LOG_STORE
-from lakelog.storage.session import has_launcher, is_running
-
-if TYPE_CHECKING:
-    from lakelog.sources.databases.planning import DatabasePlan
-
-# Spark is tuned for a brief process if the latest tables and the new input have at most this many bytes, by weight.
-# The optimizing compiler pays for itself from about 1.5 million new rows of seven columns.
-BRIEF_MAX_BYTES, NEW_INPUT_WEIGHT, TEXT_WEIGHT, JDBC_WEIGHT = 64 << 20, 2, 0.75, 8
-
-
-@dataclass(frozen=True)
-class RunOptions:
-    """What to run, and where to report it.
-
-    Attributes:
-        topic: The topic, or None for every topic in lakelog.toml.
-        directories: Sources that replace the configured ones of ``topic``.
-        report: A file for the JSON report.
-        metrics: A file for Prometheus metrics.
-        wait: How long each topic waits for another run, such as ``10 minutes``.
-        parallel: How many topics run at a time.
-        snapshot: A name under which every topic gets a snapshot after the last run, unless it already has one.
-        keep: How long to keep those snapshots.
-        root: The lake root to report if the settings cannot be read.
-        database: Instead of every topic, run those of this database.
-        every: Repeat the run at this interval, such as ``10 seconds``, until it is stopped.
-    """
-
-    topic: str | None = None
-    directories: Sequence[str] = ()
-    report: str | PathLike[str] | None = None
-    metrics: str | PathLike[str] | None = None
-    wait: str | None = None
-    parallel: int = 1
-    snapshot: str | None = None
-    keep: str | None = None
-    root: str = ""
-    database: str | None = None
-    every: str | timedelta | None = None
-
-
-class PreparedRun(NamedTuple):
-    """The lake, the run of each topic, and the plans of the databases that feed some of them."""
-
-    engines: Engines
-    requests: list[RunRequest]
-    plans: list[DatabasePlan]
-
-
-class Caller:
-    """What a run needs from whoever starts it. The defaults are silent, except for warnings."""
-
-    def __init__(self, signals: Signals | None = None) -> None:
-        self.signals = signals or Signals()
-
-    def check(self, settings: Settings, topics: Sequence[str]) -> None:
-        """Raise an error that is visible before the lake is opened."""
-
-    def open_lake(self, settings: Settings) -> BaseLake:
-        """Open the lake on Spark. This is called only if there is work for Spark, and may be called in any thread."""
-        lake = settings.open_lake()
-        self.signals.register_session(lake.spark)
-        return lake
-
-    def convert_error(self, error: BaseException) -> LakelogError:
-        """Convert whatever ended a run."""
-        return self.signals.as_error(error)
-
-    def watch(self, engines: Engines, topic: str) -> Watcher:
-        """Create the progress callbacks for a topic."""
-        return QUIET
-
-    def inform(self, text: str) -> None:
-        """Show progress that belongs to no step, such as the creation of a topic."""
-
-    def warn(self, text: str) -> None:
-        """Show a warning about the configuration."""
-        sys.stderr.write(f"Warning: {text}\n")
-
-    def show_cycle(self, cycle: Cycle) -> None:
-        """Show a cycle of a continuous run that did something."""
-
-    def should_stop(self) -> bool:
-        """Return whether a continuous run should end. This is asked between cycles."""
-        return False
 
 
 def start_run(
@@ -151,15 +50,13 @@ def start_run(
     try:
         settings = read_settings()
         if options.every is not None:
-            from lakelog.job.continuous import ContinuousRun
-
             return ContinuousRun(read_settings, options, caller, lake).run()
         engines, requests, plans = prepare_run(settings, options, caller, caller.warn, lake=lake)
         alerts.recall(settings.webhook, engines.cheapest.root, get_session(engines.cheapest))
     except BaseException as caught:
         caller.signals.defer()
         alerts.recall(settings.webhook, settings.root or "", None)
-        result = _report_failed_start(settings, options, _explain_failure(settings, caller, options.topic, caught))
+        result = _report_failed_start(settings, options, explain_failure(settings, caller, options.topic, caught))
     else:
         if options.topic is None:
             result = run_all(engines, requests, caller.signals, parallel=options.parallel)
@@ -174,167 +71,9 @@ def start_run(
     return result
 
 
-def prepare_run(
-    settings: Settings,
-    options: RunOptions,
-    caller: Caller,
-    warn: Callable[[str], None],
-    engines: Engines | None = None,
-    *,
-    lake: BaseLake | None = None,
-) -> PreparedRun:
-    """Check the options, open the lake unless ``engines`` has it, and create the topics of new database tables."""
-    sources, wait_ms = _validate(settings, options)
-    caller.check(settings, [] if options.topic is None else [options.topic])
-    if options.directories or options.topic in settings.topics:
-        settings = replace(settings, databases={})
-    if engines is None and lake is not None:
-        engines = Engines.of(lake)
-    engines = engines or _open_engines(settings, sources, caller, is_repeated=options.every is not None)
-    plans: list[DatabasePlan] = []
-    if settings.databases:
-        settings, plans, engines = _prepare_databases(settings, engines, options.topic, caller, warn)
-        sources |= {name: listed for name, listed in settings.sources.items() if name not in settings.topics}
-    for warning in settings.check_configured_topics(engines.cheapest) if options.topic else ():
-        warn(warning)
-    requests = [
-        RunRequest(
-            name=name,
-            sources=listed,
-            lookup=settings.lookup(name),
-            watcher=caller.watch(engines, name),
-            as_error=partial(_explain_failure, settings, caller, name),
-            wait_ms=wait_ms,
-        )
-        for name, listed in sources.items()
-    ]
-    return PreparedRun(engines, requests, plans)
-
-
-def _explain_failure(settings: Settings, caller: Caller, topic: str | None, caught: BaseException) -> LakelogError:
-    if isinstance(caught, TopicNotFound) and not str(caught).endswith(advice := settings.suggest_apply(topic)):
-        extend_message(caught, after=advice.lstrip())
-    return fill_topic_in_error(caller.convert_error(caught), topic)
-
-
 def list_runs(result: Run | RunSummary) -> list[Run]:
     """Return the reports of the topics in a result of `start_run`."""
     return result.runs if isinstance(result, RunSummary) else [result]
-
-
-def _validate(settings: Settings, options: RunOptions) -> tuple[dict[str, Sequence[Source]], int]:
-    """Check the options. Return the sources of each topic to run, and the time to wait for a lease."""
-    sources: dict[str, Sequence[Source]]
-    if options.topic is None:
-        declared = settings.topics if settings.databases else settings.select_topics()
-        sources = {name: settings.sources[name] for name in declared if options.database is None}
-    else:
-        sources = {options.topic: select_sources(settings, options.topic, options.directories, {}, needed=False)}
-    report_files.require_writable(choose_hint("The report file", "--report"), options.report)
-    report_files.require_writable(choose_hint("The metrics file", "--metrics-file"), options.metrics)
-    if not is_int(options.parallel) or options.parallel < 1:
-        raise InvalidRequest(f"{choose_hint('parallel=', '--parallel ')}{options.parallel!r}: must be 1 or more.")
-    if options.every is not None and options.snapshot is not None:
-        raise InvalidRequest(
-            "--snapshot cannot be combined with --every, because a name is taken only once. Set"
-            " max.snapshot.interval.ms for automatic snapshots."
-        )
-    if options.every is not None and options.wait is not None:
-        raise InvalidRequest(
-            "--wait cannot be combined with --every, which retries a busy topic anyway. Remove --wait."
-        )
-    if options.snapshot is None and options.keep is not None:
-        raise InvalidRequest("--keep requires --snapshot NAME.")
-    if options.snapshot is not None:
-        if options.topic is not None:
-            raise InvalidRequest("--snapshot requires --all. For one topic, use `lakelog snapshot create TOPIC`.")
-        check_name(options.snapshot)
-        parse_duration_ms(options.keep, what="--keep")
-    return sources, parse_duration_ms(options.wait, what=choose_hint("wait", "--wait")) or 0
-
-
-def _prepare_databases(
-    settings: Settings, engines: Engines, topic: str | None, caller: Caller, warn: Callable[[str], None]
-) -> tuple[Settings, list[DatabasePlan], Engines]:
-    """Create the topics of new tables, and add the sources of the databases' topics to the settings."""
-    from lakelog.job.databases import prepare_databases
-
-    settings, plans = prepare_databases(settings, engines, None if topic is None else [topic], caller.inform)
-    for plan in plans:
-        for warning in plan.build_report().list_warnings():
-            warn(warning)
-    # The lake may have just been created.
-    return settings, plans, engines if engines.native is not None else Engines.of(engines.start_spark())
-
-
-def add_databases(summary: RunSummary, plans: Sequence[DatabasePlan], caller: Caller) -> RunSummary:
-    """Add the databases' reports. One that could not be read fails the run, even if it has no topic yet."""
-    error = next((plan.error for plan in plans if plan.error is not None), None)
-    if error is not None and summary.error is None:
-        summary = replace(summary, exit_code=error.exit_code, error=caller.convert_error(error).to_dict())
-    return replace(summary, databases=[plan.build_report() for plan in plans])
-
-
-def _open_engines(
-    settings: Settings, sources: Mapping[str, Sequence[Source]], caller: Caller, *, is_repeated: bool
-) -> Engines:
-    """Open the lake without Spark if this process has no session yet and delta-rs can serve, and otherwise on Spark."""
-    settings = settings.with_sources([source for listed in sources.values() for source in listed])
-    settings = settings.with_sources(settings.list_streams())
-    settings = _add_local_log_store(settings) if is_repeated else settings
-    has_spark = has_launcher() or ("pyspark" in sys.modules and is_running())
-    is_reachable = not has_spark and (settings.connect_store() or settings.get_local_directory() is not None)
-    native = open_native(settings.lake_root(), system_clock) if is_reachable else None
-    if native is None:
-        return Engines.of(caller.open_lake(settings))
-    # The shell keeps its session for later commands.
-    is_last = caller.signals.ends_session and not is_repeated
-    return Engines(
-        native,
-        lambda: caller.open_lake(replace(settings, brief=is_last and _is_little_work(native, settings, sources))),
-    )
-
-
-def _add_local_log_store(settings: Settings) -> Settings:
-    """Keep the listings of a local lake's Delta logs quick as they grow, unless the user has chosen a LogStore."""
-    if settings.get_local_directory() is None or any("delta.logStore." in name for name in settings.spark):
-        return settings
-    return replace(settings, spark={**settings.spark, "spark.delta.logStore.file.impl": LOCAL_LOG_STORE})
-
-
-def _is_little_work(lake: BaseLake, settings: Settings, sources: Mapping[str, Sequence[Source]]) -> bool:
-    """Return whether the topics' tables and their new input are known to be small."""
-    if settings.list_streams():
-        return False
-    total: float = 0
-    if settings.databases:
-        from lakelog.sources.databases.planning import read_owners
-
-        # A JDBC source may read as much as its topic holds.
-        replicas = [lake.topic(name) for name, owner in read_owners(lake).items() if owner]
-        total = JDBC_WEIGHT * sum(Table(topic.silver).size() for topic in replicas) if replicas else math.inf
-    for name, listed in sources.items():
-        # The topic's own run reports an error.
-        with contextlib.suppress(LakelogError):
-            topic = lake.topic(name)
-            total += Table(topic.silver).size() + NEW_INPUT_WEIGHT * _count_unmerged_bytes(topic)
-            for backlog in (source.find_backlog(topic) for source in listed):
-                if backlog is None or (backlog.items and backlog.size_bytes is None):
-                    return False
-                total += (TEXT_WEIGHT if backlog.is_text else NEW_INPUT_WEIGHT) * (backlog.size_bytes or 0)
-        if total > BRIEF_MAX_BYTES:
-            return False
-    return total <= BRIEF_MAX_BYTES
-
-
-def _count_unmerged_bytes(topic: Topic) -> int:
-    """Return the size of the log's files that start after the merged offsets."""
-    merged = read_progress(topic.log).next
-    return sum(
-        size
-        for index, first, _, size in Table(topic.bronze).list_record_files()
-        if first >= merged.get(index, first + 1)
-    )
 
 
 def _snapshot_lake(engines: Engines, summary: RunSummary, name: str, keep: str | None, caller: Caller) -> RunSummary:

@@ -12,8 +12,9 @@ from deltalake import write_deltalake
 from lakelog import Lake
 from lakelog.job import runs
 from lakelog.job.interrupt import Signals
+from lakelog.job.preparation import Caller, RunOptions
 from lakelog.job.settings import Settings
-from lakelog.job.start import Caller, RunOptions, start_run
+from lakelog.job.start import start_run
 from lakelog.model.results import Run
 from lakelog.sources.protocol import Source
 from lakelog.storage import tables

@@ -16,8 +16,8 @@ from lakelog.job.continuous import ContinuousRun
 from lakelog.job.cycles import parse_interval_ms
 from lakelog.job.freshness import read_freshness
 from lakelog.job.holder import LeaseHolder
+from lakelog.job.preparation import Caller, RunOptions
 from lakelog.job.settings import load
-from lakelog.job.start import Caller, RunOptions
 from lakelog.storage.deltars.table import Table
 from tests.job.idle_lakes import PRICES, WEBHOOK, configure, count_commits, unpack
 from tests.job.webhooks import receive_alerts

@@ -12,7 +12,7 @@ from deltalake import DeltaTable
 from lakelog import InvalidConfig, InvalidRecords, Lake
 from lakelog.job import run_all, steps
 from lakelog.job.settings import Settings
-from lakelog.job.start import _is_little_work
+from lakelog.job.workload import is_little_work
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage.session import get_conf
 from lakelog.storage.statement import override_conf
@@ -77,7 +77,7 @@ def test_java_is_tuned_for_a_brief_run_up_to_about_a_million_rows(tmp_path, name
     with (tmp_path / "in" / name).open("wb") as file:
         file.truncate(megabytes * 1_000_000)
     sources = {"prices": [DirectorySource(str(tmp_path / "in"))]}
-    assert _is_little_work(Lake(tmp_path / "lake"), Settings(), sources) == expected
+    assert is_little_work(Lake(tmp_path / "lake"), Settings(), sources) == expected
 
 
 @pytest.mark.long

@@ -16,9 +16,9 @@ from lakelog.cli.console.progress import show_progress
 from lakelog.errors import LakelogError
 from lakelog.job.cycles import Cycle
 from lakelog.job.engines import Engines
+from lakelog.job.preparation import Caller
 from lakelog.job.run import QUIET, Watcher
 from lakelog.job.settings import Settings
-from lakelog.job.start import Caller
 from lakelog.model.results import NOTHING, SKIPPED, Step
 from lakelog.sources.protocol import ProgressCallback
 
