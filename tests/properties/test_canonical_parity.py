@@ -144,6 +144,13 @@ def test_usual_lines_are_converted():
     ]
 
 
+@pytest.mark.parametrize("type_name", ["date", "timestamp", "timestamp_ntz"])
+def test_line_with_a_day_that_does_not_exist_is_left_to_the_rules(type_name):
+    layouts = list_layouts({"id": "int"}, {"day": type_name}, mapped=False)
+    lines = [pyarrow.array([b'{"id": 1, "day": "2026-02-%d"}' % day]) for day in (28, 29)]
+    assert [convert_lines(line, layouts).null_count for line in lines] == [0, 1]
+
+
 @pytest.mark.parametrize(
     "mapping", [{}, pytest.param({"select": "* EXCEPT (i, b), b AS i, trim(i) AS b"}, marks=pytest.mark.long)]
 )

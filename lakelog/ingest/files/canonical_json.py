@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.ingest.columns import is_struct
-from lakelog.ingest.files.tasks import join_lines, ship_modules
+from lakelog.ingest.files.tasks import ship_modules
 from lakelog.ingest.values import canonical
 from lakelog.model.records import Types, format_ddl
 
@@ -192,7 +192,7 @@ def convert_lines(lines: pyarrow.Array, layouts: Sequence[LineLayout]) -> pyarro
         is_usual, layout = max(zip(matches, layouts, strict=True), key=lambda pair: pair[0].true_count)
         if not is_usual.true_count:
             return pyarrow.nulls(len(lines), record_type)
-        records = _read_records(lines.filter(is_usual), layout, record_type)
+        records = _read_records(lines.filter(is_usual) if is_usual.false_count else lines, layout, record_type)
     except pyarrow.ArrowException:
         return pyarrow.nulls(len(lines), record_type)
     if len(records) == len(lines):
@@ -207,7 +207,8 @@ def _read_records(lines: pyarrow.Array, layout: LineLayout, record_type: pyarrow
     from pyarrow import compute, json
 
     # The cast rejects invalid UTF-8.
-    data = join_lines(lines.cast(pyarrow.string()))
+    as_list = pyarrow.ListArray.from_arrays([0, len(lines)], lines.cast(pyarrow.string()))
+    data = compute.binary_join(as_list, "\n")[0].as_buffer()
     table = json.read_json(
         pyarrow.BufferReader(data),
         json.ReadOptions(use_threads=False, block_size=len(data) + 1),
@@ -246,6 +247,9 @@ def _convert_times(values: Any, shape: Shape) -> Any:
         return pyarrow.ListArray.from_arrays(values.offsets, elements, mask=values.is_null())
     if shape not in TIME_TYPES:
         return values
+    # The line's pattern has checked the spelling, but not whether a timestamp has a zone.
+    if shape != "timestamp":
+        return values.cast(canonical.to_arrow_type(shape))
     times = canonical.convert_texts(values, shape)
     if times.null_count > values.null_count:
         raise pyarrow.ArrowInvalid(f"invalid {shape}")
