@@ -297,7 +297,47 @@ def test_kills_an_outage_and_a_revert_end_with_the_right_tables(spark, tmp_path,
         assert service.process.wait(120) == 75, service.log.read_text()
         assert "SPARK_CRASHED" in service.log.read_text()
 
-    # The last run needs no broker.
-    lake.run(tmp_path / "lakelog.toml", topic="files")
+        # The next run, in another process, announces the recovery.
+        lake.run(tmp_path / "lakelog.toml", topic="files")
+        assert receiver.list_events()[-1] == ("files", "recovered")
+
     assert is_current({"a": "x", "b": "x", "d": "x"})
     assert [lake.topic(name).verify().problems for name in ("files", "stream")] == [[], []]
+
+
+def test_process_follows_the_changes_of_another_and_stops_during_a_merge(spark, tmp_path):
+    config = tmp_path / "lakelog.toml"
+    config.write_text('root = "./lake"\n' + FILES % "" + SESSION)
+    lake = Lake(spark, str(tmp_path / "lake"))
+    lake.apply(config)
+    topic = lake.topic("files")
+    service = Service(tmp_path)
+
+    def wait_for(*keys):
+        service.wait_for(lambda: sorted(read_published(tmp_path, "files")) == list(keys))
+
+    write(tmp_path / "in", "1.ndjson", "a", "b")
+    service.start()
+    try:
+        wait_for("a", "b")
+        topic.snapshot("first")
+        unwanted = write(tmp_path / "in", "2.ndjson", "c")
+        wait_for("a", "b", "c")
+        unwanted.unlink()
+        topic.restore("first")
+        write(tmp_path / "in", "3.ndjson", "d")
+        topic.erase("a")
+        wait_for("b", "d")
+
+        log = DeltaTable(topic.bronze.path)
+        write(tmp_path / "in", "4.ndjson", "e")
+        service.wait_for(lambda: DeltaTable(log.table_uri).version() > log.version())
+        service.process.terminate()
+        assert service.process.wait(60) == 0, service.log.read_text()
+        assert "Traceback" not in service.log.read_text()
+    finally:
+        kill(service.process)
+    assert not read_freshness(lake, [topic], {})["files"].running
+    lake.run(config)
+    assert sorted(read_published(tmp_path, "files")) == ["b", "d", "e"]
+    assert topic.verify().problems == []
