@@ -27,7 +27,7 @@ from lakelog.model.retry import retry_on_conflict
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import Change, plan_type_changes, widen_column
-from lakelog.storage import history, table_properties, tables
+from lakelog.storage import frames, history, table_properties, tables
 from lakelog.storage.statement import small_statement
 from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY
 
@@ -257,11 +257,7 @@ def read_rows(log: TopicLog, *, closed: bool = False, at: int | None = None) -> 
         return _create_empty_frame(log)
     stored = history.read_pinned(log.spark, log.quarantine, at)
     missing = [name for name in BOOKKEEPING_COLUMNS if name not in stored.columns]
-    stored = (
-        stored.withColumns({name: F.lit(None).cast(BOOKKEEPING_COLUMNS[name]) for name in missing})
-        if missing
-        else stored
-    )
+    stored = frames.set_columns(stored, {name: F.lit(None).cast(BOOKKEEPING_COLUMNS[name]) for name in missing})
     stored = stored.withColumn("value", widen_column(F.col("value"), stored.schema["value"].dataType, log.types.value))
     # The gate stores a record's load as its batch, and the URI of its file as its source.
     path = F.when(F.col("batch").isNotNull() & F.col("source").contains("/"), F.col("source"))

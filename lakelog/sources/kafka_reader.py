@@ -127,7 +127,7 @@ def _fetch_ends(spark: SparkSession, connection: Connection, topics: Mapping[str
         )
     return {
         topic: dict(sorted((int(index), int(end)) for index, end in offsets.items()))
-        for topic, offsets in sorted((json.loads(reported) if isinstance(reported, str) else reported).items())
+        for topic, offsets in sorted(reported.items())
     }
 
 
@@ -145,8 +145,9 @@ def _report_end_offsets(stream: DataFrame) -> Any:
             query = writer.option("checkpointLocation", directory).start()
         wait_in_steps(cast(Any, query).awaitTermination)  # It takes fractions of a second, despite its annotation.
         progress = query.lastProgress
-    # Only the JSON form of the progress is the same over Spark Connect.
-    return None if progress is None else json.loads(progress.json)["sources"][0]["endOffset"]
+    offsets = None if progress is None else json.loads(progress.json)["sources"][0]["endOffset"]
+    # Spark Connect nests them as text.
+    return json.loads(offsets) if isinstance(offsets, str) else offsets
 
 
 def read_messages(spark: SparkSession, connection: Connection, spans: Mapping[int, tuple[int, int]]) -> DataFrame:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import weakref
 from collections import deque
-from collections.abc import Iterator, Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
 from functools import reduce
 from typing import TYPE_CHECKING, Any
 
@@ -56,6 +56,11 @@ def create_local_frame(spark: SparkSession, ddl: str, rows: Sequence[tuple[Any, 
         if rows
         else spark.createDataFrame(table, schema=ddl.replace("TIMESTAMP", "TIMESTAMP_LTZ"))
     )
+
+
+def set_columns(rows: DataFrame, columns: Mapping[str, Column]) -> DataFrame:
+    """Add or replace any number of columns. Over Spark Connect, ``withColumns`` fails if there are none."""
+    return rows.withColumns(dict(columns)) if columns else rows
 
 
 def limit_rows(rows: DataFrame, number: int) -> DataFrame:

@@ -20,6 +20,7 @@ def create(spark, path, properties="'delta.appendOnly' = 'false'"):
 
 
 def test_scan_equals_delta_at_each_version(spark, tmp_path, monkeypatch):
+    monkeypatch.delenv(READER_VARIABLE, raising=False)
     table = create(spark, tmp_path / "_a b=1" / "t")
     spark.sql(f"ALTER TABLE {table.sql()} ADD COLUMNS (value.note STRING)")
     spark.sql(f"UPDATE {table.sql()} SET value.note = 'new' WHERE id = 1")

@@ -26,6 +26,7 @@ from lakelog.model.names import quote_identifier
 from lakelog.model.records import FLAT_FIELDS, KAFKA_FIELDS, RECORD_FIELDS, Types
 from lakelog.model.spark_functions import F
 from lakelog.model.widening import add_fields, build_struct
+from lakelog.storage import frames
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -165,7 +166,7 @@ def flatten_records(table: TabularInput, mapping: RowMapping, types: Types) -> t
     if {"topic", "offset", "value"} <= set(columns):
         copies[NO_VALUE] = F.col("value").isNull()
     auxiliary = metadata | (set(KAFKA_FIELDS) & set(columns))
-    rows = table.rows.withColumns(copies).drop(*(auxiliary & set(targets) if has_fields else ()))
+    rows = frames.set_columns(table.rows, copies).drop(*(auxiliary & set(targets) if has_fields else ()))
     text = table.text | {f"_{name}" for name in metadata & table.text}
     fields = flatten_type("value", columns["value"]) if has_fields else {}
     return expand_structs(table.with_rows(rows, flat=True, text=text), ("key", "value")), auxiliary - set(fields)

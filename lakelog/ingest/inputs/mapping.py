@@ -53,6 +53,7 @@ from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.records import FLAT_FIELDS, Types
 from lakelog.model.spark_functions import F
 from lakelog.model.widening import add_fields, build_struct, widen_column
+from lakelog.storage import frames
 from lakelog.storage.errors import summarize_error
 
 if TYPE_CHECKING:
@@ -254,7 +255,7 @@ def _add_absent_fields(
         for name in declared
         if name in targets and fold_name(name) not in present
     }
-    table = table.with_rows(table.rows.withColumns(missing))
+    table = table.with_rows(frames.set_columns(table.rows, missing))
     unread = set(table.columns) - _find_columns(table, *mapping.expressions) - {*declared, *FLAT_FIELDS}
     absent, warnings = set(), dict(table.origin.warnings)
     for expression in mapping.expressions:

@@ -261,7 +261,7 @@ def _add_partitions(opened: TabularInput | JsonLines, found: partitions.Partitio
     present = set(map(fold_name, opened.columns))
     columns = partitions.build_columns(found, F.col(SRC))
     missing = {name: column for name, column in columns.items() if fold_name(name) not in present}
-    return opened.with_rows(rows.withColumns(missing), text=opened.text | set(missing))
+    return opened.with_rows(frames.set_columns(rows, missing), text=opened.text | set(missing))
 
 
 def detect_format(paths: Sequence[str], stated: str | None, *, messages: bool = False) -> str:

@@ -20,6 +20,7 @@ from lakelog.sources.jdbc import following
 from lakelog.sources.jdbc.reading import JdbcColumn, JdbcTableReader
 from lakelog.sources.jdbc.slot import LoggedTable, Server, format_position
 from lakelog.sources.jdbc.state import ReadState, describe_columns, hash_layout
+from lakelog.storage import frames
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -166,4 +167,4 @@ def _mark_deletes(rows: DataFrame, reader: JdbcTableReader, key: Collection[str]
     rows = rows.filter(~F.col("_tombstone") | (F.col(OPERATION) != pgoutput.INSERT))
     values = [column.name for column in reader.columns if fold_name(column.name) not in map(fold_name, key)]
     emptied = {name: F.when(~F.col("_tombstone"), F.col(quote_identifier(name))) for name in values}
-    return rows.withColumns(emptied).drop(OPERATION)
+    return frames.set_columns(rows, emptied).drop(OPERATION)
