@@ -15,6 +15,7 @@ def main(servers: str, table: str) -> None:
     """MERGE each micro-batch of the Kafka topic ``peer``, and start the next one at once."""
     spark = local_session(kafka=True, config=SETTINGS)
     options = {"kafka.bootstrap.servers": servers, "subscribe": "peer", "startingOffsets": "earliest"}
+    options["kafka.fetch.max.wait.ms"] = "10"
     messages = spark.readStream.format("kafka").options(**options).load()
     rows = messages.selectExpr(f"from_json(string(value), '{SCHEMA}') AS row", "offset").select("row.*", "offset")
 

@@ -317,7 +317,7 @@ class _Write:
         """Whether the table has so few rows that adaptive execution would only add jobs."""
         return sum(self.pending.cursor.offsets) <= SMALL_TOPIC_RECORDS
 
-    @property
+    @cached_property
     def _has_vectors(self) -> bool:
         return open_table(self.log.spark, self.table).properties.get(DELETION_VECTORS, "").lower() == "true"
 
@@ -366,6 +366,8 @@ class _Write:
         assignments = ", ".join(f"{name} = {value}" for name, value in list(values.items())[len(changes.keys) :])
         same_value = "FALSE" if self._is_untimed else rows.build_same_value_sql(conversion)
         update = f" WHEN MATCHED AND NOT ({same_value}) THEN UPDATE SET {assignments}"
+        # With deletion vectors, only the rows that pass the filter are joined.
+        joins_few_rows = self._is_small or (changes.hashes is not None and self._has_vectors)
         tables.merge(
             changes.rows if changes.hashes is None else F.broadcast(changes.rows),
             self.table,
@@ -373,7 +375,7 @@ class _Write:
             clauses=f"WHEN MATCHED AND s.{DELETED} THEN DELETE{update if assignments else ''}"
             f" WHEN NOT MATCHED AND NOT s.{DELETED}"
             f" THEN INSERT ({', '.join(values)}) VALUES ({', '.join(values.values())})",
-            adaptive=not self._is_small,
+            adaptive=not joins_few_rows,
             user_metadata=self._metadata,
             conf=conversion.merge_conf,
         )

@@ -5,7 +5,7 @@ A set of changes has one row per key, with the additional column `DELETED`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -13,6 +13,7 @@ from lakelog.errors import Refused
 from lakelog.latest import erased, silver
 from lakelog.latest.erased import Erasure
 from lakelog.latest.upsert import build_bitmap_filter
+from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import format_json_key, quote_identifier
 from lakelog.model.records import build_lookup
@@ -21,6 +22,8 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import columns
 from lakelog.publishing.conversion import Conversion
 from lakelog.storage import frames, history
+from lakelog.storage.deltars.table import Table
+from lakelog.storage.local_tables import scan_files
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -81,6 +84,17 @@ def _read_stored(log: TopicLog, version: int | None) -> DataFrame:
     return silver.drop_control_rows(log, history.read_pinned(log.spark, log.silver, version))
 
 
+def _read_from(log: TopicLog, version: int, offset: int) -> DataFrame:
+    """Read at least the stored rows from an offset on."""
+
+    def choose_files(table: Table) -> Iterator[bool]:
+        for bucket, last in table.list_file_fields("partition.bucket", "max.offset"):
+            yield bucket != CONTROL_BUCKET and (last is None or last >= offset)
+
+    stored = scan_files(log.spark, log.silver, version, choose_files)
+    return _read_stored(log, version) if stored is None else silver.drop_control_rows(log, stored)
+
+
 def read_live(log: TopicLog, version: int | None, erasures: Sequence[Erasure]) -> DataFrame:
     """Read the live rows of a version of the latest table, or of the current one."""
     rows = erased.exclude_erased(_read_stored(log, version).filter("NOT tombstone"), log.uuid, erasures)
@@ -108,14 +122,14 @@ def read_merged(log: TopicLog, version: int, since: Sequence[int], erasures: Seq
     Returns:
         None if a changed key is in several partitions, so that its row alone does not say what to publish.
     """
-    stored, offset = _read_stored(log, version), F.col("offset")
+    offset = F.col("offset")
     is_new = (offset >= min(since)) & (offset >= build_lookup(since, F.col("partition")))
-    rows = erased.mark_erased(stored.filter(is_new), log.uuid, erasures)
+    rows = erased.mark_erased(_read_from(log, version, min(since)).filter(is_new), log.uuid, erasures)
     flat = columns.build_select_list(log.types)
     changes = Changes.compute(log, rows.selectExpr(*flat, f"tombstone OR erased AS {DELETED}"))
     if log.partitions == 1 or changes.is_empty:
         return changes
-    keys = stored.filter(is_new | ~F.col("tombstone")).selectExpr(*flat[: len(changes.keys)])
+    keys = _read_stored(log, version).filter(is_new | ~F.col("tombstone")).selectExpr(*flat[: len(changes.keys)])
     candidates = keys.filter(changes.build_filter(changes.keys)).select(F.struct(*changes.keys).alias("key"))
     return changes if candidates.groupBy("key").count().filter("count > 1").isEmpty() else None
 

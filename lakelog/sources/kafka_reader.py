@@ -36,6 +36,8 @@ TopicSpans = Mapping[tuple[str, int], tuple[int, int]]
 # Spark's value for the earliest available offset.
 EARLIEST = -2
 ISOLATION = "kafka.isolation.level"
+# A consumer asks for more messages than a range has, and then waits for the answer: by default, for half a second.
+RANGE_OPTIONS = {"kafka.fetch.max.wait.ms": "10"}
 # Errors about messages that the broker has deleted.
 DATA_LOSS = re.compile(
     r"KAFKA_DATA_LOSS|data may have been lost|OffsetOutOfRangeException|is greater than the end offset"
@@ -185,9 +187,8 @@ def _build_reader(spark: SparkSession, connection: Connection, spans: TopicSpans
         for bound in (0, 1)
     )
     assigned = json.dumps({topic: list(own) for topic, own in by_topic.items()})
-    return spark.read.format("kafka").options(
-        **connection.settings(), assign=assigned, startingOffsets=starting, endingOffsets=ending
-    )
+    reader = spark.read.format("kafka").options(**RANGE_OPTIONS)
+    return reader.options(**connection.settings(), assign=assigned, startingOffsets=starting, endingOffsets=ending)
 
 
 def fetch_last_messages(

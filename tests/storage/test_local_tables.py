@@ -7,6 +7,7 @@ import pytest
 from lakelog.model.names import TableRef
 from lakelog.storage import history
 from lakelog.storage.deltars import mirror, stores
+from lakelog.storage.deltars.table import Table
 from lakelog.storage.local_tables import READER_VARIABLE, scan_files
 from lakelog.storage.session import READS_COPIES
 from tests.cluster.servers import BUCKET, run_moto
@@ -59,10 +60,20 @@ def test_scan_of_copies_from_an_object_store_equals_delta(spark, tmp_path, monke
     assert rows.orderBy("id").collect() == expected.orderBy("id").collect()
 
 
+def test_only_files_without_a_deletion_vector_are_scanned(spark, tmp_path, monkeypatch):
+    monkeypatch.delenv(READER_VARIABLE, raising=False)
+    table = create(spark, tmp_path / "t", "'delta.enableDeletionVectors' = 'true'")
+    spark.range(10, 14, 1, 1).selectExpr("1 AS part", "id").write.format("delta").mode("append").save(table.path)
+    spark.sql(f"DELETE FROM {table.sql()} WHERE id = 11")
+    assert scan_files(spark, table, 2) is None
+    assert Table(table, 2).size() == Table(table, 1).size()
+    chosen = scan_files(spark, table, 2, lambda opened: [p < 1 for (p,) in opened.list_file_fields("partition.part")])
+    assert sorted(row["id"] for row in chosen.collect()) == [0, 1, 2, 3]
+
+
 @pytest.mark.parametrize(
     "feature",
     [
-        "'delta.enableDeletionVectors' = 'true'",
         "'delta.columnMapping.mode' = 'name'",
         "'delta.enableTypeWidening' = 'true'",
         "'delta.randomizeFilePrefixes' = 'true'",

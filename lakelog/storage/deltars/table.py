@@ -112,15 +112,28 @@ class Table:
             (newest,) = commits.read_recent_commits(self.ref, self.version, 1)
         return newest.ms / 1000 if newest.is_there else None
 
+    def _read_actions(self) -> Any:
+        """Return the ``add`` actions, with a column for each nested field."""
+        try:
+            return self._opened.get_add_actions(flatten=True)
+        except TypeError:
+            # delta-rs 1.7 cannot flatten them after a commit in which every file got a deletion vector.
+            import pyarrow
+
+            actions = pyarrow.table(self._opened.get_add_actions(flatten=False))
+        while any(pyarrow.types.is_struct(field.type) for field in actions.schema):
+            actions = actions.flatten()
+        return actions
+
     def size(self) -> int:
         """Return the total size of this version's data files in bytes. Reads only the Delta log."""
         with translate_deltars_errors(self.ref, self.at):
-            return sum(int(size or 0) for size in self._opened.get_add_actions(flatten=True)["size_bytes"].to_pylist())
+            return sum(int(size or 0) for size in self._read_actions()["size_bytes"].to_pylist())
 
     def files(self) -> list[str]:
         """Return the URIs of this version's data files. Reads only the Delta log."""
         with translate_deltars_errors(self.ref, self.at):
-            paths = self._opened.get_add_actions(flatten=True)["path"].to_pylist()
+            paths = self._read_actions()["path"].to_pylist()
         folder = quote(get_table_uri(self.ref), safe=":/")
         return [path if ":/" in path else f"{folder}/{path}" for path in paths]
 
@@ -134,17 +147,26 @@ class Table:
         if path is None:
             return []
         with translate_deltars_errors(self.ref, self.at):
-            actions = self._opened.get_add_actions(flatten=True)
+            actions = self._read_actions()
             files = zip(*(actions[name].to_pylist() for name in ("path", "size_bytes")), strict=True)
             return [problem for name, size in files if (problem := _check_data_file(path, unquote(name), size))]
 
     def list_file_fields(self, *names: str) -> list[tuple[Any, ...]]:
         """Return fields of each data file's ``add`` action, such as ``min.offset``. A missing statistic is None."""
         with translate_deltars_errors(self.ref, self.at):
-            actions = self._opened.get_add_actions(flatten=True)
+            actions = self._read_actions()
             unknown = [None] * actions.num_rows
             columns = [actions[name].to_pylist() if name in actions.schema.names else unknown for name in names]
         return list(zip(*columns, strict=True))
+
+    def list_intact_files(self) -> set[str]:
+        """Return the paths of the data files that are known to have no deletion vector."""
+        with translate_deltars_errors(self.ref, self.at):
+            actions = self._read_actions()
+        paths, column = actions["path"].to_pylist(), "deletion_vector.storageType"
+        if column not in actions.schema.names:
+            return set()
+        return {path for path, kind in zip(paths, actions[column].to_pylist(), strict=True) if kind is None}
 
     def read_deletion_vectors(self) -> dict[str, pyarrow.BooleanArray]:
         """Return which rows to keep in each file that has a deletion vector, by the file's URI."""
