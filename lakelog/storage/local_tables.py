@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 
 # For more paths than this, Spark starts a job to list them.
 MAX_SCANNED_FILES = 32
-# Reader features under which the rows of a table are exactly those of its Parquet files, unless a file has a vector.
-VECTORS = "deletionVectors"
-PLAIN_FEATURES = frozenset({VECTORS, "timestampNtz", "vacuumProtocolCheck"})
+VECTORS_FEATURE = "deletionVectors"
+# Reader features under which a Parquet file without a deletion vector holds exactly the table's rows.
+PLAIN_FEATURES = frozenset({VECTORS_FEATURE, "timestampNtz", "vacuumProtocolCheck"})
 GLOB_CHARACTERS = re.compile(r"[*?\[\]{}\\]")
 T = TypeVar("T")
 # A DataFrame may be evaluated at any time, so the copies that it reads must outlive it.
@@ -92,7 +92,7 @@ def _scan(spark: SparkSession, table: Table, choose: Callable[[Table], Iterable[
         if not re.fullmatch(rf"{re.escape(folder)}part-[\w.-]+", path):
             return None
     sizes = {path: size for path, size, *_ in files}
-    if VECTORS in (protocol.reader_features or ()) and not table.list_intact_files().issuperset(sizes):
+    if VECTORS_FEATURE in (protocol.reader_features or ()) and not table.list_files_without_vectors().issuperset(sizes):
         return None
     local = local or _copy_for_spark(spark, table, sizes)
     # Spark would skip an empty file.

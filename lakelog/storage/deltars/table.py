@@ -159,7 +159,7 @@ class Table:
             columns = [actions[name].to_pylist() if name in actions.schema.names else unknown for name in names]
         return list(zip(*columns, strict=True))
 
-    def list_intact_files(self) -> set[str]:
+    def list_files_without_vectors(self) -> set[str]:
         """Return the paths of the data files that are known to have no deletion vector."""
         with translate_deltars_errors(self.ref, self.at):
             actions = self._read_actions()
