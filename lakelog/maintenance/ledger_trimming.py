@@ -68,8 +68,10 @@ def select_unneeded(
     points = [dict(ends) for ends in {tuple(sorted(point.items())) for point in restore_points}]
     groups = defaultdict(list)
     for row, content in sorted(entries, key=lambda entry: entry[0]["ms"]):
-        # A revert looks for comparisons. An entry that a restore has reinstated may belong to several epochs.
-        if "compared" not in content and "lives" not in content:
+        # A comparison that appended nothing has no other trace, and a revert looks for it.
+        is_only_trace = "compared" in content and not content["records"]
+        # An entry that a restore has reinstated may belong to several epochs.
+        if not is_only_trace and "lives" not in content:
             within = sum(1 << number for number, ends in enumerate(points) if _is_within(content["offsets"], ends))
             groups[content["source"], row["epoch"], within].append((row, content["more"]))
     return [

@@ -81,9 +81,13 @@ def test_the_last_entry_of_each_snapshot_and_epoch_stays():
     assert select_unneeded(epochs=(0, 1, 1, 1)) == [1, 2]
 
 
-@pytest.mark.parametrize("fields", [{"compared": "dump"}, {"lives": [[0, 1]]}])
-def test_comparisons_and_reinstated_entries_stay(fields):
+@pytest.mark.parametrize("fields", [{"compared": "dump", "records": 0}, {"lives": [[0, 1]]}])
+def test_empty_comparisons_and_reinstated_entries_stay(fields):
     assert select_unneeded(**fields) == []
+
+
+def test_comparisons_that_appended_records_leave():
+    assert select_unneeded(compared="dump", records=1) == [0, 1, 2]
 
 
 @pytest.mark.long
