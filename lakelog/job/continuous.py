@@ -129,7 +129,8 @@ class ContinuousRun:
 
     def _prepare(self) -> PreparedRun:
         settings = self._reload()
-        prepared = prepare_run(settings, self._options, self._caller, self._warn_once, self._engines, lake=self._lake)
+        watched = _watch_databases(settings)
+        prepared = prepare_run(watched, self._options, self._caller, self._warn_once, self._engines, lake=self._lake)
         self._settings = settings
         self._engines = prepared.engines
         lake = prepared.engines.cheapest
@@ -312,6 +313,12 @@ class ContinuousRun:
         if crash is None:
             return replace(self._summary, exit_code=0, error=None)
         return replace(self._summary, exit_code=crash.exit_code, error=self._caller.convert_error(crash).to_dict())
+
+
+def _watch_databases(settings: Settings) -> Settings:
+    """Watch the directories of databases, which are read before their topics have sources."""
+    databases = {name: replace(item, stream=watch_directory(item.stream)) for name, item in settings.databases.items()}
+    return replace(settings, databases=databases)
 
 
 def _list_connectors(settings: Settings) -> set[str]:

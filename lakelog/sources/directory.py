@@ -147,9 +147,9 @@ class DirectorySource(Source):
             UNFINISHED_ENDS
         )
 
-    def select_complete(self, listing: Listing) -> Listing:
-        """Return the part of a listing to load now. A single run takes every file that has its final name."""
-        return listing
+    def select_complete(self, files: Sequence[File]) -> list[File]:
+        """Return the first files that can be loaded now. A single run takes every file that has its final name."""
+        return list(files)
 
     def check(self, topic: Topic) -> None:
         """Check that the directory can be listed and that no appended file has changed."""
@@ -228,6 +228,11 @@ def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] 
     return Listing(new, known, skipped, epoch, has_changes, late, is_emptied, corrected)
 
 
+def _find_complete_files(topic: Topic, source: DirectorySource) -> Listing:
+    listing = find_new_files(topic, source)
+    return replace(listing, new=source.select_complete(listing.new))
+
+
 def sort_names(names: Collection[str], source: DirectorySource) -> list[str]:
     """Sort file names in the order in which they load: dump9 before dump10, and DMS files by their own rules."""
     return sorted(sort_paths(names), key=source.mapping.rank_file)
@@ -300,7 +305,7 @@ def append_new_files(
             them.
     """
     done: list[TakenBatch] = []
-    listing = source.select_complete(find_new_files(topic, source))
+    listing = _find_complete_files(topic, source)
     try:
         # This terminates: each race lost to another process leaves fewer files to append.
         while True:
@@ -310,7 +315,7 @@ def append_new_files(
                 is_corrected = any(name in listing.corrected for name in batch)
                 result = _append(topic, source, batch, listing.epoch, is_corrected=is_corrected)
                 if result is None:
-                    listing = source.select_complete(find_new_files(topic, source))
+                    listing = _find_complete_files(topic, source)
                     break
                 result = replace(result, warnings={**result.warnings, **warnings})
                 done.append(_build_batch_result(result, batch))

@@ -26,6 +26,7 @@ from tests.api.kafka import topics
 from tests.api.kafka.broker import running
 from tests.api.sources.inputs import write
 from tests.databases.servers import PASSWORD, USER, PostgreSQL
+from tests.databases.workloads import change
 from tests.job.catalogs import Orders, act_as_another_process, create_schema
 from tests.job.idle_lakes import WEBHOOK, count_commits
 from tests.job.webhooks import receive_alerts
@@ -167,6 +168,36 @@ def test_dump_that_is_being_written_waits_for_its_end(spark, tmp_path, monkeypat
     (report,) = lake.run(config, every="0.001 s", stop=Script(script()))
     assert report.error is None
     assert read_published(tmp_path, "files") == {"a": "new", "b": "new"}
+
+
+def test_growing_file_of_a_database_waits_for_its_end(spark, tmp_path, monkeypatch):
+    config = tmp_path / "lakelog.toml"
+    config.write_text('[databases.depot]\ndirectory = "./in"\ndecode = "debezium"\n')
+    (tmp_path / "in").mkdir()
+    lake = Lake(spark, str(tmp_path / "lake"))
+
+    def insert(name, key):
+        with (tmp_path / "in" / name).open("a") as file:
+            file.write(json.dumps(change("vans", "c", key, "van", 10 * key)) + "\n")
+
+    def list_keys():
+        return sorted(DeltaTable(tmp_path / "lake/vans/published").to_pyarrow_dataset().to_table()["id"].to_pylist())
+
+    def script():
+        insert("2.ndjson", 2)
+        with monkeypatch.context() as patch:
+            clock = SimpleNamespace(time_ns=time.time_ns, sleep=lambda seconds: insert("2.ndjson", 3))
+            patch.setattr(directory_watch, "QUIET_SECONDS", 3600)
+            patch.setattr(directory_watch, "time", clock)
+            yield
+        assert list_keys() == [1]
+        yield
+
+    insert("1.ndjson", 1)
+    with pytest.warns(UserWarning, match="no schemas"):
+        (report,) = lake.run(config, every="0.001 s", stop=Script(script()))
+    assert report.error is None
+    assert list_keys() == [1, 2, 3]
 
 
 def test_database_is_followed_through_a_restart(spark, tmp_path, monkeypatch):

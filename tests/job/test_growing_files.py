@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from lakelog.sources import directory_watch
-from lakelog.sources.directory import DirectorySource, Listing
+from lakelog.sources.directory import DirectorySource
 from lakelog.sources.listing import list_files
 
 NOW = 1_800_000_000
@@ -24,9 +24,9 @@ def select(folder, monkeypatch, ages, meanwhile=lambda: None):
         meanwhile()
 
     monkeypatch.setattr(directory_watch, "time", SimpleNamespace(time_ns=lambda: NOW * 10**9, sleep=sleep))
-    listing = Listing(sorted(list_files(str(folder), recursive=False)), 0, [], 0)
+    files = sorted(list_files(str(folder), recursive=False))
     source = directory_watch.watch_directory(DirectorySource(str(folder)))
-    return [file.name for file in source.select_complete(listing).new], sum(pauses)
+    return [file.name for file in source.select_complete(files)], sum(pauses)
 
 
 @pytest.mark.parametrize(("age", "seconds"), [(60, 0), (1, 1), (0, 2), (-3600, 0)])

@@ -56,7 +56,7 @@ class FileFeed(Feed[FileDemand]):
             for file in list_files(source.directory, recursive=source.recursive)
             if source.takes(file.name) and file.size and not source.is_unfinished(file.name)
         }
-        self._files = [files[name] for name in directory.sort_names(files, source)]
+        self._files = source.select_complete([files[name] for name in directory.sort_names(files, source)])
         for name in self._scanned.keys() - files.keys():
             del self._scanned[name]
         # The digest of each file in the current chunk, and the URI of each that has messages.
