@@ -45,6 +45,8 @@ S3_KEYS = {
     "aws_secret_access_key": ("fs.s3a.secret.key", "AWS_SECRET_ACCESS_KEY"),
     "aws_session_token": ("fs.s3a.session.token", "AWS_SESSION_TOKEN"),
 }
+# The settings of an AWS profile that say nothing about credentials.
+PLAIN_PROFILE_KEYS = {"region", "output", "endpoint_url"}
 AZURE_OPTIONS = {
     "azure_storage_account_key": "fs.azure.account.key",
     "azure_storage_sas_key": "fs.azure.sas.fixed.token",
@@ -84,8 +86,9 @@ def build_s3_conf(environment: Mapping[str, str] = os.environ) -> dict[str, str]
 
 
 def get_environment_endpoint(environment: Mapping[str, str] = os.environ) -> str:
-    """Return the S3 endpoint that the environment names, or an empty string."""
-    return next(filter(None, map(environment.get, ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"))), "")
+    """Return the S3 endpoint that the environment or its AWS profile names, or an empty string."""
+    variable = next(filter(None, map(environment.get, ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"))), "")
+    return variable or _read_profile(environment).get("endpoint_url", "")
 
 
 def build_storage_options(
@@ -126,7 +129,7 @@ def _has_credentials(location: str, settings: Mapping[str, str], environment: Ma
     scheme, options = get_scheme(location), build_storage_options(location, settings, environment)
     if scheme in S3_SCHEMES:
         # A profile without keys signs on or assumes a role, which is left to Spark.
-        uses_role = _has_aws_role(environment) and not _read_profile(environment).keys() - {"region", "output"}
+        uses_role = _has_aws_role(environment) and not _read_profile(environment).keys() - PLAIN_PROFILE_KEYS
         return "aws_access_key_id" in options or uses_role
     if scheme in AZURE_SCHEMES:
         provider = _select_hadoop_settings(location, settings).get("fs.azure.account.oauth.provider.type", "")
@@ -174,7 +177,7 @@ def _build_s3_options(hadoop: Mapping[str, str], environment: Mapping[str, str])
     # Without a region or credentials, delta-rs would ask the metadata service for them.
     if region or not has_role:
         options["aws_region"] = region or DEFAULT_REGION
-    if not (keys or has_role or profile.keys() - {"region", "output"}):
+    if not (keys or has_role or profile.keys() - PLAIN_PROFILE_KEYS):
         options["aws_skip_signature"] = "true"
     return options
 

@@ -68,6 +68,20 @@ def test_profile_with_keys(home: dict[str, str], tmp_path: Path) -> None:
     assert "aws_skip_signature" not in build_storage_options(S3, {}, {**home, "AWS_PROFILE": "sso"})
 
 
+def test_endpoint_of_a_profile(home: dict[str, str], tmp_path: Path) -> None:
+    (tmp_path / ".aws").mkdir()
+    (tmp_path / ".aws/config").write_text("[default]\nendpoint_url = http://127.0.0.1:9000\n")
+
+    assert store_settings.build_s3_conf(home)["spark.hadoop.fs.s3a.endpoint"] == "http://127.0.0.1:9000"
+    assert build_storage_options(S3, {}, home) == {
+        "aws_endpoint": "http://127.0.0.1:9000",
+        "aws_allow_http": "true",
+        "aws_region": "us-east-1",
+        "aws_skip_signature": "true",
+    }
+    assert build_storage_options(S3, {}, {**home, "AWS_ENDPOINT_URL": "https://a"})["aws_endpoint"] == "https://a"
+
+
 def test_without_credentials_nothing_is_left_for_the_metadata_service(home: dict[str, str]) -> None:
     assert build_storage_options(S3, {}, home) == {"aws_region": "us-east-1", "aws_skip_signature": "true"}
 
