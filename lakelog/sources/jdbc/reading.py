@@ -114,7 +114,7 @@ class JdbcTableReader:
         if name not in columns:
             raise InvalidConfig(
                 f"{self.table.table} has no column {name}, which {setting} names.{did_you_mean(name, columns)}"
-                f" Columns: {', '.join(columns)}.",
+                f" Correct {setting}. Columns: {', '.join(columns)}.",
                 setting=setting,
             )
         return columns[name]
