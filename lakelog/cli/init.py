@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from lakelog.job.draft import ConfigDraft
     from lakelog.job.init import Choices
     from lakelog.job.sampling import Sample
+    from lakelog.sources.protocol import Source
 
 commands = typer.Typer()
 QUESTIONS = {
@@ -44,6 +45,10 @@ def init(
     ] = None,
     delete_when: Annotated[
         str | None, typer.Option(metavar="SQL", help="The condition that marks a row as deleted, or none.")
+    ] = None,
+    types: Annotated[
+        str | None,
+        typer.Option(metavar="DDL", help="Types to use in place of inferred ones: 'zip STRING, price DECIMAL(18,4)'."),
     ] = None,
     pattern: Annotated[str | None, typer.Option(help="Load only files whose names match, such as '*.csv'.")] = None,
     recursive: Annotated[bool, typer.Option("--recursive", help="Also load the files in subdirectories.")] = False,
@@ -90,6 +95,8 @@ def init(
         else:
             assert isinstance(source, DirectorySource)
             sample = sampling.sample_directory(lake.spark, source, setup.split_names(key_columns))
+    if types:
+        sample = setup.declare_types(lake.spark, sample, types)
     if isinstance(sample, sampling.Sample):
         choices = _complete(call, topic, sample, choices, dry_run=dry_run)
     section = setup.build_section(lake.spark, sample, choices, table, publish=SETTING not in settings.defaults)
@@ -97,12 +104,13 @@ def init(
         output.print_message(f"Warning: {warning}")
 
     existing = draft.content.get("topics", {}).get(topic)
-    is_repeated = existing is not None and setup.is_same_topic(existing, section.content) and not start_over
+    is_same = existing is not None and setup.is_same_topic(existing, section.content, compare_value=bool(types))
+    is_repeated = is_same and not start_over
     if not is_repeated:
         draft.put("topics", topic, section.content, setup.COMMENTS)
     if not dry_run:
         if not is_repeated:
-            _make_room(call, lake, draft, topic, start_over=start_over)
+            _make_room(call, lake, draft, topic, source, start_over=start_over)
         # An invalid declaration must not end up in the file.
         apply_declarations(lake, draft.settings.select_topics(topic), dry_run=True)
         draft.write()
@@ -141,9 +149,12 @@ def _complete(call: CommandContext, topic: str, sample: Sample, given: Choices, 
     return replace(given, **proposals)
 
 
-def _make_room(call: CommandContext, lake: BaseLake, draft: ConfigDraft, topic: str, *, start_over: bool) -> None:
+def _make_room(
+    call: CommandContext, lake: BaseLake, draft: ConfigDraft, topic: str, source: Source, *, start_over: bool
+) -> None:
     """Delete what an earlier attempt left, if the user asked for that, and otherwise refuse to touch it."""
-    from lakelog.job.init import drop_published, find_published
+    from lakelog.job.init import drop_published, find_published, list_reverted_files
+    from lakelog.sources.directory import DirectorySource
 
     exists = lake._context.is_lake() and topic in lake.topics()
     published = find_published(lake, topic)
@@ -159,6 +170,10 @@ def _make_room(call: CommandContext, lake: BaseLake, draft: ConfigDraft, topic: 
             f"{topic} is set up differently already. Nothing was written. Choose another name, or add --replace to"
             f" delete {' and '.join(found)}, and load the source again.",
             name="TOPIC_ALREADY_EXISTS",
+        )
+    if exists and isinstance(source, DirectorySource) and (names := list_reverted_files(lake.topic(topic), source)):
+        output.print_message(
+            f"Warning: The next run would load what you reverted: {', '.join(names)}. Move that out of {source} first."
         )
     call.confirm(f"Delete {' and '.join(found)}. Only what the source still has will be loaded again. Continue")
     if exists:

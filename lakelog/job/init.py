@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import InvalidRequest, extend_message
 from lakelog.ingest.columns import match_names
 from lakelog.ingest.inputs.inference import split_schema
 from lakelog.ingest.inputs.mapping import apply_mapping
 from lakelog.ingest.messages.kafka import DerivedTopic
+from lakelog.job import sample_checks
 from lakelog.job.sampling import Sample
+from lakelog.log import ledger
 from lakelog.model import proposals
 from lakelog.model.config import did_you_mean
 from lakelog.model.hints import quote_argument
@@ -24,12 +26,14 @@ from lakelog.model.widening import build_struct
 from lakelog.publishing.target import DEFAULT_NAME, SETTING
 from lakelog.sources.directory import DirectorySource
 from lakelog.sources.kafka_source import parse_uri
+from lakelog.sources.listing import list_files
 from lakelog.storage import filesystem, frames, table_properties, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.base_lake import BaseLake
+    from lakelog.api.topic import Topic
 
 # The value of an option that declines its proposal.
 NONE = "none"
@@ -81,6 +85,21 @@ def describe_source(location: str, options: Mapping[str, Any], folder: Path) -> 
             )
         directory = "." if relative == "." else f"./{relative}"
     return {"directory": directory, **options}
+
+
+def declare_types(spark: SparkSession, sample: Sample | DerivedTopic, text: str) -> Sample:
+    """Replace the inferred types of the columns in ``text``, such as ``zip STRING, price DECIMAL(18,4)``."""
+    from pyspark.sql.types import StructType
+
+    if isinstance(sample, DerivedTopic):
+        raise InvalidRequest("--types does not apply to change messages. Nothing was written. Leave it out.")
+    declared = frames.parse_type(spark, text, what="--types")
+    if not isinstance(declared, StructType):
+        raise InvalidRequest(f"--types {text} names no column. Nothing was written. Write it as 'zip STRING'.")
+    names = _find_columns(sample, declared.names, "--types")
+    columns = {column.name: column.dataType for column in sample.schema}
+    columns |= {name: column.dataType for name, column in zip(names, declared, strict=True)}
+    return replace(sample, schema=build_struct(columns), declared=tuple(names))
 
 
 def propose(topic: str, sample: Sample, given: Choices) -> Choices:
@@ -159,25 +178,41 @@ def _derive_types(
     warnings = list(sample.warnings)
     condition = source.get("delete_when", "")
     marker = proposals.propose_deletes(_list_types(sample), sample.rows)
-    if marker and marker.column.lower() in [path[0].lower() for path in find_references(condition)]:
-        if marker.column not in (*keys, *order):
-            del columns[marker.column]
-        if "=" in condition and marker.words and not any(f"'{word}'" in condition for word in marker.words):
-            warnings.append(f"The source seems to mark deletes with {marker.condition}, and not with {condition}.")
-    warnings += [
-        f"{name} was not recognized as a time or a number, so it is ordered as text. If it is a time, repeat the"
-        " command with --replace and --timestamp-format."
-        for name in order
-        if columns[name].typeName() == "string"
-    ]
+    is_marker_read = marker and marker.column.lower() in [path[0].lower() for path in find_references(condition)]
+    if marker and is_marker_read and marker.column not in (*keys, *order):
+        del columns[marker.column]
+    inferred = [name for name in columns if name not in sample.declared]
+    warnings += [warning for name in order if name in inferred for warning in sample_checks.check_order(sample, name)]
+    warnings += sample_checks.find_doubtful_types(sample, inferred)
     if columns.keys() <= set(keys):
         columns[UNUSED_FIELD] = BooleanType()
     types = split_schema(spark, build_struct(columns), keys)
     if mapping := RowMapping.of(where=source.get("where"), delete_when=condition or None):
         parsed = Types(*(frames.parse_type(spark, types[side], what=side) for side in ("key", "value")))
-        with tables.translate_input_errors():
-            apply_mapping(sample.opened, mapping, parsed, raw=False, ignore_unknown=False)
+        _check_mapping(sample, mapping, parsed)
+    if marker and is_marker_read:
+        warnings += sample_checks.find_missed_deletes(spark, marker, condition)
     return types, warnings
+
+
+def _check_mapping(sample: Sample, mapping: RowMapping, types: Types) -> None:
+    """Check a mapping against each layout, because the first file that it does not fit would stop every run."""
+    errors = {}
+    for name, opened in sample.inputs.items():
+        try:
+            with tables.translate_input_errors():
+                apply_mapping(opened, mapping, types, raw=False, ignore_unknown=False)
+        except InvalidRequest as error:
+            errors[name] = error
+    for name, failure in errors.items():
+        if len(errors) < len(sample.inputs):
+            extend_message(
+                failure,
+                before=f"{name}:",
+                after="If this file is a first full export, move it out of the directory and repeat the command."
+                " Then load it with `lakelog append TOPIC FILE`, before the first run.",
+            )
+        raise failure
 
 
 def _describe_messages(sample: Sample, keys: Sequence[str], source: Mapping[str, Any]) -> dict[str, Any]:
@@ -192,9 +227,17 @@ def _describe_messages(sample: Sample, keys: Sequence[str], source: Mapping[str,
     return {"decode": dict(sample.decode), **({} if has_mapping else {"select": "*"})}
 
 
-def is_same_topic(existing: Mapping[str, Any], section: Mapping[str, Any]) -> bool:
-    """Return whether two sections make the same choices. Their value types may have been inferred from other rows."""
-    return all(existing.get(name) == section.get(name) for name in ("key", "order_by", "sources"))
+def is_same_topic(existing: Mapping[str, Any], section: Mapping[str, Any], *, compare_value: bool) -> bool:
+    """Return whether two sections make the same choices. Value types that were only inferred need not be compared."""
+    names = ["key", "order_by", "sources", *(["value"] if compare_value else [])]
+    return all(existing.get(name) == section.get(name) for name in names)
+
+
+def list_reverted_files(topic: Topic, source: DirectorySource) -> list[str]:
+    """List the files that were reverted in a topic and are still in its directory. A new topic would load them."""
+    entries = ledger.read_entries(topic.log, *source.identities)
+    names = [file.name for file in list_files(source.directory, recursive=source.recursive) if source.takes(file.name)]
+    return [name for name in names if name in entries and entries[name].reverted]
 
 
 def find_published(lake: BaseLake, topic: str) -> TableRef | None:

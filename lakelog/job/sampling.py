@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import reduce
 from typing import TYPE_CHECKING, Any
+from urllib.parse import unquote
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import InvalidRequest, extend_message
 from lakelog.ingest.columns import clean_name, fold_name
 from lakelog.ingest.files.ndjson import serialize_records
+from lakelog.ingest.files.tasks import get_codec
 from lakelog.ingest.inputs.inference import infer_columns, infer_topic
 from lakelog.ingest.inputs.json_lines import JsonLines
 from lakelog.ingest.inputs.opening import FileOptions, detect_format, open_files
@@ -19,14 +22,15 @@ from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.messages.decoding import SIDES, Decoding
 from lakelog.ingest.messages.kafka import DerivedTopic, KafkaRecords, derive_topic
 from lakelog.ingest.request import Request
-from lakelog.model.names import quote_identifier
+from lakelog.model.names import quote_identifier, to_local_path
 from lakelog.model.records import Types
 from lakelog.model.widening import add_fields, build_struct
 from lakelog.sources import kafka_reader
-from lakelog.sources.directory import BATCH_BYTES, BATCH_FILES, DirectorySource, sort_names
+from lakelog.sources.directory import BATCH_BYTES, DirectorySource, sort_names
 from lakelog.sources.kafka_source import KafkaSource
-from lakelog.sources.listing import File, fingerprint_file, list_files
+from lakelog.sources.listing import MAX_HEADER_BYTES, File, list_files
 from lakelog.storage import tables
+from lakelog.storage.filesystem import open_filesystem
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -34,6 +38,8 @@ if TYPE_CHECKING:
 
 # The number of rows or messages from which the key, the ordering and the deletes are proposed.
 SAMPLE_ROWS = 5000
+# The number of files from which the types are inferred, which covers a few years of daily exports.
+SAMPLE_FILES = 1000
 
 
 @dataclass(frozen=True)
@@ -42,21 +48,23 @@ class Sample:
 
     Attributes:
         rows: Values by column name. Those of a text file may still be text.
-        opened: An input with these rows, against which a mapping can be checked.
+        inputs: An input for each layout, by the name of its first file, against which a mapping can be checked.
         key_columns: The fields of the messages' own keys.
         decode: The formats of the messages.
+        declared: The columns whose types the user gave.
     """
 
     schema: StructType
     rows: Sequence[Mapping[str, Any]]
-    opened: TabularInput | JsonLines
+    inputs: Mapping[str, TabularInput | JsonLines]
     warnings: tuple[str, ...] = ()
     key_columns: tuple[str, ...] = ()
     decode: Mapping[str, str] = field(default_factory=dict)
+    declared: tuple[str, ...] = ()
 
 
 def choose_files(source: DirectorySource) -> list[File]:
-    """Return the first files of a directory, as many as one append takes, and the last, which has the newest columns.
+    """Return the first files of a directory, up to a limit, and the last, which has the newest columns.
 
     Raises:
         InvalidRequest: The directory has no file to load, or a file's format is unknown.
@@ -74,12 +82,16 @@ def choose_files(source: DirectorySource) -> list[File]:
         )
     *earlier, last = (files[name] for name in sort_names(files, source))
     chosen: list[File] = []
-    for file in earlier[:BATCH_FILES]:
+    for file in earlier[:SAMPLE_FILES]:
         if sum(item.size for item in chosen) + file.size > BATCH_BYTES:
             break
         chosen.append(file)
     for file in files.values():
-        detect_format([file.path], source.files.get("format"), messages=bool(source.decode))
+        try:
+            detect_format([file.path], source.files.get("format"), messages=bool(source.decode))
+        except InvalidRequest as error:
+            extend_message(error, after="To leave the file out, select the others, for example with --pattern '*.csv'.")
+            raise
     return [*chosen, last]
 
 
@@ -90,24 +102,62 @@ def sample_directory(spark: SparkSession, source: DirectorySource, keys: Sequenc
         return infer_topic(spark, [file.path for file in files], keys, source.decode, **source.files)
     options = FileOptions.of(**source.files, file_order="path")
     samples = []
-    for paths in _group_by_layout(files, options):
+    for group in _group_by_layout(files, options):
+        paths = [file.path for file in group]
+        known = list(dict.fromkeys([*keys, *(name for file in group for name in _list_folder_columns(file))]))
         with tables.translate_errors(source.directory), tables.translate_input_errors():
-            opened = open_files(spark, paths, options, keys)
+            opened = open_files(spark, paths, options, known, directories=[source.directory])
             assert isinstance(opened, (TabularInput, JsonLines))
             schema, notes = infer_columns(opened, paths[0])
-            samples.append(Sample(schema, _collect_rows(opened), opened, notes))
-    return reduce(_combine_samples, samples)
+            samples.append(Sample(schema, _collect_rows(opened), {group[0].name: opened}, notes))
+    sample = reduce(_combine_samples, samples)
+    return replace(sample, warnings=(*sample.warnings, *_describe_skipped_folders(source)))
 
 
-def _group_by_layout(files: Sequence[File], options: FileOptions) -> list[list[str]]:
-    """Group the paths of files that can be read together: those of one format and, for CSV, one first line."""
-    groups: dict[tuple[str, bytes], list[str]] = {}
+def _list_folder_columns(file: File) -> list[str]:
+    """List the columns that a file's folders give it, such as ``depot`` for ``depot=north/1.csv``."""
+    return [unquote(folder.partition("=")[0]) for folder in file.name.split("/")[:-1] if "=" in folder]
+
+
+def _describe_skipped_folders(source: DirectorySource) -> list[str]:
+    """Return a warning if a local directory has subdirectories that the source does not read."""
+    local = to_local_path(source.directory)
+    if local is None or source.recursive:
+        return []
+    folders = sorted(name for name in next(os.walk(local))[1] if not source.is_unfinished(name))
+    if not folders:
+        return []
+    return [
+        f"Files in subdirectories, such as {folders[0]}, are not loaded. To include them, repeat the command with"
+        " --replace and --recursive."
+    ]
+
+
+def _group_by_layout(files: Sequence[File], options: FileOptions) -> list[list[File]]:
+    """Group the files that can be read together: those of one format, and one CSV header or Parquet schema."""
+    groups: dict[tuple[str, object], list[File]] = {}
     for file in files:
         form = detect_format([file.path], options.form)
-        has_header = form == "csv" and not options.csv.columns
-        header = fingerprint_file(file).head.partition(b"\n")[0] if has_header else b""
-        groups.setdefault((form, header), []).append(file.path)
+        has_layout = form == "parquet" or (form == "csv" and not options.csv.columns)
+        groups.setdefault((form, _read_layout(file, form) if has_layout else None), []).append(file)
     return list(groups.values())
+
+
+def _read_layout(file: File, form: str) -> object:
+    """Return a Parquet file's columns, or a CSV file's first line. An unreadable file gets a layout of its own."""
+    import pyarrow
+    import pyarrow.parquet
+
+    system, path = open_filesystem(file.path)
+    try:
+        if form == "parquet":
+            with system.open_input_file(path) as stream:
+                return tuple((column.name, str(column.type)) for column in pyarrow.parquet.read_schema(stream))
+        with system.open_input_stream(path, compression=get_codec(file.name)) as stream:
+            return stream.read(MAX_HEADER_BYTES).partition(b"\n")[0]
+    except (OSError, pyarrow.ArrowException):
+        # Opening it for the sample reports the problem.
+        return file
 
 
 def _collect_rows(opened: TabularInput | JsonLines) -> list[dict[str, Any]]:
@@ -132,7 +182,7 @@ def _combine_samples(earlier: Sample, later: Sample) -> Sample:
         types[name] = _combine_types(types.get(name, column.dataType), column.dataType)
     rows = [{renames.get(name, name): value for name, value in row.items()} for row in later.rows]
     warnings = tuple(dict.fromkeys((*earlier.warnings, *later.warnings)))
-    return Sample(build_struct(types), [*earlier.rows, *rows], later.opened, warnings)
+    return Sample(build_struct(types), [*earlier.rows, *rows], {**earlier.inputs, **later.inputs}, warnings)
 
 
 def _combine_types(first: DataType, second: DataType) -> DataType:
@@ -187,7 +237,7 @@ def sample_kafka(spark: SparkSession, source: KafkaSource, keys: Sequence[str]) 
     schema, _ = infer_columns(opened, str(source))
     if key_objects and not has_object_keys and key_columns[0] not in schema.names:
         schema = build_struct({key_columns[0]: StringType(), **{column.name: column.dataType for column in schema}})
-    return Sample(schema, rows, opened, key_columns=key_columns, decode=decode)
+    return Sample(schema, rows, {str(source): opened}, key_columns=key_columns, decode=decode)
 
 
 def _read_messages(spark: SparkSession, source: KafkaSource, decoding: Decoding) -> list[tuple[bytes | None, bytes]]:

@@ -26,7 +26,7 @@ from lakelog.metadata.tail import read_log_end
 from lakelog.model.mapping import DMS, RowMapping
 from lakelog.model.names import resolve_folder
 from lakelog.model.results import Appended, Taken, TakenBatch
-from lakelog.model.text import format_count
+from lakelog.model.text import choose_hint, format_count
 from lakelog.model.toml_tables import NonEmpty, SettingType
 from lakelog.sources.append import try_append
 from lakelog.sources.listing import File, Fingerprint, fingerprint_file, is_unchanged, list_files
@@ -331,9 +331,20 @@ def append_new_files(
             extend_message(
                 error, after=f"The source stops here, with {waiting}, until that file is corrected or removed."
             )
+            if " should be " in str(error):
+                extend_message(error, after=_advise_type_change())
         if done:
             extend_message(error, after=f"Already appended from {source}: {format_count(taken.files, 'file')}.")
         raise
+
+
+def _advise_type_change() -> str:
+    """Say how to load a valid file whose values have outgrown a column's type."""
+    return choose_hint(
+        "If the file is right, widen the column with configure(), or change its type with lake.copy_topic().",
+        "If the file is right, widen the column with `lakelog topic configure`. For another type, use `lakelog topic"
+        " copy`, or, if the directory still has all files, repeat `lakelog init` with --replace and --types.",
+    )
 
 
 def _append(

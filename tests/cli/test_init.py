@@ -1,9 +1,12 @@
 """Two commands turn a directory or a Kafka topic into a right published table."""
 
+import gzip
 import json
 from decimal import Decimal
 from pathlib import Path
 
+import pyarrow
+import pyarrow.parquet
 import pytest
 
 from lakelog.cli.console.context import CommandContext
@@ -101,6 +104,87 @@ def test_wrong_first_attempt_is_redone(spark, cli):
     assert rows == [(1, Decimal("2.50"), None), (3, Decimal("4.00"), "new")]
     assert "has [topics.products] already" in succeed(cli, INIT).out
     assert Path("lakelog.toml").read_text().count("[topics.products]") == 1
+
+
+def test_stray_file_can_be_left_out(cli):
+    Path("in/README.txt").write_text("Daily exports")
+    assert "--pattern" in cli(INIT).err
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("values", "advice", "option", "kind"),
+    [
+        (("12/31/2025 10:00", "1/2/2026 9:00"), "--timestamp-format", "'M/d/yyyy H:mm'", "TIMESTAMP"),
+        (("2026-05-06 10:00:00", "NULL"), "--null", "NULL", "TIMESTAMP"),
+        (("", ""), "--types", "'updated_at TIMESTAMP'", "TIMESTAMP"),
+        (("09", "100"), "--types", "'updated_at BIGINT'", "BIGINT"),
+    ],
+)
+def test_ordering_that_would_pick_old_rows_is_refused(spark, cli, values, advice, option, kind):
+    Path("in/1.csv").write_text("product_id,updated_at,op\n" + "".join(f"1,{value},U\n" for value in values))
+    answer = cli(INIT)
+    assert answer.code == 2
+    assert f"{advice} {option}" in answer.err
+    assert f'value = "updated_at {kind}"' in succeed(cli, f"{INIT} {advice} {option} --dry-run").out
+
+
+@pytest.mark.long
+def test_doubtful_input_is_reported(spark, cli):
+    Path("in/old").mkdir()
+    lines = b"product_id,stock,sold_on,updated_at,op\n3,\\N,,2026-05-07T10:00:00Z,d\n"
+    Path("in/2.csv.gz").write_bytes(gzip.compress(lines))
+    warnings = succeed(cli, f"{INIT} --dry-run").err
+    assert "subdirectories, such as old" in warnings
+    assert "STRING was chosen for sold_on" in warnings
+    assert "\\N is loaded as text in stock" in warnings
+    assert "seems to mark deletes with op IN ('D', 'd')" in warnings
+    assert "seems" not in succeed(cli, INIT.replace("op =", "upper(op) =") + " --dry-run").err
+
+
+@pytest.mark.long
+def test_full_export_without_the_delete_column(spark, cli):
+    Path("in/0.csv").write_text("product_id,unit_price,updated_at\n2,1,2026-05-01\n3,4,2026-05-01\n")
+    answer = cli(INIT)
+    assert answer.code == 2
+    assert "0.csv: Invalid delete_when" in answer.err
+
+    Path("in/0.csv").rename("0.csv")
+    succeed(cli, INIT)
+    succeed(cli, "append products 0.csv")
+    succeed(cli, "run --all")
+    assert read_published(spark, "products", "product_id", "unit_price") == [(1, Decimal("2.5")), (3, Decimal(4))]
+
+
+@pytest.mark.long
+def test_outgrown_type_is_replaced(spark, cli):
+    succeed(cli, INIT)
+    succeed(cli, "run --all")
+    succeed(cli, "revert products 1.csv --yes")
+    Path("in/2.csv").write_text("product_id,unit_price,updated_at,op\nA7,0.125,2026-05-07T10:00:00Z,I\n")
+    assert "with --replace and --types" in cli("run --all").err
+
+    answer = succeed(cli, f"{INIT} --replace --yes --types 'Unit_Price DECIMAL(18,4)'")
+    assert "would load what you reverted: 1.csv" in answer.err
+    assert "add --replace" in cli(f"{INIT} --types 'unit_price DOUBLE'").err
+    Path("in/1.csv").unlink()
+    succeed(cli, "run --all")
+    assert read_published(spark, "products", "product_id", "unit_price") == [("A7", Decimal("0.1250"))]
+
+
+@pytest.mark.long
+def test_partition_folders_and_differing_parquet_types(spark, cli):
+    Path("in/1.csv").unlink()
+    for number, (depot, stock) in enumerate({"north": 5, "south": 2.5}.items()):
+        Path(f"in/depot={depot}").mkdir()
+        rows = pyarrow.table({"product_id": [number], "stock": [stock], "updated_at": [1], "op": ["I"]})
+        pyarrow.parquet.write_table(rows, f"in/depot={depot}/1.parquet")
+    Path("in/depot=west").mkdir()
+    Path("in/depot=west/1.csv").write_text("product_id,stock,updated_at,op\n2,1,1,I\n")
+    succeed(cli, f"{INIT} --recursive")
+    succeed(cli, "run --all")
+    rows = read_published(spark, "products", "product_id", "stock", "depot")
+    assert rows == [(0, 5.0, "north"), (1, 2.5, "south"), (2, 1.0, "west")]
 
 
 @pytest.mark.long

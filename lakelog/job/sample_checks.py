@@ -1,0 +1,92 @@
+"""Find in a sample what would give a topic from ``lakelog init`` wrong rows."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from lakelog.errors import InvalidRequest
+from lakelog.model.hints import quote_argument
+from lakelog.model.mapping import find_references
+from lakelog.model.proposals import DeleteMarker
+from lakelog.model.spark_functions import F
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+    from lakelog.job.sampling import Sample
+
+# How database exports spell NULL in CSV.
+NULL_WORDS = ("NULL", "null", "\\N")
+# A date that starts with its day or month, and so does not sort as text.
+YEAR_LAST = re.compile(r"\d{1,2}[-/. ]\w+[-/. ]\d|([A-Za-z]+,? ){1,2}\d")
+
+
+def check_order(sample: Sample, name: str) -> list[str]:
+    """Return the warnings for an ordering column whose type was inferred.
+
+    Raises:
+        InvalidRequest: The column would be compared as text, and its values do not sort that way or are unknown.
+    """
+    if sample.schema[name].dataType.typeName() not in ("string", "void"):
+        return []
+    texts = [str(row[name]) for row in sample.rows if row.get(name) not in (None, "")]
+    if not texts:
+        raise InvalidRequest(
+            f"The ordering column {name} has no value yet, so its type is unknown. Nothing was written. Name the type,"
+            f" for example with {_format_type_option(name, 'TIMESTAMP')}."
+        )
+    if word := next((text for text in texts if text in NULL_WORDS), None):
+        raise InvalidRequest(
+            f"The ordering column {name} has the text {word}, which would win over every time and number. Nothing was"
+            f" written. Add --null {quote_argument(word)}."
+        )
+    if date := next(filter(YEAR_LAST.match, texts), None):
+        raise InvalidRequest(
+            f"The ordering column {name} has values such as {date!r}, which would be compared as text, so older changes"
+            " could win. Nothing was written. Add their pattern, for example --timestamp-format 'M/d/yyyy H:mm' or"
+            f" 'd/M/yyyy H:mm:ss'. To compare them as text, add {_format_type_option(name, 'STRING')}."
+        )
+    if all(re.fullmatch(r"\d+", text) for text in texts) and len(set(map(len, texts))) > 1:
+        raise InvalidRequest(
+            f"The ordering column {name} has numbers as text, where 9 would win over 10. Nothing was written. Add"
+            f" {_format_type_option(name, 'BIGINT')}."
+        )
+    return [
+        f"{name} was not recognized as a time or a number, so it is ordered as text. If it is a time, repeat the"
+        " command with --replace and --timestamp-format."
+    ]
+
+
+def find_doubtful_types(sample: Sample, names: Sequence[str]) -> list[str]:
+    """Return warnings for the columns that may be STRING only because they are empty, or spell out NULL."""
+    kinds = {name: sample.schema[name].dataType.typeName() for name in names}
+    warnings = []
+    if empty := [name for name in names if kinds[name] == "void"]:
+        warnings.append(
+            f"STRING was chosen for {', '.join(empty)}, for lack of values. For another type, repeat the command with"
+            f" --replace and, for example, {_format_type_option(empty[0], 'DATE')}."
+        )
+    texts = [name for name in names if kinds[name] == "string"]
+    for word in NULL_WORDS:
+        if found := [name for name in texts if any(row.get(name) == word for row in sample.rows)]:
+            warnings.append(
+                f"{word} is loaded as text in {', '.join(found)}. If it means a missing value in CSV, repeat the"
+                f" command with --replace and --null {quote_argument(word)}."
+            )
+    return warnings
+
+
+def find_missed_deletes(spark: SparkSession, marker: DeleteMarker, condition: str) -> list[str]:
+    """Return a warning if a condition on the marker's column fails to match one of its words for a delete."""
+    if not marker.words or {path[0].lower() for path in find_references(condition)} != {marker.column.lower()}:
+        return []
+    words = spark.range(1).select(F.explode(F.array(*map(F.lit, marker.words))).alias(marker.column))
+    if all(row[0] for row in words.select(F.expr(condition).try_cast("boolean")).collect()):
+        return []
+    return [f"The source seems to mark deletes with {marker.condition}, and not with {condition}."]
+
+
+def _format_type_option(name: str, type_name: str) -> str:
+    return f"--types {quote_argument(f'{name} {type_name}')}"
