@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+import re
 import subprocess
 import sys
 import threading
@@ -24,6 +25,13 @@ from tests.job.runs import rows, run
 from tests.races.processes import build_environment
 
 CYCLES, EVERY = 30, 5.0
+
+
+def assert_charts(page):
+    """Every run merged what it appended, so the merge lag stays at zero and has no chart. The last is of snapshots."""
+    titles = re.findall(r"<figcaption>([^<]*) <span>", page)
+    assert titles == ["Log end", "Table size", "Log size", "Dirty ratio", "Runs", ""]
+    assert page.count("<svg") == len(titles)
 
 
 @pytest.mark.long
@@ -67,7 +75,8 @@ def test_nightly_runs_and_status_page(lake: Lake, clock: Clock, cli: Callable[..
     answer = cli(f"--root {lake.root} status --html {page} --engine native")
     assert (answer.code, answer.out, answer.err) == (0, f"{page}: 1 topic of {lake.root}\n", "")
     text = page.read_text()
-    assert text.count("<svg") == 7 and "&lt;b&gt;before&lt;/b&gt;" in text and "NOT_FOUND" in text
+    assert_charts(text)
+    assert "&lt;b&gt;before&lt;/b&gt;" in text and "NOT_FOUND" in text
     report = json.loads(cli(f"--root {lake.root} status orders --json --html {page}").out)
     assert (report["html"], report["topics"][0]["topic"]) == (str(page), "orders")
     assert cli(f"--root {lake.root} status --html {tmp_path}/nowhere/s.html").code == 2
@@ -144,4 +153,5 @@ def test_thirty_timer_cycles(lake: Lake, cli: Callable[..., CliResult], tmp_path
     page = tmp_path / "status.html"
     assert cli(f"--root {lake.root} status --html {page} --engine native").code == 0
     text = page.read_text()
-    assert text.count("<svg") == 7 and f"Showing the newest 20 of {CYCLES + 1} runs" in text
+    assert_charts(text)
+    assert f"Showing the newest 20 of {CYCLES + 1} runs" in text
