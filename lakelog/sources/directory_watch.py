@@ -37,6 +37,6 @@ class WatchedDirectorySource(DirectorySource):
 
 def watch_directory(source: AnySource) -> AnySource | WatchedDirectorySource:
     """Return a local directory as a watched one, and any other source as it is. An object store shows whole files."""
-    if type(source) is not DirectorySource or to_local_path(source.directory) is None:
+    if not isinstance(source, DirectorySource) or to_local_path(source.directory) is None:
         return source
     return WatchedDirectorySource(**{field.name: getattr(source, field.name) for field in fields(source)})
