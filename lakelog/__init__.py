@@ -159,7 +159,7 @@ _HOMES = {
     ),
     "storage.session": ("local_session",),
 }
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 __all__ = [
     "Adopted",
     "Appended",
