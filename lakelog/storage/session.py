@@ -9,6 +9,7 @@ from __future__ import annotations
 import atexit
 import contextlib
 import os
+import re
 import sys
 import tempfile
 import uuid
@@ -58,6 +59,9 @@ BRIEF_S3_CONF = {
 }
 # Whether Spark may read this process's temporary copies of small files. They are then kept until it ends.
 READS_COPIES = "spark.lakelog.readsCopies"
+# A broadcast join keeps a memory page until the next full garbage collection. With Spark's pages of up to 64 MB, a
+# process that stays up grows to its heap limit. A task can have only 8,192 pages, so a larger heap keeps those.
+PAGE_MEGABYTES, MAX_PAGES = 4, 8192
 LAUNCHER_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto"
 # The JVM classes that build columns. PySpark looks up the class (searching all jars) and the member for every column,
 # which accounts for over a third of the Py4J calls in an append.
@@ -268,6 +272,7 @@ def local_session(
         **(BRIEF_S3_CONF if s3 and brief else {}),
         **({READS_COPIES: "true"} if brief and _is_single_jvm(master) else {}),
         "spark.driver.memory": memory,
+        **(_build_page_conf(config.get("spark.driver.memory", memory)) if _is_single_jvm(master) else {}),
         **(LOOPBACK if _is_single_jvm(master) else {}),
         "spark.ui.enabled": "false",
         "spark.ui.showConsoleProgress": "false",
@@ -361,6 +366,14 @@ def _cache_jvm_lookups(spark: SparkSession) -> SparkSession:
     for name in CACHED_JVM_CLASSES:
         setattr(spark._jvm, name, _CachedJavaClass(getattr(spark._jvm, name)))
     return spark
+
+
+def _build_page_conf(memory: str) -> dict[str, str]:
+    """Return the setting for small memory pages, if a task could fill the heap with them."""
+    size = re.fullmatch(r"(\d+)([mg])b?", str(memory).lower())
+    if size is None or int(size[1]) * (1024 if size[2] == "g" else 1) > PAGE_MEGABYTES * MAX_PAGES:
+        return {}
+    return {"spark.buffer.pageSize": f"{PAGE_MEGABYTES}m"}
 
 
 def _is_single_jvm(master: str) -> bool:

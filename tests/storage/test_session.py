@@ -35,6 +35,18 @@ def test_jvm_lookups_are_cached(spark: SparkSession, monkeypatch: pytest.MonkeyP
     assert sum(command.startswith(CALL_COMMAND_NAME) for command in sent) >= 8
 
 
+@pytest.mark.classic("a Spark Connect client has no JVM")
+def test_local_session_has_small_pages(spark):
+    assert spark._jvm.org.apache.spark.SparkEnv.get().memoryManager().pageSizeBytes() == 4 << 20
+
+
+@pytest.mark.parametrize(
+    ("memory", "is_small"), [("512m", True), ("32G", True), ("33g", False), ("40000mb", False), ("1t", False)]
+)
+def test_large_heap_keeps_large_pages(memory, is_small):
+    assert bool(session._build_page_conf(memory)) == is_small
+
+
 def test_jvm_log_is_rotated(tmp_path: Path) -> None:
     file, old = tmp_path / "spark.log", tmp_path / "spark.log.1"
     assert session._rotate_log(tmp_path) == file
