@@ -145,7 +145,9 @@ def configure(
     call.print_result(replace(changed, config=shown, warnings=filled), output.print_topic_description)
 
 
-@register_command(topics, example='lakelog topic copy orders orders_v2 --select "order_id, status AS state"')
+@register_command(
+    topics, example='lakelog topic copy orders orders_v2 --select "order_id, status AS state, updated_at"'
+)
 def copy(
     call: CommandContext,
     topic: TopicArgument,

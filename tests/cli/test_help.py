@@ -107,6 +107,7 @@ def test_help_examples_work(cli: Cli, spark: SparkSession, tmp_path: Path, monke
         for example in examples:
             assert shlex.split(example)[: len(command.split())] == command.split()
             answer = cli(example, *(["status\n"] if command == "shell" else []))
-            if answer.code or answer.err or not answer.out:
+            notice = "The published table .* stays, with its rows.*\n" if command == "topic delete" else ""
+            if answer.code or not re.fullmatch(notice, answer.err) or not answer.out:
                 failures[example] = answer
     assert not failures, "\n".join(map(str, failures.items()))
