@@ -60,8 +60,9 @@ BRIEF_S3_CONF = {
 # Whether Spark may read this process's temporary copies of small files. They are then kept until it ends.
 READS_COPIES = "spark.lakelog.readsCopies"
 # A broadcast join keeps a memory page until the next full garbage collection. With Spark's pages of up to 64 MB, a
-# process that stays up grows to its heap limit. A task can have only 8,192 pages, so a larger heap keeps those.
-PAGE_MEGABYTES, MAX_PAGES = 4, 8192
+# process that stays up grows to its heap limit. A task can have only 8,192 pages, so a heap above 32 GB keeps them.
+PAGE_MEGABYTES = 4
+MAX_PAGES = 8192
 LAUNCHER_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto"
 # The JVM classes that build columns. PySpark looks up the class (searching all jars) and the member for every column,
 # which accounts for over a third of the Py4J calls in an append.

@@ -98,7 +98,7 @@ def _to_paths(uris: Iterable[str]) -> list[str]:
 
 
 def _require_unchanged(before: Mapping[str, FileState], after: Mapping[str, FileState]) -> None:
-    """Reject a file whose pieces may come from different versions, because each task opens it anew."""
+    """Reject a file whose pieces may come from different versions, because each task opens it again."""
     if changed := sorted(format_file_path(uri) for uri in before if after.get(uri) != before[uri]):
         raise Refused(
             f"{changed[0]} changed while it was being read. Nothing was written. Retry when the file is complete.",
