@@ -9,15 +9,16 @@ from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import reduce
 from typing import TYPE_CHECKING, Any
-from urllib.parse import unquote
 
 from lakelog.errors import InvalidRequest, extend_message
 from lakelog.ingest.columns import clean_name, fold_name
+from lakelog.ingest.files.detection import CsvSettings, identify_header
 from lakelog.ingest.files.ndjson import serialize_records
+from lakelog.ingest.files.partitions import parse_folders
 from lakelog.ingest.files.tasks import get_codec
 from lakelog.ingest.inputs.inference import infer_columns, infer_topic
 from lakelog.ingest.inputs.json_lines import JsonLines
-from lakelog.ingest.inputs.opening import FileOptions, detect_format, open_files
+from lakelog.ingest.inputs.opening import FileOptions, build_csv_settings, detect_format, open_files
 from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.messages.decoding import SIDES, Decoding
 from lakelog.ingest.messages.kafka import DerivedTopic, KafkaRecords, derive_topic
@@ -102,9 +103,10 @@ def sample_directory(spark: SparkSession, source: DirectorySource, keys: Sequenc
         return infer_topic(spark, [file.path for file in files], keys, source.decode, **source.files)
     options = FileOptions.of(**source.files, file_order="path")
     samples = []
-    for group in _group_by_layout(files, options):
+    for group in _group_by_layout(files, options, keys):
         paths = [file.path for file in group]
-        known = list(dict.fromkeys([*keys, *(name for file in group for name in _list_folder_columns(file))]))
+        folders = [folder for file in group for folder in file.name.split("/")[:-1]]
+        known = list(dict.fromkeys([*keys, *parse_folders(folders)]))
         with tables.translate_errors(source.directory), tables.translate_input_errors():
             opened = open_files(spark, paths, options, known, directories=[source.directory])
             assert isinstance(opened, (TabularInput, JsonLines))
@@ -112,11 +114,6 @@ def sample_directory(spark: SparkSession, source: DirectorySource, keys: Sequenc
             samples.append(Sample(schema, _collect_rows(opened), {group[0].name: opened}, notes))
     sample = reduce(_combine_samples, samples)
     return replace(sample, warnings=(*sample.warnings, *_describe_skipped_folders(source)))
-
-
-def _list_folder_columns(file: File) -> list[str]:
-    """List the columns that a file's folders give it, such as ``depot`` for ``depot=north/1.csv``."""
-    return [unquote(folder.partition("=")[0]) for folder in file.name.split("/")[:-1] if "=" in folder]
 
 
 def _describe_skipped_folders(source: DirectorySource) -> list[str]:
@@ -133,18 +130,19 @@ def _describe_skipped_folders(source: DirectorySource) -> list[str]:
     ]
 
 
-def _group_by_layout(files: Sequence[File], options: FileOptions) -> list[list[File]]:
+def _group_by_layout(files: Sequence[File], options: FileOptions, keys: Sequence[str]) -> list[list[File]]:
     """Group the files that can be read together: those of one format, and one CSV header or Parquet schema."""
     groups: dict[tuple[str, object], list[File]] = {}
+    settings = build_csv_settings(options, keys, keys)
     for file in files:
         form = detect_format([file.path], options.form)
-        has_layout = form == "parquet" or (form == "csv" and not options.csv.columns)
-        groups.setdefault((form, _read_layout(file, form) if has_layout else None), []).append(file)
+        layout = None if form == "ndjson" else _read_layout(file, form, settings)
+        groups.setdefault((form, layout), []).append(file)
     return list(groups.values())
 
 
-def _read_layout(file: File, form: str) -> object:
-    """Return a Parquet file's columns, or a CSV file's first line. An unreadable file gets a layout of its own."""
+def _read_layout(file: File, form: str, settings: CsvSettings) -> object:
+    """Return a Parquet file's columns, or a CSV file's header. An unreadable file gets a layout of its own."""
     import pyarrow
     import pyarrow.parquet
 
@@ -154,7 +152,8 @@ def _read_layout(file: File, form: str) -> object:
             with system.open_input_file(path) as stream:
                 return tuple((column.name, str(column.type)) for column in pyarrow.parquet.read_schema(stream))
         with system.open_input_stream(path, compression=get_codec(file.name)) as stream:
-            return stream.read(MAX_HEADER_BYTES).partition(b"\n")[0]
+            head = stream.read(MAX_HEADER_BYTES)
+        return identify_header(head, len(head) < MAX_HEADER_BYTES, file.name, settings) or file
     except (OSError, pyarrow.ArrowException):
         # Opening it for the sample reports the problem.
         return file

@@ -20,6 +20,7 @@ from lakelog.errors import (
 from lakelog.ingest.files.file_order import sort_paths
 from lakelog.ingest.inputs.opening import FORMATS
 from lakelog.ingest.options import FILE_OPTIONS
+from lakelog.ingest.values.texts import is_mismatch
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.metadata.tail import read_log_end
@@ -331,7 +332,7 @@ def append_new_files(
             extend_message(
                 error, after=f"The source stops here, with {waiting}, until that file is corrected or removed."
             )
-            if " should be " in str(error):
+            if error.problems and is_mismatch(error.problems[0]["reason"]):
                 extend_message(error, after=_advise_type_change())
         if done:
             extend_message(error, after=f"Already appended from {source}: {format_count(taken.files, 'file')}.")
@@ -413,7 +414,7 @@ def can_share_append(batch: Sequence[File], file: File) -> bool:
 def _get_batch_key(topic: Topic, source: DirectorySource, file: File, content: Fingerprint) -> object:
     """Return a key that is equal for files that can share an append, or None if the file must go alone."""
     from lakelog.ingest.columns import list_names
-    from lakelog.ingest.files.detection import HeaderError, detect_csv_layout
+    from lakelog.ingest.files.detection import identify_header
     from lakelog.ingest.files.tasks import get_codec
     from lakelog.ingest.inputs.opening import FileOptions, build_csv_settings, detect_format
     from lakelog.ingest.inputs.tabular import flatten_types
@@ -425,11 +426,7 @@ def _get_batch_key(topic: Topic, source: DirectorySource, file: File, content: F
     if form != "csv" or get_codec(file.name):
         return None
     settings = build_csv_settings(options, flatten_types(topic.types), list_names("key", topic.types.key))
-    try:
-        layout = detect_csv_layout(content.head, len(content.head) == file.size, file.name, settings)
-    except HeaderError:
-        return None
-    return layout and (layout.names, layout.has_header)
+    return identify_header(content.head, len(content.head) == file.size, file.name, settings)
 
 
 def _build_batch_result(result: Appended, batch: Mapping[str, tuple[File, Fingerprint]]) -> TakenBatch:

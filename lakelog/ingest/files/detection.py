@@ -198,6 +198,15 @@ def detect_csv_layout(sample: bytes, complete: bool, path: str, settings: CsvSet
     return layout._replace(has_backslashes=True, notes=[*layout.notes, "Detected backslash escapes in CSV quotes."])
 
 
+def identify_header(sample: bytes, complete: bool, path: str, settings: CsvSettings) -> object:
+    """Return a value that is equal for CSV files that can be read together, or None for a blank or unreadable one."""
+    try:
+        layout = detect_csv_layout(sample, complete, path, settings)
+    except HeaderError:
+        return None
+    return layout and (tuple(layout.names), layout.has_header)
+
+
 def _is_regular(lines: Iterable[str], layout: CsvLayout, complete: bool) -> bool:
     """Return whether lines are valid CSV with records of one width. An incomplete sample may end within a record."""
     widths: set[int] = set()

@@ -32,6 +32,12 @@ class FileInDirectory:
         return self.path
 
 
+def parse_folders(folders: Sequence[str]) -> dict[str, str | None]:
+    """Return the columns that folders such as ``depot=north`` name, with their values."""
+    pairs = [map(unquote, folder.split("=", 1)) for folder in folders if "=" in folder]
+    return {name: None if value == NULL_FOLDER else value for name, value in pairs}
+
+
 def find_partitions(uris: Sequence[str], directories: Collection[str], wanted: Collection[str]) -> Partitions:
     """Find the values of the ``wanted`` columns in the folders between each file and the directory that holds it."""
     spellings = {fold_name(name): name for name in wanted}
@@ -43,9 +49,9 @@ def find_partitions(uris: Sequence[str], directories: Collection[str], wanted: C
         values: dict[str, str | None] = {}
         while base and base not in bases:
             base, _, folder = base.rpartition("/")
-            name, equals, value = map(unquote, folder.partition("="))
-            if equals and fold_name(name) in spellings:
-                values.setdefault(spellings[fold_name(name)], None if value == NULL_FOLDER else value)
+            for name, value in parse_folders([folder]).items():
+                if fold_name(name) in spellings:
+                    values.setdefault(spellings[fold_name(name)], value)
         if values and base in bases:
             partitions[uri] = values
     return partitions

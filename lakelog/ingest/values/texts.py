@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
 from lakelog.ingest.options import ValueFormats, format_option
@@ -25,6 +26,11 @@ def is_exact_number(type_name: str) -> bool:
 def is_number(type_name: str) -> bool:
     """Return whether a type is numeric."""
     return is_exact_number(type_name) or type_name in numbers.FLOATS
+
+
+def is_parsed(type_name: str) -> bool:
+    """Return whether a type is parsed from text: a number, a boolean, a date or a timestamp."""
+    return is_number(type_name) or type_name in (*times.DATETIME_PATTERNS, "boolean")
 
 
 def has_usual_spelling(type_name: str, formats: ValueFormats) -> bool:
@@ -74,6 +80,11 @@ def describe_mismatch(text: Column, type_name: str, formats: ValueFormats | None
             "$1" + "".join(f"${{hint{index}}}" for index in range(len(hints))),
         )
     return F.concat(F.lit(f" should be {type_name} but is "), quoted)
+
+
+def is_mismatch(reason: str) -> bool:
+    """Return whether a record is invalid for the reason that `describe_mismatch` gives."""
+    return re.search(r" should be [a-z]\S* but is ", reason) is not None
 
 
 def list_hints(type_name: str, formats: ValueFormats | None) -> dict[str, str]:
