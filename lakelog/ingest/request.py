@@ -36,6 +36,10 @@ if TYPE_CHECKING:
 REST_OF_FILE = "REST_OF_FILE"
 # The warning column whose sentences, one per line, describe the record's file instead of the record.
 FILE_NOTES = "warning_file"
+# The warning column for a row that ``delete_when`` probably misjudges. This is a hazard.
+DOUBTFUL_DELETE = "warning_doubtful_delete"
+# The warning column for a number with leading zeros. It is never rejected, because some exports pad all numbers.
+LEADING_ZEROS = "warning_leading_zeros"
 
 
 @dataclass(frozen=True)

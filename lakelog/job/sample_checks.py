@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 NULL_WORDS = ("NULL", "null", "\\N")
 # A date that starts with its day or month, and so does not sort as text.
 YEAR_LAST = re.compile(r"\d{1,2}[-/. ]\w+[-/. ]\d|([A-Za-z]+,? ){1,2}\d")
+# A number that may have a decimal comma or grouped digits.
+SEPARATED_NUMBER = re.compile(r"[+-]?\d+([.,]\d+)*")
 
 
 def check_order(sample: Sample, name: str) -> list[str]:
@@ -60,7 +62,7 @@ def check_order(sample: Sample, name: str) -> list[str]:
 
 
 def find_doubtful_types(sample: Sample, names: Sequence[str]) -> list[str]:
-    """Return warnings for the columns that may be STRING only because they are empty, or spell out NULL."""
+    """Return warnings for the columns that may be STRING only because they are empty, or of how they are written."""
     kinds = {name: sample.schema[name].dataType.typeName() for name in names}
     warnings = []
     if empty := [name for name in names if kinds[name] == "void"]:
@@ -75,7 +77,17 @@ def find_doubtful_types(sample: Sample, names: Sequence[str]) -> list[str]:
                 f"{word} is loaded as text in {', '.join(found)}. If it means a missing value in CSV, repeat the"
                 f" command with --replace and --null {quote_argument(word)}."
             )
+    if found := [name for name in texts if _has_numbers_with_commas(sample, name)]:
+        warnings.append(
+            f"STRING was chosen for {', '.join(found)}, whose numbers have a comma. To load them as numbers, repeat the"
+            " command with --replace and --decimal-comma or --thousands-separator."
+        )
     return warnings
+
+
+def _has_numbers_with_commas(sample: Sample, name: str) -> bool:
+    texts = [str(row[name]) for row in sample.rows if row.get(name) not in (None, "")]
+    return any("," in text for text in texts) and all(map(SEPARATED_NUMBER.fullmatch, texts))
 
 
 def find_missed_deletes(spark: SparkSession, marker: DeleteMarker, condition: str) -> list[str]:

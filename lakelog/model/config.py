@@ -182,7 +182,7 @@ SETTINGS: Mapping[str, Setting] = {
             "input.hazards",
             "warn",
             _build_choice_parser("warn", "fail", "ignore"),
-            "how to handle input that lacks a column, has only keys, or names files out of order: warn, fail or ignore",
+            "how to handle valid input that probably damages data, such as a missing column: warn, fail or ignore",
         ),
         Setting(
             "adopt.late.keys",

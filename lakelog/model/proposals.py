@@ -79,12 +79,24 @@ def propose_deletes(types: Mapping[str, str], rows: Rows) -> DeleteMarker | None
             if type_name == "boolean":
                 return DeleteMarker(name, column)
             if type_name.startswith(TIME_TYPES) or words.endswith(("_at", "_on")):
-                return DeleteMarker(name, f"{column} IS NOT NULL")
+                # Some exports quote every field, and so write an empty string for NULL.
+                has_empty = any(row.get(name) == "" for row in rows)
+                return DeleteMarker(name, f"{column} != ''" if has_empty else f"{column} IS NOT NULL")
             if type_name in INTEGER_TYPES:
                 return DeleteMarker(name, f"{column} = 1")
             if deletes := [text for text in texts if text.lower() in TRUE_WORDS]:
                 return _match_words(name, column, deletes)
     return None
+
+
+def list_delete_words(name: str, condition: str) -> list[str]:
+    """List the lowercase texts that usually mean a delete in the only column that a delete condition reads."""
+    words = _split_words(name)
+    if OPERATION_NAME.fullmatch(words):
+        return list(DELETE_WORDS)
+    if DELETED_NAME.fullmatch(words):
+        return list(TRUE_WORDS)
+    return [word for word in DELETE_WORDS if f"'{word}'" in condition.lower().replace('"', "'")]
 
 
 def _guess_delete_word(texts: Collection[str]) -> list[str]:

@@ -132,14 +132,38 @@ def test_ordering_that_would_pick_old_rows_is_refused(spark, cli, values, advice
 @pytest.mark.long
 def test_doubtful_input_is_reported(spark, cli):
     Path("in/old").mkdir()
-    lines = b"product_id,stock,sold_on,updated_at,op\n3,\\N,,2026-05-07T10:00:00Z,d\n"
+    lines = b'product_id,stock,sold_on,weight,updated_at,op\n3,\\N,,"19,90",2026-05-07T10:00:00Z,d\n'
     Path("in/2.csv.gz").write_bytes(gzip.compress(lines))
     warnings = succeed(cli, f"{INIT} --dry-run").err
     assert "subdirectories, such as old" in warnings
     assert "STRING was chosen for sold_on" in warnings
     assert "\\N is loaded as text in stock" in warnings
+    assert "weight, whose numbers have a comma" in warnings
     assert "seems to mark deletes with op IN ('D', 'd')" in warnings
     assert "seems" not in succeed(cli, INIT.replace("op =", "upper(op) =") + " --dry-run").err
+
+
+@pytest.mark.long
+def test_later_file_with_other_spellings_is_reported(spark, cli):
+    succeed(cli, INIT)
+    Path("in/2.csv").write_text("product_id,unit_price,updated_at,op\n1,,2026-05-07,d\n007,1,2026-05-07,I\n")
+    answer = succeed(cli, "run --all")
+    assert "Rows whose op is 'd' look like deletes" in answer.out + answer.err
+    assert "product_id has leading zeros" in answer.out + answer.err
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("option", ["", "--null NULL"])
+def test_export_that_quotes_every_field(spark, cli, option):
+    """Both files have the same first line, but other columns."""
+    title = "Product export\n"
+    Path("in/1.csv").write_text(
+        f'{title}"product_id","stock","updated_at","deleted_at"\n"1","","2026-05-06",""\n"2","5","2026-05-06",""\n'
+    )
+    Path("in/2.csv").write_text(f'{title}"product_id","updated_at","deleted_at"\n"2","2026-05-07","2026-05-07"\n')
+    succeed(cli, f"init products ./in --yes {option}")
+    succeed(cli, "run --all")
+    assert read_published(spark, "products", "product_id", "stock") == [(1, None)]
 
 
 @pytest.mark.long

@@ -7,6 +7,7 @@ import pytest
 from pyarrow import parquet
 
 from lakelog import InvalidRequest
+from lakelog.ingest.files.partitions import FileInDirectory
 
 KEY, VALUE = "id BIGINT", "item STRING, qty INT, rev BIGINT"
 BY_REVISION = {"compaction.strategy": "column", "compaction.strategy.column": "rev"}
@@ -82,3 +83,57 @@ def test_absent_fields_follow_a_mapping_and_partial_keys_are_no_deletes(parse_ro
     ]
     (row,) = parse_rows(spark.sql("SELECT named_struct('id', 3) AS key"), KEY, VALUE, partial=True).collect()
     assert (row.absent, row.value) == (["item", "qty", "rev"], (None, None, None))
+
+
+def list_warnings(rows):
+    names = [name for name in rows.columns if name.startswith("warning")]
+    return [" ".join(filter(None, row)) for row in rows.select(names).collect()]
+
+
+@pytest.mark.parametrize(
+    ("column", "condition", "texts", "doubtful"),
+    [
+        ("op", "op = 'D'", ["D", "U", "", "d", "D ", "DELETE"], ["d", "D ", "DELETE"]),
+        ("op", "upper(op) = 'D'", ["D", "d", "u"], []),
+        ("op", "op = 'D' AND id > 1", ["D", "d"], []),
+        ("is_deleted", "is_deleted = 'Y'", ["Y", "N", "y", "true"], ["y", "true"]),
+        ("status", "status = 'deleted'", ["deleted", "Deleted", "D"], ["Deleted"]),
+        ("gone_at", "gone_at IS NOT NULL", ["2026-05-06", "", '""'], ['""']),
+        ("gone_at", "gone_at != ''", ["2026-05-06", "", '""'], []),
+    ],
+)
+def test_doubtful_deletes_are_marked(parse_rows, write_file, column, condition, texts, doubtful):
+    path = write_file("in.csv", f"id,item,{column}", *[f"1,pen,{text}" for text in texts])
+    warnings = list_warnings(parse_rows(path, KEY, "item STRING", mapping={"delete_when": condition}))
+    assert [text for text, warning in zip(texts, warnings, strict=True) if warning] == doubtful
+
+
+def test_leading_zeros_of_numbers_are_marked(parse_rows, tmp_path):
+    folder = tmp_path / "in" / "month=01"
+    folder.mkdir(parents=True)
+    (folder / "1.csv").write_text("Code,price,zip\n0,0.5,01067\n10,0,0\n007,1,1\n1,01.10,1\n")
+    source = [FileInDirectory(str(folder / "1.csv"), str(folder.parent))]
+    warnings = list_warnings(parse_rows(source, "code BIGINT", "price DECIMAL(9,2), zip STRING, month INT"))
+    assert [warning.partition(".")[0] for warning in warnings] == [
+        "",
+        "",
+        "Code has leading zeros, which BIGINT drops",
+        "price has leading zeros, which DECIMAL(9,2) drops",
+    ]
+
+
+@pytest.mark.long
+def test_policy_decides_about_doubtful_rows(lake, write_file):
+    topic = lake.create_topic("t", key=KEY, value="item STRING", config={"input.hazards": "fail"})
+    path = write_file("in.csv", "number,item,op", "007,pen,I", "1,ink,d", "2,ink,d")
+    select = "number AS id, item"
+    with pytest.raises(InvalidRequest, match="Rows whose op is 'd' look like deletes.*Nothing was written"):
+        topic.append(path, select=select, delete_when="op = 'D'")
+    corrected = topic.append(path, select=select, delete_when="upper(op) = 'D'")
+    assert corrected.warnings == {
+        "number has leading zeros, which BIGINT drops. If they matter, the column must be STRING.": 1
+    }
+    topic.configure({"input.hazards": "warn"})
+    assert sorted(topic.append(path, select=select, delete_when="op = 'D'").warnings.values()) == [1, 2]
+    topic.configure({"input.hazards": "ignore"})
+    assert topic.append(path, select=select, delete_when="op = 'D'").warnings == {}

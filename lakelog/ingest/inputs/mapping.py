@@ -37,7 +37,7 @@ from lakelog.ingest.inputs.tabular import (
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.messages.text_keys import decode_text_key
 from lakelog.ingest.options import ValueFormats
-from lakelog.ingest.request import RecordSource
+from lakelog.ingest.request import DOUBTFUL_DELETE, RecordSource
 from lakelog.ingest.values.conversion import convert_column
 from lakelog.model.changes import UNAVAILABLE
 from lakelog.model.mapping import (
@@ -50,6 +50,7 @@ from lakelog.model.mapping import (
     split_conjuncts,
 )
 from lakelog.model.names import quote_identifier, quote_literal
+from lakelog.model.proposals import list_delete_words
 from lakelog.model.records import FLAT_FIELDS, Types
 from lakelog.model.spark_functions import F
 from lakelog.model.widening import add_fields, build_struct, widen_column
@@ -168,6 +169,7 @@ def _apply_conditions(
         auxiliary |= _find_columns(table, DMS_OPERATION)
     if mapping.delete_when:
         table = _mark_deletes(table, _build_condition(table, "delete_when", mapping.delete_when))
+        table = _mark_doubtful_deletes(table, mapping.delete_when)
     if ABSENT in table.rows.columns and (table.origin.partial or UNAVAILABLE in table.origin.events):
         table = _reject_absent_operands(table, mapping)
     if mapping.where and not is_filtered:
@@ -333,6 +335,32 @@ def _is_valid(table: TabularInput) -> Column:
 def _mark_deletes(table: TabularInput, condition: Column) -> TabularInput:
     flag = get_column(table.rows, "_tombstone", "boolean") | (_is_valid(table) & condition)
     return table.with_rows(table.rows.withColumn("_tombstone", flag))
+
+
+def _mark_doubtful_deletes(table: TabularInput, condition: str) -> TabularInput:
+    """Warn where a condition on one text column misses another spelling of a delete, or matches an empty string."""
+    names = _find_columns(table, condition)
+    if len(names) != 1 or table.columns[min(names)].typeName() != "string":
+        return table
+    (name,) = names
+    text = F.col(quote_identifier(name))
+    is_delete = F.coalesce("_tombstone", F.lit(False))
+    missed = F.concat(
+        F.lit(f"Rows whose {name} is '"),
+        text,
+        F.lit(
+            f"' look like deletes, but stay live, because delete_when is {condition}. Extend that condition, and append"
+            " those rows again."
+        ),
+    )
+    warning = F.when(~is_delete & F.lower(F.trim(text)).isin(list_delete_words(name, condition)), missed)
+    if re.search(r"(?i)\bNOT\s+NULL\b|\bisnotnull\b", condition):
+        emptied = (
+            f"Rows whose {name} is an empty string are deleted, because delete_when is {condition}. To keep them, use"
+            f" {name} != ''."
+        )
+        warning = warning.when((text == "") & _build_condition(table, "delete_when", condition), emptied)
+    return table.with_rows(table.rows.withColumn(EXTRA + DOUBTFUL_DELETE, F.when(_is_valid(table), warning)))
 
 
 def _apply_dms(table: TabularInput, mapping: RowMapping) -> TabularInput:

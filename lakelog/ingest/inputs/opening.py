@@ -43,11 +43,11 @@ from lakelog.ingest.options import (
     format_option,
     parse_columns,
 )
-from lakelog.ingest.request import FILE_NOTES, RecordSource, Request
-from lakelog.ingest.values.texts import has_usual_spelling
+from lakelog.ingest.request import FILE_NOTES, LEADING_ZEROS, RecordSource, Request
+from lakelog.ingest.values.texts import has_usual_spelling, is_number, is_parsed
 from lakelog.model.config import did_you_mean
 from lakelog.model.mapping import DMS, RowMapping, find_references
-from lakelog.model.names import TableRef, quote_identifier, to_local_path
+from lakelog.model.names import TableRef, quote_identifier, quote_literal, to_local_path
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
@@ -340,11 +340,11 @@ def _open_csv(
     options: FileOptions,
     types: Mapping[str, DataType],
 ) -> TabularInput:
-    # The topic's columns that have their usual spelling, by the folded name of the column that feeds them.
+    # The topic's columns, by the folded name of the column that feeds them.
+    traced = options.mapping.trace_columns({name: name for name in types})
+    fed = {fold_name(source): name for source, name in traced.items()}
     targets = {
-        fold_name(source): name
-        for source, name in options.mapping.trace_columns({name: name for name in types}).items()
-        if has_usual_spelling(types[name].simpleString(), options.formats)
+        source: name for source, name in fed.items() if has_usual_spelling(types[name].simpleString(), options.formats)
     }
     frame, layout, uris = csv_files.read_csv(
         spark, paths, settings, {source: types[targets[source]] for source in targets}
@@ -355,6 +355,15 @@ def _open_csv(
         for index, name in enumerate(names)
         if f"v{index}" in columns
     }
+    texts, paddings = {}, []
+    for index, name in enumerate(names):
+        target = fed.get(fold_name(name))
+        type_name = "string" if target is None else types[target].simpleString()
+        # Some exports quote every field. An empty value stays ambiguous, because NULL would delete the key.
+        is_empty_null = is_parsed(type_name) and target != "value"
+        texts[name] = F.expr(f"nullif(c{index}, '')" if is_empty_null else f"c{index}")
+        if is_number(type_name):
+            paddings.append(_check_leading_zeros(f"c{index}", name, type_name))
     rows = frame.select(
         F.col("src").alias(SRC),
         F.col("block").alias(BLOCK),
@@ -363,7 +372,8 @@ def _open_csv(
         F.col("rest").alias(REST),
         F.col("raw").alias(RAW),
         F.col("notes").alias(EXTRA + FILE_NOTES),
-        *[F.col(f"c{index}").alias(name) for index, name in enumerate(names)],
+        *([F.expr(f"CASE {' '.join(paddings)} END").alias(EXTRA + LEADING_ZEROS)] if paddings else []),
+        *[text.alias(name) for name, text in texts.items()],
         *[column.alias(name) for name, column in parsed.items()],
     )
     hazards = []
@@ -380,6 +390,13 @@ def _open_csv(
         text=frozenset(names),
         null_is_delete=settings.null is not None,
     )
+
+
+def _check_leading_zeros(column: str, name: str, type_name: str) -> str:
+    """Build the SQL branch that warns if a number's text starts with a zero and another digit."""
+    sentence = f"{name} has leading zeros, which {type_name.upper()} drops. If they matter, the column must be STRING."
+    # The colon follows the digits in ASCII. Two comparisons are faster than a pattern.
+    return f"WHEN {column} >= '00' AND {column} < '0:' THEN {quote_literal(sentence)}"
 
 
 def _open_parquet(spark: SparkSession, paths: Sequence[str], *, partial: bool) -> TabularInput:

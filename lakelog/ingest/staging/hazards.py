@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.columns import build_names_sql, list_names
 from lakelog.ingest.files.file_order import format_file_path
-from lakelog.ingest.request import Request
+from lakelog.ingest.request import DOUBTFUL_DELETE, LEADING_ZEROS, Request
 from lakelog.model.config import TopicConfig
 from lakelog.model.records import UNUSED_FIELD
 from lakelog.model.text import format_count
@@ -24,10 +24,14 @@ SETTING = "input.hazards"
 MASK_PREFIX, FIELDS_PER_MASK = "absent_mask_", 62
 
 
-def add_masks(log: TopicLog, request: Request) -> DataFrame:
-    """Return a request's rows with their absent fields as bitmasks, which are NULL for explicit deletes."""
-    is_checked = request.all_columns_expected and not request.partial and log.config.text(SETTING) != "ignore"
-    if not is_checked or "absent" not in request.rows.columns:
+def prepare_checks(log: TopicLog, request: Request) -> DataFrame:
+    """Return a request's rows with the columns that `check_hazards` needs, or without any if the topic ignores hazards.
+
+    Absent fields become bitmasks, which are NULL for explicit deletes.
+    """
+    if log.config.text(SETTING) == "ignore":
+        return request.rows.drop(DOUBTFUL_DELETE, LEADING_ZEROS)
+    if not request.all_columns_expected or request.partial or "absent" not in request.rows.columns:
         return request.rows
     names, masks = list_names("value", log.types.value), []
     for number, start in enumerate(range(0, len(names), FIELDS_PER_MASK)):
@@ -41,7 +45,7 @@ def add_masks(log: TopicLog, request: Request) -> DataFrame:
 
 
 def list_masks(rows: DataFrame) -> list[str]:
-    """List the columns that `add_masks` added."""
+    """List the columns that `prepare_checks` added."""
     return [name for name in rows.columns if name.startswith(MASK_PREFIX)]
 
 
@@ -61,6 +65,9 @@ def check_hazards(log: TopicLog, request: Request, groups: Sequence[Row]) -> dic
             masks[group["src"]] = masks.get(group["src"], mask) & mask
             counts[group["src"]] = counts.get(group["src"], 0) + parts[0][1]
     hazards = dict.fromkeys(request.hazards, 0)
+    for group in groups:
+        if sentence := group.asDict().get(DOUBTFUL_DELETE):
+            hazards[sentence] = hazards.get(sentence, 0) + group["all"]
     for mask in dict.fromkeys(filter(None, masks.values())):
         sources = [source for source in masks if masks[source] == mask]
         subject = format_file_path(sources[0]) if sources[0] else "The input"

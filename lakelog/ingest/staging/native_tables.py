@@ -15,7 +15,7 @@ from lakelog.ingest.values import conversion, numbers, scalars, times
 from lakelog.ingest.values import native_records as records
 from lakelog.ingest.values.native_records import NewColumn, Record, RecordProblem
 from lakelog.ingest.values.scalars import MICROS_PER_DAY
-from lakelog.ingest.values.texts import is_number
+from lakelog.ingest.values.texts import is_number, is_parsed
 from lakelog.model.delta_types import DeltaType, build_struct
 from lakelog.model.records import Types
 from lakelog.storage.deltars.rows import from_arrow_type
@@ -159,7 +159,7 @@ def _plan_scalar(source: str, target: str, name: str) -> Converter:
 
     if {source, target} == {"string", "binary"}:
         return str.encode if source == "string" else decode
-    if source == "string" and (is_number(target) or target in (*times.DATETIME_PATTERNS, "boolean")):
+    if source == "string" and is_parsed(target):
         return check(lambda text: scalars.parse_text(text, target))
     if source in numbers.INTEGERS and target in numbers.INTEGERS:
         return check(lambda number: scalars.to_integer(number, target))

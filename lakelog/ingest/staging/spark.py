@@ -19,7 +19,7 @@ from lakelog.ingest.staging.groups import (
     is_file_problem,
     require_each_file_once,
 )
-from lakelog.ingest.staging.hazards import add_masks, check_hazards, list_masks
+from lakelog.ingest.staging.hazards import check_hazards, list_masks, prepare_checks
 from lakelog.ingest.staging.invalid_records import build_invalid_records_error, list_problems
 from lakelog.ingest.staging.screening import Group, Screening
 from lakelog.model.config import LONG_MAX, TopicConfig
@@ -211,7 +211,7 @@ def stage_request(
     Cost: one Spark job. Materialized rows are held in memory and spill to local disk.
     """
     checked = log.config.flag("check.expected.offsets")
-    rows = validate_records(log, add_masks(log, request), now)
+    rows = validate_records(log, prepare_checks(log, request), now)
     deferred: RowRules | None = None
     if rules is not None and assume and request.repeatable:
         rules, deferred = rules.split_by_effect()

@@ -11,7 +11,7 @@ from lakelog.errors import InvalidRequest
 from lakelog.ingest.columns import match_names
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.values.numbers import FLOATS, has_same_digits
-from lakelog.ingest.values.texts import NO_FORMATS, describe_mismatch, is_number, parse_text
+from lakelog.ingest.values.texts import NO_FORMATS, describe_mismatch, is_number, is_parsed, parse_text
 from lakelog.ingest.values.times import DATETIME_PATTERNS
 from lakelog.model.config import did_you_mean
 from lakelog.model.hints import copy_hint
@@ -100,7 +100,7 @@ def convert_column(
         )
     if (source, target) == ("string", "binary"):
         return F.encode(column, "UTF-8"), None
-    if source == "string" and (is_number(target) or target in (*DATETIME_PATTERNS, "boolean")):
+    if source == "string" and is_parsed(target):
         return _require_value(column, parse_text(column, target, formats), target, name, formats)
     if source == "binary" and target == "string":
         return column.cast("string"), F.when(
