@@ -12,6 +12,7 @@ import pytest
 from lakelog.cli.console.context import CommandContext
 from tests.api.kafka.broker import running
 from tests.api.kafka.topics import Message, create, produce
+from tests.job.catalogs import create_schema
 
 CHANGES = """Product ID,Unit Price,updated_at,op
 1,2.50,2026-05-06T10:00:00Z,U
@@ -144,12 +145,28 @@ def test_doubtful_input_is_reported(spark, cli):
 
 
 @pytest.mark.long
-def test_later_file_with_other_spellings_is_reported(spark, cli):
-    succeed(cli, INIT)
-    Path("in/2.csv").write_text("product_id,unit_price,updated_at,op\n1,,2026-05-07,d\n007,1,2026-05-07,I\n")
-    answer = succeed(cli, "run --all")
-    assert "Rows whose op is 'd' look like deletes" in answer.out + answer.err
-    assert "product_id has leading zeros" in answer.out + answer.err
+def test_later_spellings_are_reported_and_corrected_in_a_catalog(spark, cli):
+    with create_schema(spark) as schema:
+
+        def list_ids():
+            return sorted(row["product_id"] for row in spark.table(f"{schema}.products_published").collect())
+
+        config = f'root = "{schema}"\n[session.config]\n"spark.sql.catalogImplementation" = "hive"\n'
+        Path("lakelog.toml").write_text(config)
+        succeed(cli, INIT)
+        Path("in/2.csv").write_text("product_id,unit_price,updated_at,op\n1,,2026-05-07,d\n007,1,2026-05-07,I\n")
+        answer = succeed(cli, "run --all")
+        assert "Rows whose op is 'd' look like deletes" in answer.out + answer.err
+        assert "product_id has leading zeros" in answer.out + answer.err
+        assert list_ids() == [1, 7]
+
+        succeed(cli, "append products in/2.csv --delete-when \"upper(op) = 'D'\"")
+        succeed(cli, "run --all")
+        assert list_ids() == [7]
+
+        succeed(cli, INIT.replace("op =", "upper(op) =") + " --replace --yes --types 'product_id STRING'")
+        succeed(cli, "run --all")
+        assert list_ids() == ["007"]
 
 
 @pytest.mark.long
