@@ -33,7 +33,7 @@ def check_order(sample: Sample, name: str) -> list[str]:
     """
     if sample.schema[name].dataType.typeName() not in ("string", "void"):
         return []
-    texts = [str(row[name]) for row in sample.rows if row.get(name) not in (None, "")]
+    texts = _list_texts(sample, name)
     if not texts:
         raise InvalidRequest(
             f"The ordering column {name} has no value yet, so its type is unknown. Nothing was written. Name the type,"
@@ -85,8 +85,13 @@ def find_doubtful_types(sample: Sample, names: Sequence[str]) -> list[str]:
     return warnings
 
 
+def _list_texts(sample: Sample, name: str) -> list[str]:
+    """List a column's values that are not empty, as text."""
+    return [str(row[name]) for row in sample.rows if row.get(name) not in (None, "")]
+
+
 def _has_numbers_with_commas(sample: Sample, name: str) -> bool:
-    texts = [str(row[name]) for row in sample.rows if row.get(name) not in (None, "")]
+    texts = _list_texts(sample, name)
     return any("," in text for text in texts) and all(map(SEPARATED_NUMBER.fullmatch, texts))
 
 

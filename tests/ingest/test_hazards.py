@@ -8,6 +8,7 @@ from pyarrow import parquet
 
 from lakelog import InvalidRequest
 from lakelog.ingest.files.partitions import FileInDirectory
+from lakelog.ingest.request import list_warning_columns
 
 KEY, VALUE = "id BIGINT", "item STRING, qty INT, rev BIGINT"
 BY_REVISION = {"compaction.strategy": "column", "compaction.strategy.column": "rev"}
@@ -86,8 +87,7 @@ def test_absent_fields_follow_a_mapping_and_partial_keys_are_no_deletes(parse_ro
 
 
 def list_warnings(rows):
-    names = [name for name in rows.columns if name.startswith("warning")]
-    return [" ".join(filter(None, row)) for row in rows.select(names).collect()]
+    return [" ".join(filter(None, row)) for row in rows.select(list_warning_columns(rows)).collect()]
 
 
 @pytest.mark.parametrize(

@@ -168,8 +168,8 @@ def _apply_conditions(
         table = _apply_dms(table, mapping)
         auxiliary |= _find_columns(table, DMS_OPERATION)
     if mapping.delete_when:
-        table = _mark_deletes(table, _build_condition(table, "delete_when", mapping.delete_when))
-        table = _mark_doubtful_deletes(table, mapping.delete_when)
+        matches = _build_condition(table, "delete_when", mapping.delete_when)
+        table = _mark_doubtful_deletes(_mark_deletes(table, matches), mapping.delete_when, matches)
     if ABSENT in table.rows.columns and (table.origin.partial or UNAVAILABLE in table.origin.events):
         table = _reject_absent_operands(table, mapping)
     if mapping.where and not is_filtered:
@@ -337,7 +337,7 @@ def _mark_deletes(table: TabularInput, condition: Column) -> TabularInput:
     return table.with_rows(table.rows.withColumn("_tombstone", flag))
 
 
-def _mark_doubtful_deletes(table: TabularInput, condition: str) -> TabularInput:
+def _mark_doubtful_deletes(table: TabularInput, condition: str, matches: Column) -> TabularInput:
     """Warn where a condition on one text column misses another spelling of a delete, or matches an empty string."""
     names = _find_columns(table, condition)
     if len(names) != 1 or table.columns[min(names)].typeName() != "string":
@@ -359,7 +359,7 @@ def _mark_doubtful_deletes(table: TabularInput, condition: str) -> TabularInput:
             f"Rows whose {name} is an empty string are deleted, because delete_when is {condition}. To keep them, use"
             f" {name} != ''."
         )
-        warning = warning.when((text == "") & _build_condition(table, "delete_when", condition), emptied)
+        warning = warning.when((text == "") & matches, emptied)
     return table.with_rows(table.rows.withColumn(EXTRA + DOUBTFUL_DELETE, F.when(_is_valid(table), warning)))
 
 

@@ -355,15 +355,15 @@ def _open_csv(
         for index, name in enumerate(names)
         if f"v{index}" in columns
     }
-    texts, paddings = {}, []
+    texts, zero_branches = {}, []
     for index, name in enumerate(names):
         target = fed.get(fold_name(name))
         type_name = "string" if target is None else types[target].simpleString()
-        # Some exports quote every field. An empty value stays ambiguous, because NULL would delete the key.
+        # Some exports write NULL as "". The column value keeps it, because NULL there would delete the key.
         is_empty_null = is_parsed(type_name) and target != "value"
         texts[name] = F.expr(f"nullif(c{index}, '')" if is_empty_null else f"c{index}")
         if is_number(type_name):
-            paddings.append(_check_leading_zeros(f"c{index}", name, type_name))
+            zero_branches.append(_build_leading_zeros_sql(f"c{index}", name, type_name))
     rows = frame.select(
         F.col("src").alias(SRC),
         F.col("block").alias(BLOCK),
@@ -372,7 +372,7 @@ def _open_csv(
         F.col("rest").alias(REST),
         F.col("raw").alias(RAW),
         F.col("notes").alias(EXTRA + FILE_NOTES),
-        *([F.expr(f"CASE {' '.join(paddings)} END").alias(EXTRA + LEADING_ZEROS)] if paddings else []),
+        *([F.expr(f"CASE {' '.join(zero_branches)} END").alias(EXTRA + LEADING_ZEROS)] if zero_branches else []),
         *[text.alias(name) for name, text in texts.items()],
         *[column.alias(name) for name, column in parsed.items()],
     )
@@ -392,10 +392,10 @@ def _open_csv(
     )
 
 
-def _check_leading_zeros(column: str, name: str, type_name: str) -> str:
+def _build_leading_zeros_sql(column: str, name: str, type_name: str) -> str:
     """Build the SQL branch that warns if a number's text starts with a zero and another digit."""
     sentence = f"{name} has leading zeros, which {type_name.upper()} drops. If they matter, the column must be STRING."
-    # The colon follows the digits in ASCII. Two comparisons are faster than a pattern.
+    # The colon follows the digits in ASCII.
     return f"WHEN {column} >= '00' AND {column} < '0:' THEN {quote_literal(sentence)}"
 
 
