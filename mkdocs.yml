@@ -30,8 +30,6 @@ nav:
       - guides/kafka.md
       - guides/cdc.md
       - guides/databases.md
-      - guides/postgresql-log.md
-      - guides/replicate-postgresql.md
       - guides/change-formats.md
       - guides/delta-source.md
       - guides/mapping.md

@@ -44,10 +44,11 @@ def test_published_tables_equal_postgresql(postgres, cli, here):
     pgbench = [postgres.programs / "pgbench", "-h127.0.0.1", f"-p{postgres.port}", "-Ucdc"]
     subprocess.run([*pgbench, "-iq", "postgres"], check=True, capture_output=True)
     postgres.execute("DELETE FROM pgbench_accounts WHERE aid > 5000")
-    blocks = parse_blocks(read_page("docs/guides/databases.md"))
+    blocks = parse_blocks(read_page("docs/guides/databases.md") + read_page("docs/guides/cdc.md"))
     (properties,) = [block.text for block in blocks if block.language == "properties"]
     toml = next(block.text for block in blocks if block.language == "toml" and "bootstrap_servers" in block.text)
     connector = dict(line.split("=", 1) for line in properties.splitlines()) | postgres.connector_settings
+    del connector["table.include.list"]
     # As by default, a TRUNCATE is not sent.
     connector["skipped.operations"] = "t"
 

@@ -46,8 +46,8 @@ ROUTER = {
 
 
 def read_guide(language):
-    blocks = parse_blocks(read_page("docs/guides/replicate-postgresql.md"))
-    return [block.text for block in blocks if block.language == language]
+    blocks = parse_blocks(read_page("docs/guides/cdc.md"))
+    return [block.text for block in blocks if block.language == language and not block.mark]
 
 
 def generate_workload(rng, transactions, *, labels=False):
