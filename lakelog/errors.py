@@ -39,41 +39,59 @@ OUTCOME_UNKNOWN = "OUTCOME_UNKNOWN"
 TABLE_LOCKED = "TABLE_LOCKED"
 # Name of the `InvalidRequest` raised when the catalog forbids a statement.
 CATALOG_RESTRICTED = "CATALOG_RESTRICTED"
-# The sentence between a message's problem and its fix, such as "Nothing was written."
+# The most common effect of an error.
+NOTHING_WRITTEN = "Nothing was written."
+# The effect in a message that was given as one text. It separates the problem from the fix.
 EFFECT = re.compile(r"\s(Nothing was [a-z]+\.)(?:\s|$)")
 
 
 class LakelogError(Exception):
-    """Base class with ``name``, ``exit_code`` (for the CLI and the jobs), ``retryable`` and ``details``."""
+    """Base class with ``name``, ``exit_code`` (for the CLI and the jobs), ``retryable`` and ``details``.
+
+    The message consists of the `problem`, the `effect` and the `fix`, in this order.
+    """
 
     name = "LAKELOG_ERROR"
     exit_code = 1
     retryable = False
 
-    def __init__(self, message: str, *, name: str | None = None, **details: Any) -> None:
-        super().__init__(message)
+    def __init__(
+        self, message: str, *, name: str | None = None, effect: str = "", fix: str = "", **details: Any
+    ) -> None:
+        super().__init__(join_sentences(message, effect, fix))
         if name is not None:
             self.name = name
         self.details: Mapping[str, Any] = details
+        self._effect = effect
+        self._fix = fix
 
     @property
     def problem(self) -> str:
-        """What is wrong: the message up to its effect, or all of it if it states none."""
+        """What is wrong: the message up to its effect or fix, or all of it if it states neither."""
         return self._split_message()[0]
 
     @property
     def effect(self) -> str:
-        """The sentence that says that nothing was written, or an empty string."""
+        """The sentence that says what was written, usually nothing, or an empty string."""
         return self._split_message()[1]
 
     @property
     def fix(self) -> str:
-        """What the message advises after the effect, or an empty string."""
+        """What the message advises, or an empty string."""
         return self._split_message()[2]
 
     def _split_message(self) -> list[str]:
-        parts = EFFECT.split(str(self), maxsplit=1)
-        return parts if len(parts) > 1 else [str(self), "", ""]
+        """Split the message where the given effect and fix begin, or else at `EFFECT`.
+
+        The parts are taken from the message, so that they include what `extend_message` has added.
+        """
+        message = str(self)
+        ending = join_sentences(self._effect, self._fix)
+        if ending and ending in message:
+            problem, _, added = message.rpartition(ending)
+            return [problem.rstrip(), self._effect, (self._fix + added).strip()]
+        parts = EFFECT.split(message, maxsplit=1)
+        return parts if len(parts) > 1 else [message, "", ""]
 
     def to_dict(self) -> dict[str, Any]:
         """Return the error as ``--json`` and the jobs print it."""
@@ -81,13 +99,15 @@ class LakelogError(Exception):
 
 
 def edit_message(error: LakelogError, edit: Callable[[str], str]) -> None:
-    """Change an error's message in place, so that it keeps its class, details and traceback."""
+    """Replace text in an error's message and its parts, so that it keeps its class, details and traceback."""
     error.args = (edit(str(error)),)
+    error._effect = error._effect and edit(error._effect)
+    error._fix = error._fix and edit(error._fix)
 
 
 def extend_message(error: LakelogError, *, before: str = "", after: str = "") -> None:
     """Put what a caller knows, such as the work already done, before or after an error's message."""
-    edit_message(error, lambda message: join_sentences(before, message, after))
+    error.args = (join_sentences(before, str(error), after),)
 
 
 def join_sentences(*sentences: str) -> str:
@@ -233,7 +253,7 @@ class Damaged(LakelogError):
 def build_needs_spark_error(operation: str, root: str) -> NotReady:
     """Build the error for an operation that needs Spark, called on a `Lake` without a session."""
     return NotReady(
-        f"{operation} needs Spark, and this Lake was opened without a session."
-        f" Use Lake(local_session(), {root!r}), or pass your cluster's session.",
+        f"{operation} needs Spark, and this Lake was opened without a session.",
+        fix=f"Use Lake(local_session(), {root!r}), or pass your cluster's session.",
         name="NEEDS_SPARK",
     )

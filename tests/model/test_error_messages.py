@@ -1,8 +1,10 @@
 """The parts of an error's message, and additions to it."""
 
+import pickle
+
 import pytest
 
-from lakelog.errors import InvalidRequest, NotFound, extend_message
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, NotFound, Refused, edit_message, extend_message
 
 
 @pytest.mark.parametrize(
@@ -30,3 +32,24 @@ def test_extended_error_keeps_its_name_and_details():
         "retry": False,
         "files": ["a"],
     }
+
+
+@pytest.mark.parametrize("effect", ["", "The first file was appended."])
+@pytest.mark.parametrize("fix", ["", "Add one."])
+def test_message_is_joined_from_its_parts(effect, fix):
+    error = Refused("No key.", effect=effect, fix=fix, expected=1)
+
+    for each in (error, pickle.loads(pickle.dumps(error))):
+        assert (each.problem, each.effect, each.fix) == ("No key.", effect, fix)
+        assert str(each).split() == f"No key. {effect} {fix}".split()
+        assert each.details == {"expected": 1, "actual": None}
+
+
+def test_parts_follow_changes_to_the_message():
+    error = InvalidRequest("TOPIC has no key.", effect=NOTHING_WRITTEN, fix="Alter TOPIC.")
+
+    extend_message(error, before="Line 3:", after="Then retry.")
+    edit_message(error, lambda message: message.replace("TOPIC", "orders"))
+
+    assert str(error) == "Line 3: orders has no key. Nothing was written. Alter orders. Then retry."
+    assert (error.problem, error.fix) == ("Line 3: orders has no key.", "Alter orders. Then retry.")
