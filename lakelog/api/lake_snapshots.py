@@ -13,9 +13,10 @@ from lakelog.api.topic import Topic
 from lakelog.errors import Damaged, InvalidRequest, NotFound, Refused
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.progress import read_progress
+from lakelog.model.durations import parse_duration_ms
 from lakelog.model.point_in_time import EXAMPLE_TIMESTAMP, At, is_snapshot_reference, parse_version_or_time
 from lakelog.model.results import Restored, Snapshot
-from lakelog.model.snapshot_id import Keep, check_name, parse_duration_ms
+from lakelog.model.snapshot_id import Keep, check_name
 from lakelog.snapshots import plan, time_travel
 
 LOGGER = logging.getLogger("lakelog")

@@ -53,6 +53,7 @@ from lakelog.model.arguments import require_partition, validate_int, validate_sh
 from lakelog.model.config import TopicConfig
 from lakelog.model.conversions import to_pandas, to_polars
 from lakelog.model.display import render_html_table
+from lakelog.model.durations import parse_duration_ms
 from lakelog.model.loads import Load, Reverted
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import TableRef
@@ -90,7 +91,7 @@ from lakelog.model.results import (
     Verified,
     WhatIf,
 )
-from lakelog.model.snapshot_id import Keep, check_name, parse_duration_ms
+from lakelog.model.snapshot_id import Keep, check_name
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import pages
 from lakelog.quality.requeue import Correction

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime
-import re
 from dataclasses import dataclass
 
 from lakelog.errors import InvalidRequest
+from lakelog.model.durations import FOREVER, parse_duration_ms
 from lakelog.model.results import DONE, Result, Run
 from lakelog.model.text import choose_hint
 
-INTERVAL = re.compile(r"\s*(\d{1,6}(?:\.\d+)?)\s*(s|seconds?|min|minutes?|h|hours?)\s*", re.IGNORECASE)
-UNIT_MS = {"s": 1000, "m": 60_000, "h": 3_600_000}
 # The counts that a cycle's line shows, and the steps that it names if they did something.
 SHOWN_COUNTS = ("appended", "quarantined", "merged", "published")
 SHOWN_STEPS = {"snapshot": "snapshot taken", "clean": "cleaned", "check": "audited", "maintain": "maintained"}
@@ -21,17 +20,16 @@ def parse_interval_ms(every: object) -> int:
     """Convert an interval such as ``10 seconds``, ``10s`` or a timedelta to milliseconds.
 
     Raises:
-        InvalidRequest: It has no unit, or is not above zero.
+        InvalidRequest: It has no unit, is not above zero, or is ``forever``.
     """
     interval_ms = 0
-    if isinstance(every, datetime.timedelta):
-        interval_ms = every // datetime.timedelta(milliseconds=1)
-    elif isinstance(every, str) and (match := INTERVAL.fullmatch(every)):
-        interval_ms = round(float(match[1]) * UNIT_MS[match[2][0].lower()])
-    if interval_ms <= 0:
+    if isinstance(every, str | datetime.timedelta):
+        with contextlib.suppress(InvalidRequest):
+            interval_ms = parse_duration_ms(every) or 0
+    if not 0 < interval_ms < FOREVER:
         raise InvalidRequest(
-            f"{choose_hint('every=', '--every ')}{every!r}: write a number of seconds, minutes or hours above zero,"
-            " such as '10 seconds'."
+            f"{choose_hint('every=', '--every ')}{every!r}: write a number of seconds, minutes, hours or days above"
+            " zero, such as '10 seconds'."
         )
     return interval_ms
 

@@ -23,7 +23,8 @@ from lakelog.job.settings import Settings
 from lakelog.job.source_options import select_sources
 from lakelog.job.workload import is_little_work
 from lakelog.model.arguments import is_int
-from lakelog.model.snapshot_id import check_name, parse_duration_ms
+from lakelog.model.durations import parse_duration_ms
+from lakelog.model.snapshot_id import check_name
 from lakelog.model.text import choose_hint
 from lakelog.sources.protocol import Source
 from lakelog.storage.log_store import LOCAL_LOG_STORE

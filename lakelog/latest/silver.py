@@ -12,7 +12,6 @@ NOT tombstone`` selects the live rows in any engine.
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
@@ -22,6 +21,7 @@ from lakelog.metadata.control_rows import CONTROL_BUCKET, has_control_columns
 from lakelog.metadata.progress import Progress, build_invalid_progress_error
 from lakelog.model.config import TopicConfig
 from lakelog.model.derived import REMEMBERED_HEADERS
+from lakelog.model.durations import parse_delta_interval_ms
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.records import HEADERS, build_lookup, build_schema, build_timestamp
 from lakelog.model.spark_functions import F
@@ -118,17 +118,22 @@ def sync_properties(
         table: The latest table.
         settings: The topic settings.
         kept_ms: How long snapshots need removed files to be retained.
-        raising: Update only if the current retention is too short.
+        raising: Update only if a retention is too short, and shorten none.
 
     Returns:
         Whether the properties were changed.
     """
     stored = table_properties.read(spark, table) or {}
     wanted = keep_required(stored, build_delta_properties(settings, kept_ms))
-    if raising and all(
-        _parse_seconds(stored.get(name)) >= _parse_seconds(wanted[name]) for name in RETENTION_PROPERTIES
-    ):
-        return False
+    if raising:
+        sufficient = {
+            name: stored[name]
+            for name in RETENTION_PROPERTIES
+            if _get_retention_ms(stored, name) >= _get_retention_ms(wanted, name)
+        }
+        if len(sufficient) == len(RETENTION_PROPERTIES):
+            return False
+        wanted = {**wanted, **sufficient}
     if any(stored.get(name) != text for name, text in wanted.items()):
         # Set all of them, because Delta requires both retentions together.
         table_properties.change(spark, table, wanted)
@@ -155,7 +160,7 @@ def find_retention_at(commits: Sequence[Row], version: int, stored: Mapping[str,
         return 0 if target is None or target >= last["version"] else find_retention_at(commits, target, stored)
     else:
         properties = _parse_set_properties(last)
-    return 1000 * min(_parse_seconds(properties.get(name)) for name in RETENTION_PROPERTIES)
+    return min(_get_retention_ms(properties, name) for name in RETENTION_PROPERTIES)
 
 
 def _may_change_retention(commit: Row) -> bool:
@@ -175,10 +180,9 @@ def _parse_set_properties(commit: Row) -> dict[str, str]:
     return properties if isinstance(properties, dict) else {}
 
 
-def _parse_seconds(interval: str | None) -> int:
-    """Parse an interval written by `build_delta_properties` into seconds. Return 0 for any other format."""
-    match = re.fullmatch(r"interval (\d+) seconds", interval or "")
-    return int(match[1]) if match else 0
+def _get_retention_ms(properties: Mapping[str, str], name: str) -> int:
+    """Return one of the `RETENTION_PROPERTIES` in milliseconds, or 0 if it is not set."""
+    return parse_delta_interval_ms(properties.get(name)) or 0
 
 
 def build_table_properties(log: TopicLog) -> dict[str, str]:

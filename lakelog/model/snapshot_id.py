@@ -8,14 +8,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from lakelog.errors import InvalidRequest
+from lakelog.model.durations import FOREVER
 
-# The expiry time of a snapshot that is kept forever: 9999-12-31T00:00:00Z.
-FOREVER = 253402214400000
 NAME = re.compile(r"[A-Za-z][A-Za-z0-9._-]{0,199}")
 ID = re.compile(r"(\d+)@(\d+(?:,\d+)*)")
 # Keywords that cannot be used as snapshot names.
 RESERVED_NAMES = ("latest", "earliest", "now")
-UNITS = {"minute": 60_000, "hour": 3_600_000, "day": 86_400_000, "week": 604_800_000}
 Keep = str | int | datetime.timedelta | None
 
 
@@ -55,28 +53,6 @@ def check_name(name: str) -> str:
             name="INVALID_SNAPSHOT_NAME",
         )
     return name
-
-
-def parse_duration_ms(keep: Keep, *, what: str = "keep") -> int | None:
-    """Convert a duration to milliseconds: ``90 days``, ``12 hours``, ``forever``, a timedelta or milliseconds.
-
-    Raises:
-        InvalidRequest: The duration is invalid. Months are not accepted, because their length varies.
-    """
-    if isinstance(keep, datetime.timedelta):
-        keep = keep // datetime.timedelta(milliseconds=1)
-    if isinstance(keep, str):
-        if keep.strip().lower() == "forever":
-            return FOREVER
-        match = re.fullmatch(r"\s*(\d+)\s*(minute|hour|day|week)s?\s*", keep.lower())
-        if not match:
-            raise InvalidRequest(
-                f"{what}={keep!r}: write a number of minutes, hours, days or weeks, such as '90 days', or 'forever'."
-            )
-        keep = int(match[1]) * UNITS[match[2]]
-    if keep is not None and keep < 0:
-        raise InvalidRequest(f"{what}={keep}: the duration must not be negative.")
-    return keep
 
 
 def compute_expiry(now: int, keep: int) -> int:

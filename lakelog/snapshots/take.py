@@ -13,10 +13,11 @@ from lakelog.metadata.control_rows import read_last_merge_time
 from lakelog.metadata.progress import Progress, read_progress, read_stored_progress
 from lakelog.metadata.snapshot_registry import SnapshotEntry
 from lakelog.metadata.tail import LogEnd, read_log_end
+from lakelog.model.durations import FOREVER
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Merged, Snapshot
 from lakelog.model.retry import Attempts
-from lakelog.model.snapshot_id import FOREVER, SnapshotId, check_name, compute_expiry, is_due, is_on_epoch_history
+from lakelog.model.snapshot_id import SnapshotId, check_name, compute_expiry, is_due, is_on_epoch_history
 from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import retention, time_travel
 from lakelog.storage import tables

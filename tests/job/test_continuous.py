@@ -71,7 +71,14 @@ def read_prices(folder):
 
 @pytest.mark.parametrize(
     ("text", "ms"),
-    [("10 seconds", 10_000), ("10s", 10_000), ("0.5 s", 500), ("1 Minute", 60_000), ("2h", 7_200_000)],
+    [
+        ("10 seconds", 10_000),
+        ("10s", 10_000),
+        ("0.5 s", 500),
+        ("1 Minute", 60_000),
+        ("2h", 7_200_000),
+        ("1 day", 86_400_000),
+    ],
 )
 def test_intervals(text, ms):
     assert parse_interval_ms(text) == ms

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import datetime
-
 import pytest
 
-from lakelog.errors import InvalidRequest
+from lakelog.model.durations import FOREVER
 from lakelog.model.snapshot_id import (
-    FOREVER,
     RetainedSnapshot,
     SnapshotId,
     compute_expiry,
@@ -16,7 +13,6 @@ from lakelog.model.snapshot_id import (
     find_expired,
     is_due,
     is_on_epoch_history,
-    parse_duration_ms,
 )
 
 
@@ -75,15 +71,8 @@ def test_ids_are_ordered_epoch_first() -> None:
     assert [SnapshotId.parse(text) for text in ("3", "0@", "a@1", "0@1,", "2026-05-06")] == [None] * 5
 
 
-def test_parse_keep_duration() -> None:
-    assert [
-        parse_duration_ms(keep)
-        for keep in (None, 5, "90 days", " 1 Week", "12 hours", "3 minutes", datetime.timedelta(days=2))
-    ] == [None, 5, 7_776_000_000, 604_800_000, 43_200_000, 180_000, 172_800_000]
+def test_expiry_is_at_most_forever() -> None:
     assert compute_expiry(1000, FOREVER) == FOREVER == compute_expiry(FOREVER, 5)
-    for wrong in ("1 month", "90", "days", -1, datetime.timedelta(days=-1)):
-        with pytest.raises(InvalidRequest):
-            parse_duration_ms(wrong)
 
 
 def test_automatic_snapshot_triggers() -> None:

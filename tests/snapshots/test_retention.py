@@ -9,6 +9,7 @@ import json
 import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from unittest.mock import Mock
 
 import pytest
 from deltalake import DeltaTable
@@ -18,6 +19,8 @@ from lakelog import Lake
 from lakelog.errors import NotFound
 from lakelog.latest import silver
 from lakelog.metadata.snapshot_registry import SnapshotEntry
+from lakelog.model.config import TopicConfig
+from lakelog.model.durations import parse_delta_interval_ms
 from lakelog.model.snapshot_id import SnapshotId
 from lakelog.snapshots import restore
 from lakelog.snapshots.retention import SLACK_MS, compute_retention_ms
@@ -302,3 +305,17 @@ def test_past_retention_is_derived_from_history() -> None:
         )
         == 0
     )
+
+
+@pytest.mark.parametrize("other", ["interval 90 days", "interval 1 hour"])
+def test_extending_the_retention_never_shortens_one_that_was_set_by_hand(monkeypatch, other: str) -> None:
+    first, second = silver.RETENTION_PROPERTIES
+    stored = {first: "interval 90 days", second: other}
+    monkeypatch.setattr(table_properties, "read", lambda *_: stored)
+    monkeypatch.setattr(table_properties, "change", lambda _spark, _table, wanted: stored.update(wanted))
+
+    changed = silver.sync_properties(Mock(), Mock(), TopicConfig({}), 30 * DAY, raising=True)
+
+    assert changed == (other == "interval 1 hour")
+    assert stored[first] == "interval 90 days"
+    assert parse_delta_interval_ms(stored[second]) >= 30 * DAY

@@ -15,10 +15,10 @@ from lakelog.cli.html import activity, growth
 from lakelog.cli.html.growth import Series
 from lakelog.errors import LakelogError, NotFound
 from lakelog.job.freshness import Freshness
+from lakelog.model.durations import FOREVER
 from lakelog.model.loads import Load
 from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.results import TopicStatus
-from lakelog.model.snapshot_id import FOREVER
 from lakelog.storage.reader import open_table, select_if_exists
 
 # The maximum number of runs, commits, verdicts and loads read per topic.

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import datetime
-import math
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from lakelog.model.durations import parse_delta_interval_ms
 from lakelog.model.names import TableRef, quote_schema
 from lakelog.storage import table_properties
 from lakelog.storage.errors import get_condition, is_unsupported, translate_errors
@@ -16,16 +16,6 @@ from lakelog.storage.errors import get_condition, is_unsupported, translate_erro
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-# The units that Delta accepts in a retention.
-UNIT_MS = {
-    "week": 604_800_000,
-    "day": 86_400_000,
-    "hour": 3_600_000,
-    "minute": 60_000,
-    "second": 1000,
-    "millisecond": 1,
-    "microsecond": 0.001,
-}
 IN_CATALOG, COLUMN_MAPPING = "which a catalog manages", "which uses column mapping"
 HAS_FEED = "which has a change data feed"
 
@@ -38,12 +28,6 @@ class OldFiles:
     obstacle: str
 
 
-def parse_interval_ms(text: str) -> int:
-    """Parse a retention that Delta has accepted, such as ``interval 1 week 2 days``."""
-    parts = re.findall(rf"(-?[\d.]+)\s*({'|'.join(UNIT_MS)})", text.lower())
-    return math.ceil(sum(float(number) * UNIT_MS[unit] for number, unit in parts))
-
-
 def describe_old_files(spark: SparkSession, table: TableRef) -> tuple[OldFiles, OldFiles]:
     """Describe a table's removed data files and its commit files."""
     stored = table_properties.read(spark, table) or {}
@@ -52,11 +36,11 @@ def describe_old_files(spark: SparkSession, table: TableRef) -> tuple[OldFiles, 
     has_sidecars = stored.get("delta.checkpointPolicy", "").lower() == "v2"
     return (
         OldFiles(
-            parse_interval_ms(stored.get("delta.deletedFileRetentionDuration", "1 week")),
+            parse_delta_interval_ms(stored.get("delta.deletedFileRetentionDuration", "1 week")) or 0,
             obstacle or (HAS_FEED if has_feed else ""),
         ),
         OldFiles(
-            parse_interval_ms(stored.get("delta.logRetentionDuration", "30 days")),
+            parse_delta_interval_ms(stored.get("delta.logRetentionDuration", "30 days")) or 0,
             obstacle or ("which has V2 checkpoints" if has_sidecars else ""),
         ),
     )

@@ -17,13 +17,13 @@ from lakelog.ingest.inputs.tabular import CORRUPT, flatten_type, flatten_types
 from lakelog.ingest.staging.hazards import apply_policy
 from lakelog.latest.sync import Difference
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.durations import parse_duration_ms
 from lakelog.model.hints import compare_hint, configure_hint, copy_hint
 from lakelog.model.limits import BROADCAST_MAX_KEYS
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import UNUSED_FIELD, build_size_sql, format_ddl
 from lakelog.model.results import Appended, Taken
 from lakelog.model.retry import MAX_ATTEMPTS, Attempts
-from lakelog.model.snapshot_id import parse_duration_ms
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.sources.jdbc import following

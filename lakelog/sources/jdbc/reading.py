@@ -14,9 +14,9 @@ from lakelog.ingest.columns import clean_name, fold_name
 from lakelog.ingest.inputs.tabular import CORRUPT, INTERNAL
 from lakelog.ingest.values.texts import is_number
 from lakelog.model.config import did_you_mean
+from lakelog.model.durations import parse_duration_ms
 from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.records import FLAT_FIELDS, LTZ, ROW_FIELDS, format_ddl
-from lakelog.model.snapshot_id import parse_duration_ms
 from lakelog.model.text import format_count
 from lakelog.sources.jdbc import catalog
 from lakelog.sources.jdbc.access import require_access

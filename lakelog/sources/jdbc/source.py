@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest
+from lakelog.model.durations import parse_duration_ms
 from lakelog.model.results import Taken
-from lakelog.model.snapshot_id import parse_duration_ms
 from lakelog.sources.jdbc.connection import JdbcConnection
 from lakelog.sources.jdbc.settings import READ_SETTINGS, JdbcSettings
 from lakelog.sources.protocol import ProgressCallback, ignore_progress

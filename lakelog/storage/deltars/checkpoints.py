@@ -8,10 +8,11 @@ import time
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
+from lakelog.model.durations import parse_delta_interval_ms
 from lakelog.model.names import TableRef
 from lakelog.storage.deltars import mirror
 from lakelog.storage.deltars.opening import open_mirror, open_table
-from lakelog.storage.deltars.time_travel import DEFAULT_RETENTION, RETENTION, parse_interval
+from lakelog.storage.deltars.time_travel import DEFAULT_RETENTION, RETENTION
 
 LOG_RETENTION, DEFAULT_LOG_RETENTION = "delta.logRetentionDuration", "interval 30 days"
 # The only form of an interval that delta-rs understands. It silently uses its default for others, such as "30 days".
@@ -82,11 +83,12 @@ def _is_retention_portable(ref: TableRef, properties: Mapping[str, str]) -> bool
 
 def _list_expired(names: Collection[str], get_time: Callable[[str], float], properties: Mapping[str, str]) -> list[str]:
     """List what precedes the newest expired checkpoint. Every version within the retention stays readable."""
-    seconds = parse_interval(properties.get(LOG_RETENTION, DEFAULT_LOG_RETENTION))
-    if seconds is None or properties.get("delta.enableExpiredLogCleanup", "true").lower() != "true":
+    retention_ms = parse_delta_interval_ms(properties.get(LOG_RETENTION, DEFAULT_LOG_RETENTION))
+    if retention_ms is None or properties.get("delta.enableExpiredLogCleanup", "true").lower() != "true":
         return []
     files = sorted((int(match[1]), name) for name in names if (match := LOG_FILE.fullmatch(name)))
-    cutoff, keep_from = time.time() - seconds, 0
+    cutoff = time.time() - retention_ms / 1000
+    keep_from = 0
     for version, name in files:
         if name.endswith(".json"):
             if get_time(name) >= cutoff:

@@ -3,24 +3,14 @@
 from __future__ import annotations
 
 import datetime
-import re
 
 from lakelog.errors import Damaged, NotFound
+from lakelog.model.durations import parse_delta_interval_ms
 from lakelog.model.names import TableRef
 from lakelog.storage.deltars.table import Table
 
 # The table property for the retention of removed files, and Delta's default.
 RETENTION, DEFAULT_RETENTION = "delta.deletedFileRetentionDuration", "interval 1 week"
-UNIT_SECONDS = {
-    "week": 604_800.0,
-    "day": 86_400.0,
-    "hour": 3600.0,
-    "minute": 60.0,
-    "second": 1.0,
-    "millisecond": 1e-3,
-    "microsecond": 1e-6,
-}
-INTERVAL_PART = re.compile(rf"(\d+)\s+({'|'.join(UNIT_SECONDS)})s?\s*")
 
 
 def open_table_at(ref: TableRef, point: int | datetime.datetime, *, now: int) -> Table:
@@ -42,12 +32,13 @@ def open_table_at(ref: TableRef, point: int | datetime.datetime, *, now: int) ->
     except Damaged:
         return table
     retention = current.properties.get(RETENTION, DEFAULT_RETENTION)
-    retention_seconds, committed = parse_interval(retention), table.read_commit_time()
+    retention_ms = parse_delta_interval_ms(retention)
+    committed = table.read_commit_time()
     if (
         table.version >= current.version
-        or retention_seconds is None
+        or retention_ms is None
         or committed is None
-        or committed >= now / 1000 - retention_seconds
+        or committed >= (now - retention_ms) / 1000
     ):
         return table
     raise NotFound(
@@ -55,11 +46,3 @@ def open_table_at(ref: TableRef, point: int | datetime.datetime, *, now: int) ->
         f" {RETENTION} ({retention}). Use a snapshot, or a later version or timestamp.",
         name="SNAPSHOT_NOT_FOUND",
     )
-
-
-def parse_interval(interval: str) -> float | None:
-    """Convert a Delta interval such as ``interval 1 week`` to seconds. Return None if it cannot be parsed."""
-    text = re.sub(r"^\s*interval\s+", "", interval.lower())
-    if not re.fullmatch(rf"(?:{INTERVAL_PART.pattern})+", text):
-        return None
-    return sum(int(number) * UNIT_SECONDS[unit] for number, unit in INTERVAL_PART.findall(text))

@@ -36,22 +36,6 @@ def now() -> int:
     return round(1000 * time.time())
 
 
-@pytest.mark.parametrize(
-    ("text", "expected"),
-    [
-        ("interval 86400 seconds", 86_400),
-        ("interval 1 week", 604_800),
-        ("INTERVAL 2 Days 1 hour", 176_400),
-        ("3 minutes", 180),
-        ("interval 1 month", None),
-        ("", None),
-        ("interval", None),
-    ],
-)
-def test_parse_interval(text: str, expected: int | None) -> None:
-    assert time_travel.parse_interval(text) == expected
-
-
 def test_past_version_beyond_retention_is_rejected(table: TableRef) -> None:
     day_and_more = datetime.datetime.now(datetime.timezone.utc) - datetime.timedelta(hours=30)
     for point in (0, 1, day_and_more):
