@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import Conflict, InvalidRequest, NotFound, build_needs_spark_error
 from lakelog.model.config import SETTINGS
-from lakelog.model.names import TableRef, quote_identifier
+from lakelog.model.names import TableRef
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.text import choose_hint
 from lakelog.storage import frames, table_properties, tables
 from lakelog.storage.filesystem import list_directory
+from lakelog.storage.schemas import create_schema
 from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, PREFIX
 
 if TYPE_CHECKING:
@@ -112,24 +113,17 @@ class LakeTable:
         return table_properties.poll_for_property(self.spark, self.table, TOPIC_PROPERTY_PREFIX + name, identity)
 
     def create(self) -> None:
-        """Initialize the root as a lake. Safe to call from several processes at once.
+        """Initialize the root as a lake, creating its directory or schema. Safe to call from several processes at once.
 
         Raises:
             InvalidRequest: The directory contains unrelated files.
-            NotFound: The catalog schema does not exist.
+            NotFound: The schema does not exist, and the catalog is in memory.
             Conflict: Timed out waiting for another process to initialize the lake.
         """
         if "/" in self.root:
             self._require_empty_root()
         else:
-            with tables.translate_errors(self.root):
-                schemas = self.spark.sql(
-                    "SHOW SCHEMAS" + (f" IN {quote_identifier(self.root.split('.')[0])}" if "." in self.root else "")
-                ).collect()
-            if self.root.split(".")[-1] not in {row[0] for row in schemas}:
-                raise NotFound(
-                    f"There is no schema {self.root}. Create it first: CREATE SCHEMA {self.root}", name="NOT_A_LAKE"
-                )
+            create_schema(self.spark, self.root, error_name="NOT_A_LAKE")
         try:
             tables.create(
                 frames.create_local_frame(self.spark, RUNS_SCHEMA, []),

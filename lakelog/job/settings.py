@@ -56,6 +56,7 @@ from lakelog.model.toml_tables import SettingType, flatten_table, validate_table
 from lakelog.sources.configured import Lookup, Source, parse_source, parse_sources
 from lakelog.sources.databases.config import Database, parse_database
 from lakelog.sources.jdbc.source import JdbcSource
+from lakelog.storage.metastore import place_metastore
 from lakelog.storage.prerequisites import FETCHED_SCHEMES
 from lakelog.storage.session import build_s3_defaults, get_launcher_session, local_session
 
@@ -217,7 +218,7 @@ class Settings:
         return get_launcher_session() or local_session(
             master=self.master,
             memory=self.memory,
-            config=self.spark,
+            config=place_metastore(self.spark, self.file.absolute().parent) if self.file else self.spark,
             kafka=self.kafka,
             s3=self.with_locations([self.root or "", *published]).s3,
             brief=self.brief,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidConfig, NotFound, Refused
+from lakelog.errors import InvalidConfig, Refused
 from lakelog.latest import views
 from lakelog.model.names import TableRef, quote_identifier, quote_literal
 from lakelog.model.records import UNUSED_FIELD, Types, format_ddl, list_flat_columns
@@ -15,8 +15,8 @@ from lakelog.publishing.target import SETTING, TIME_SETTING
 from lakelog.storage import tables
 from lakelog.storage.catalog import DELETION_VECTORS, requires_deletion_vectors
 from lakelog.storage.change_feed import FEED_COLUMNS
-from lakelog.storage.errors import get_condition
 from lakelog.storage.filesystem import list_directory
+from lakelog.storage.schemas import create_schema
 from lakelog.storage.statement import lock_for_commit
 
 if TYPE_CHECKING:
@@ -80,7 +80,7 @@ def create(log: TopicLog, table: TableRef) -> None:
 
     Raises:
         InvalidConfig: The change data feed needs the name of a column.
-        NotFound: The catalog schema does not exist.
+        NotFound: The schema does not exist, and the catalog is in memory.
         Refused: The directory has other files, which a VACUUM of the table would delete.
     """
     schema = build_table_schema(log)
@@ -97,6 +97,8 @@ def create(log: TopicLog, table: TableRef) -> None:
             " an empty directory.",
             name="TABLE_NOT_MANAGED",
         )
+    if len(table.name) > 1:
+        create_schema(log.spark, ".".join(table.name[:-1]))
     if target.is_live_view(log.spark, log.root, log.name, table):
         views.drop_view(log.spark, log.root, log.name)
     comments = {name: f" COMMENT {quote_literal(comment)}" for name, comment in log.comments.items()}
@@ -112,11 +114,6 @@ def create(log: TopicLog, table: TableRef) -> None:
         try:
             run(NEW_TABLE_PROPERTIES)
         except Exception as error:
-            if get_condition(error).startswith("SCHEMA_NOT_FOUND"):
-                raise NotFound(
-                    f"{log.name}: the schema of {table} does not exist. Nothing was published. Create it with CREATE"
-                    f" SCHEMA, or change {SETTING}."
-                ) from error
             if not requires_deletion_vectors(error):
                 raise
             run({**NEW_TABLE_PROPERTIES, DELETION_VECTORS: "true"})

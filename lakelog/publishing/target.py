@@ -62,9 +62,9 @@ def require_separate(spark: SparkSession, root: str, topic: str, setting: str) -
         inner[1:] != [DEFAULT_NAME] and inner and (inner[0] in ("_lakelog", topic) or _is_topic(spark, root, inner[0]))
     ):
         problem = f"is in the lake's directory {inner[0]}"
-    elif FORMAT in (table_properties.read(spark, table) or {}) or table in [
-        TableRef.of(root, topic, name) for name in ("bronze", "silver", "quarantine")
-    ]:
+    elif FORMAT in (table_properties.read(spark, table) or {}) or any(
+        is_same(table, TableRef.of(root, topic, name)) for name in ("bronze", "silver", "quarantine")
+    ):
         problem = "is one of lakelog's own tables"
     else:
         return

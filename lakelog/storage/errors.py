@@ -11,6 +11,7 @@ from lakelog.errors import Conflict, Damaged, InvalidRequest, LakelogError, NotF
 from lakelog.model.hints import rebuild_hint
 from lakelog.model.names import TableRef, get_scheme, strip_file_scheme
 from lakelog.storage.catalog import is_lost_response, translate_restriction
+from lakelog.storage.metastore import translate_unopened
 from lakelog.storage.prerequisites import describe_missing_connector
 
 NOT_FOUND_CONDITIONS = (
@@ -150,8 +151,8 @@ def summarize_error(error: BaseException) -> str:
 
 def translate_error(error: BaseException, table: object) -> LakelogError | None:
     """Return the lakelog error for a Spark or Delta exception on ``table``, or None if it is not recognized."""
-    if restriction := translate_restriction(error, table):
-        return restriction
+    if catalog_error := translate_restriction(error, table) or translate_unopened(error, table):
+        return catalog_error
     if is_lost_response(error):
         return NotReady(f"{table}: the catalog's response was incomplete or invalid. Try again.")
     condition, summary = get_condition(error), summarize_error(error)

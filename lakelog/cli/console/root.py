@@ -179,10 +179,10 @@ def explain_not_writable(folder: Path) -> str:
 def _check_catalog_persistence(root: str, settings: Settings) -> LakelogError | None:
     """Return an error if the root is in an in-memory catalog, which forgets its tables at exit but leaves the files."""
     catalog = root.split(".")[0] if "." in root else "spark_catalog"
-    if catalog == "spark_catalog":
+    if catalog.lower() == "spark_catalog":
         if settings.spark.get("spark.sql.catalogImplementation") == "hive":
             return None
-        setting = '"spark.sql.catalogImplementation" = "hive" (a Hive metastore, or a local one in ./metastore_db)'
+        setting = '"spark.sql.catalogImplementation" = "hive" (a Hive metastore, or a local one beside that file)'
     else:
         if f"spark.sql.catalog.{catalog}" in settings.spark:
             return None

@@ -1,0 +1,56 @@
+"""Place a local Hive metastore, and explain why a metastore cannot be opened."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+from lakelog.errors import NotReady
+
+DATABASE_DIRECTORY, WAREHOUSE_DIRECTORY = "metastore_db", "spark-warehouse"
+JAVA_OPTIONS = "spark.driver.defaultJavaOptions"
+UNOPENED = re.compile(r"Unable to instantiate [\w.]+MetaStoreClient")
+# Derby's error code for a database that another process has open.
+LOCKED = "XSDB6"
+
+
+def place_metastore(config: Mapping[str, str], folder: Path) -> dict[str, str]:
+    """Extend Spark settings, so that Hive keeps its local files in ``folder`` and not in the working directory.
+
+    A metastore that exists only in the working directory stays in use, because it holds the lake's tables.
+    """
+    is_elsewhere = Path(DATABASE_DIRECTORY).is_dir() and not (folder / DATABASE_DIRECTORY).is_dir()
+    if config.get("spark.sql.catalogImplementation") != "hive" or is_elsewhere:
+        return dict(config)
+    # Unlike a connection URL, Derby's home directory cannot override a metastore that is configured elsewhere.
+    home = json.dumps(f"-Dderby.system.home={folder}", ensure_ascii=False)
+    placed = {**config, JAVA_OPTIONS: f"{home} {config.get(JAVA_OPTIONS, '')}".strip()}
+    if not any(name.endswith(".warehouse.dir") for name in config) and not _has_site_file(config):
+        placed["spark.sql.warehouse.dir"] = str(folder / WAREHOUSE_DIRECTORY)
+    return placed
+
+
+def _has_site_file(config: Mapping[str, str]) -> bool:
+    """Return whether Spark will find a hive-site.xml, whose warehouse a Spark setting would override."""
+    entries = [config.get("spark.driver.extraClassPath", ""), os.environ.get("SPARK_DIST_CLASSPATH", "")]
+    folders = [*os.pathsep.join(entries).split(os.pathsep), os.environ.get("YARN_CONF_DIR", "")]
+    return any(Path(folder, "hive-site.xml").is_file() for folder in folders if folder)
+
+
+def translate_unopened(error: BaseException, table: object) -> NotReady | None:
+    """Return a NOT_READY error with the innermost Java cause if the metastore could not be opened, otherwise None."""
+    if not UNOPENED.search(str(error)):
+        return None
+    # PySpark leaves the Java stack trace out of the message. Its classic and Connect errors spell the name differently.
+    trace = getattr(error, "_stackTrace", None) or getattr(error, "_stacktrace", None) or str(error)
+    causes = re.findall(r"^Caused by: (.+)", trace, re.MULTILINE) or str(error).splitlines()[:1]
+    remedy = (
+        "A local metastore serves one process at a time. Wait for the other one, or keep the metastore in a database"
+        " server."
+        if LOCKED in trace
+        else "Check that it is running, and check its address and credentials in the Spark settings."
+    )
+    return NotReady(f"{table}: the Hive metastore cannot be opened: {causes[-1].strip().rstrip('.')}. {remedy}")

@@ -1,0 +1,41 @@
+"""Create the catalog schema of a lake or a published table."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from lakelog.errors import NotFound
+from lakelog.model.names import quote_schema
+from lakelog.storage.errors import translate_errors
+from lakelog.storage.filesystem import has_in_memory_catalog
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+
+def create_schema(spark: SparkSession, schema: str, *, error_name: str | None = None) -> None:
+    """Create a schema unless it exists. Safe to call from several processes at once.
+
+    Raises:
+        NotFound: The catalog is in memory, so the schema's tables would be lost. The error is called ``error_name``.
+        NotReady: The catalog is unknown, or does not let this user create the schema.
+    """
+    quoted = quote_schema(schema)
+    with translate_errors(schema):
+        # IF NOT EXISTS alone would need the privilege to create schemas even where the schema exists.
+        if spark.catalog.databaseExists(quoted):
+            return
+        catalog = schema.split(".")[0] if "." in schema else spark.catalog.currentCatalog()
+        if catalog.lower() == "spark_catalog" and has_in_memory_catalog(spark):
+            raise NotFound(
+                f"There is no schema {schema}, and Spark's catalog is in memory, so its tables would be lost when the"
+                " session ends. Nothing was written. Use a path that contains a /, or a session with a metastore. For"
+                f" temporary tables, run CREATE SCHEMA {schema} in the session.",
+                name=error_name,
+            )
+        try:
+            spark.sql(f"CREATE SCHEMA IF NOT EXISTS {quoted}")
+        except Exception:
+            # Catalogs check and create in two steps, so the slower of two creators can still fail.
+            if not spark.catalog.databaseExists(quoted):
+                raise

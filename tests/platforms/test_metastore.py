@@ -1,0 +1,111 @@
+"""Start a lake in a Hive metastore, and report one that cannot be opened."""
+
+import json
+import shlex
+import subprocess
+import sys
+from unittest.mock import Mock
+
+import pytest
+
+from lakelog import Lake, NotFound, NotReady
+from lakelog.storage.errors import translate_errors
+from lakelog.storage.metastore import JAVA_OPTIONS, place_metastore
+from lakelog.storage.schemas import create_schema
+from tests.conftest import QUICK_SPARK
+from tests.races.processes import build_environment
+
+HIVE = {"spark.sql.catalogImplementation": "hive"}
+# Runs several commands on one JVM, and then prints the published rows.
+FIRST_COMMANDS = """
+from pyspark.sql import SparkSession
+from lakelog.cli.main import main
+
+assert main(["init", "orders", "../in", "--key-columns", "id"]) == 0
+assert main(["run", "--all"]) == 0
+print(SparkSession.active().table("reports.orders").toJSON().collect()[0])
+"""
+
+
+def write_config(folder, root, config, rest=""):
+    """Write a lakelog.toml for a small, quick Spark."""
+    config = {**config, **QUICK_SPARK, "spark.databricks.delta.snapshotPartitions": "1"}
+    settings = "".join(f"{json.dumps(name)} = {json.dumps(value)}\n" for name, value in config.items())
+    (folder / "lakelog.toml").write_text(f'root = "{root}"\n[session.config]\n{settings}{rest}')
+
+
+def run_python(folder, *arguments):
+    command = [sys.executable, *arguments]
+    return subprocess.run(command, cwd=folder, env=build_environment(), capture_output=True, text=True, check=False)
+
+
+@pytest.mark.java
+def test_first_commands_in_a_local_metastore(tmp_path):
+    project = tmp_path / "our project"
+    for name in ("in", "notes"):
+        (project / name).mkdir(parents=True)
+    (project / "in" / "1.csv").write_text("id,status\n1,new\n")
+    write_config(project, "Sales", HIVE, '[defaults.settings]\n"publish.table" = "Reports.{topic}"\n')
+
+    result = run_python(project / "notes", "-c", FIRST_COMMANDS)
+
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert json.loads(result.stdout.splitlines()[-1]) == {"id": 1, "status": "new"}
+    assert (project / "metastore_db").is_dir()
+    assert sorted(path.name for path in (project / "spark-warehouse").iterdir()) == ["reports.db", "sales.db"]
+    assert list((project / "notes").iterdir()) == []
+
+
+@pytest.mark.long
+def test_missing_metastore_is_not_ready(tmp_path):
+    write_config(tmp_path, "sales", {**HIVE, "spark.hadoop.javax.jdo.option.ConnectionURL": "jdbc:derby:absent"})
+
+    result = run_python(tmp_path, "-m", "lakelog.cli.main", "topic", "list")
+
+    assert result.returncode == NotReady.exit_code
+    assert "(NOT_READY)" in result.stderr and "Database 'absent' not found" in result.stderr
+
+
+def test_innermost_cause_is_reported():
+    error = RuntimeError("Unable to instantiate org.apache.hadoop.hive.ql.metadata.SessionHiveMetaStoreClient")
+    error._stackTrace = "outer\n\tat a.b\nCaused by: middle\nCaused by: ERROR XSDB6: Already booted.\n\tat c.d"
+    expected = "sales: the Hive metastore cannot be opened: ERROR XSDB6: Already booted. A local metastore serves one"
+    with pytest.raises(NotReady, match=expected), translate_errors("sales"):
+        raise error
+
+
+def test_own_settings_win(tmp_path):
+    config = {**HIVE, JAVA_OPTIONS: "-Dderby.system.home=/own", "spark.hadoop.hive.metastore.warehouse.dir": "/tables"}
+    placed = place_metastore(config, tmp_path)
+    assert shlex.split(placed[JAVA_OPTIONS]) == [f"-Dderby.system.home={tmp_path}", "-Dderby.system.home=/own"]
+    assert placed.keys() == config.keys()
+    (tmp_path / "hive-site.xml").touch()
+    with_site = {**HIVE, "spark.driver.extraClassPath": str(tmp_path)}
+    assert "spark.sql.warehouse.dir" not in place_metastore(with_site, tmp_path)
+    assert place_metastore({}, tmp_path) == {}
+
+
+def test_metastore_in_the_working_directory_stays_in_use(tmp_path, monkeypatch):
+    (tmp_path / "jobs" / "metastore_db").mkdir(parents=True)
+    monkeypatch.chdir(tmp_path / "jobs")
+    assert place_metastore(HIVE, tmp_path) == HIVE
+    (tmp_path / "metastore_db").mkdir()
+    assert place_metastore(HIVE, tmp_path)["spark.sql.warehouse.dir"] == str(tmp_path / "spark-warehouse")
+
+
+def test_schema_that_another_process_created_is_accepted():
+    spark = Mock(sql=Mock(side_effect=RuntimeError("duplicate key")))
+    spark.catalog.databaseExists.side_effect = [False, True, False, False]
+    create_schema(spark, "main.sales")
+    with pytest.raises(RuntimeError, match="duplicate key"):
+        create_schema(spark, "main.sales")
+
+
+def test_no_schema_is_created_in_memory_or_in_an_unknown_catalog(spark):
+    with pytest.raises(NotFound, match="catalog is in memory") as raised:
+        Lake(spark, "forgotten").create_topic("orders")
+    assert raised.value.name == "NOT_A_LAKE"
+    assert not spark.catalog.databaseExists("forgotten")
+    with pytest.raises(NotReady, match="does not know this catalog"):
+        create_schema(spark, "unknown.sales")
+    create_schema(spark, "DEFAULT")
