@@ -10,15 +10,16 @@ bundle:
 include:
   - resources/*.yml
 
-# Build the wheel from the repository root, and upload nothing else.
+# Build the wheel from the repository root.
 artifacts:
   lakelog:
     type: whl
     path: ..
     build: rm -f dist/lakelog-*.whl && python3 -m pip wheel --quiet --no-deps --wheel-dir dist .
+# The jobs need only the wheel. But a bundle can use the repository root only if it uploads a path from there, and
+# `validate --strict` fails if that path has no files. The example suites are the smallest choice.
 sync:
-  paths: [..]
-  exclude: ["../**"]
+  paths: [../expectations]
 
 variables:
   root:

@@ -1,4 +1,4 @@
-# Compute for the job_cluster target: a cluster with the wheel and the packages of its quality and avro extras.
+# Compute for the job_cluster target: a cluster with the wheel, and the packages for quality suites and Avro.
 targets:
   job_cluster:
     resources:
@@ -20,7 +20,8 @@ targets:
           tasks:
             - task_key: run
               job_cluster_key: lakelog
-              libraries: &libraries
+              # For the jobs that read sources.
+              libraries: &source_libraries
                 - whl: ../../dist/*.whl
                 - pypi:
                     package: great-expectations>=1.24.1,<1.26
@@ -28,26 +29,32 @@ targets:
                     package: pandas>=2.2,<3
                 - pypi:
                     package: fastavro>=1.9,<2
-                - pypi:
-                    package: confluent-kafka[schemaregistry]>=2.16,<3
+                # Add this for a Schema Registry. It replaces packages of the runtime.
+                # - pypi:
+                #     package: confluent-kafka[schemaregistry]>=2.16,<3
         continuous:
           job_clusters: *clusters
           tasks:
             - task_key: run
               job_cluster_key: lakelog
-              libraries: *libraries
+              libraries: *source_libraries
         maintain:
           job_clusters: *clusters
           tasks:
             - task_key: maintain
               job_cluster_key: lakelog
-              libraries: *libraries
+              libraries: &libraries
+                - whl: ../../dist/*.whl
+                - pypi:
+                    package: great-expectations>=1.24.1,<1.26
+                - pypi:
+                    package: pandas>=2.2,<3
         apply:
           job_clusters: *clusters
           tasks:
             - task_key: apply
               job_cluster_key: lakelog
-              libraries: *libraries
+              libraries: *source_libraries
         doctor:
           job_clusters: *clusters
           tasks:

@@ -1,10 +1,11 @@
-# Compute for the dev and serverless targets: the wheel and the packages of its quality and avro extras.
+# Compute for the dev and serverless targets: the wheel, and the packages for quality suites and Avro.
 targets:
   dev:
     resources: &resources
       jobs:
         run:
-          environments: &environments
+          # For the jobs that read sources.
+          environments: &source_environments
             - environment_key: lakelog
               spec:
                 environment_version: ${var.environment_version}
@@ -13,22 +14,30 @@ targets:
                   - great-expectations>=1.24.1,<1.26
                   - pandas>=2.2,<3
                   - fastavro>=1.9,<2
-                  - confluent-kafka[schemaregistry]>=2.16,<3
+                  # Add this for a Schema Registry. It replaces packages of the runtime.
+                  # - confluent-kafka[schemaregistry]>=2.16,<3
           tasks:
             - task_key: run
               environment_key: lakelog
         continuous:
-          environments: *environments
+          environments: *source_environments
           tasks:
             - task_key: run
               environment_key: lakelog
         maintain:
-          environments: *environments
+          environments: &environments
+            - environment_key: lakelog
+              spec:
+                environment_version: ${var.environment_version}
+                dependencies:
+                  - ../../dist/*.whl
+                  - great-expectations>=1.24.1,<1.26
+                  - pandas>=2.2,<3
           tasks:
             - task_key: maintain
               environment_key: lakelog
         apply:
-          environments: *environments
+          environments: *source_environments
           tasks:
             - task_key: apply
               environment_key: lakelog

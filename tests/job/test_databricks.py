@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
+from lakelog import Lake
+from lakelog.job import entry
 from lakelog.job.parameters import parse
 from lakelog.model.names import check_root
 from tests.job.bundles import TARGETS, bundle
+from tests.job.catalogs import create_schema
 from tests.job.recipes import ALERT, DAY, JOBS, PROJECT, QUARTZ, RECIPES, ROOT, documents, takes_all
 
 
@@ -73,8 +78,10 @@ def test_bundle_concurrency_timeouts_and_alerts(target: str) -> None:
 @pytest.mark.parametrize("target", TARGETS)
 def test_bundle_compute_and_libraries(target: str) -> None:
     extras = PROJECT["project"]["optional-dependencies"]
-    wheel, packages = "../../dist/*.whl", [*extras["quality"], *extras["avro"]]
-    for job in bundle(target).values():
+    wheel = "../../dist/*.whl"
+    fastavro, registry_client = extras["avro"]
+    for name, job in bundle(target).items():
+        packages = [*extras["quality"], *([fastavro] if name in ("apply", "run", "continuous") else [])]
         for task in job["tasks"]:
             assert not {"existing_cluster_id", "new_cluster"} & set(task)
             if "condition_task" in task:
@@ -89,14 +96,49 @@ def test_bundle_compute_and_libraries(target: str) -> None:
                 assert task["environment_key"] == environment["environment_key"] and "job_cluster_key" not in task
                 assert environment["spec"] == {"environment_version": "5", "dependencies": [wheel, *packages]}
     assert (JOBS / "resources" / wheel).resolve().parent == ROOT / "dist", "relative to the file that names it"
+    compute = JOBS / "resources" / ("job_cluster.yml" if target == "job_cluster" else "serverless.yml")
+    assert registry_client in compute.read_text(), "as a comment, for those who use a Schema Registry"
 
 
-def test_bundle_deploys_only_the_wheel() -> None:
+def test_bundle_deploys_the_wheel_and_the_example_suites() -> None:
     main = documents(JOBS / "databricks.yml")[0]
     assert set(main["targets"]) == set(TARGETS)
     assert main["targets"]["dev"]["mode"] == "development"
     for target in TARGETS[1:]:
         assert main["targets"][target]["mode"] == "production"
         assert "${bundle.target}" in main["targets"][target]["workspace"]["root_path"]
-    assert (main["sync"], main["artifacts"]["lakelog"]["path"]) == ({"paths": [".."], "exclude": ["../**"]}, "..")
+    assert (main["sync"], main["artifacts"]["lakelog"]["path"]) == ({"paths": ["../expectations"]}, "..")
+    assert list((ROOT / "expectations").glob("*/*.json")), "strict validation fails without a file to upload"
     assert all("description" in variable and "default" in variable for variable in main["variables"].values())
+
+
+@pytest.mark.long
+def test_tasks_run_in_a_catalog(spark, tmp_path, monkeypatch, capsys) -> None:
+    """The targets differ only in their compute. The self-test and continuous runs have tests of their own."""
+    monkeypatch.setenv("DATABRICKS_RUNTIME_VERSION", "18.0")
+    (tmp_path / "in").mkdir()
+    config = tmp_path / "lakelog.toml"
+    config.write_text('[topics.orders]\nkey = "id INT"\nvalue = "status STRING"\nsources = ["./in"]\n')
+
+    def run_job(name: str, **given: str) -> dict[int, str]:
+        job = bundle("serverless")[name]
+        values = {item["name"]: item["default"] for item in job["parameters"]}
+        values |= {"root": root, "config": str(config), **given}
+        for task in job["tasks"]:
+            if "python_wheel_task" in task:
+                entry.main([referred(text, values) for text in task["python_wheel_task"]["parameters"]])
+                assert json.loads(capsys.readouterr().out).get("error") is None
+        return dict(spark.sql(f"SELECT id, status FROM {root}.orders").collect())
+
+    with create_schema(spark) as root:
+        assert run_job("apply") == {}
+        (tmp_path / "in" / "1.csv").write_text("id,status\n1,new\n")
+        assert run_job("run") == {1: "new"}
+        (tmp_path / "in" / "2.csv").write_text("id,status\n1,wrong\n")
+        assert run_job("run") == {1: "wrong"}
+        assert run_job("revert", load="2.csv") == {1: "new"}
+        orders = Lake(spark, root).topic("orders")
+        orders.append([{"id": 2, "status": "new"}])
+        orders.merge()
+        assert run_job("restore", to=f"daily-{DAY}") == {1: "new"}
+        assert run_job("maintain") == {1: "new"}
