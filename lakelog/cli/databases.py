@@ -81,8 +81,9 @@ def replicate(
     draft.write()
     if draft.addition:
         output.print_message(f"Added [databases.{name}] to {draft.file}.")
-    caller = TerminalCaller(call, quiet=False, bars=True, terse=True)
-    result = start_run(lambda: settings, RunOptions(root=lake.root, database=name), caller, lake=lake)
+    caller = TerminalCaller(call, quiet=False)
+    with caller.follow_topics():
+        result = start_run(lambda: settings, RunOptions(root=lake.root, database=name), caller, lake=lake)
     runs = list_runs(result)
     report_run(call, result, runs)
     published = next((run.published["table"] for run in runs if run.published), None)

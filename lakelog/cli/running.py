@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated
 
@@ -72,9 +73,9 @@ def run(
     if all_topics and source:
         raise InvalidRequest("--from requires a TOPIC. With --all, the sources come from lakelog.toml.")
     options = flags.to_options(topic, get_root_override(call.root), source or ())
-    result = start_run(
-        call.settings, options, TerminalCaller(call, quiet=quiet, bars=flags.parallel == 1, terse=all_topics)
-    )
+    caller = TerminalCaller(call, quiet=quiet)
+    with caller.follow_topics() if all_topics and flags.every is None else contextlib.nullcontext():
+        result = start_run(call.settings, options, caller)
     if flags.every is not None:
         # Each cycle has shown its own warnings and errors.
         return report_run(call, result, [])

@@ -21,7 +21,7 @@ from lakelog.job.republish import Republished, find_worst_error, republish
 from lakelog.job.settings import Settings, get_root_override, load
 from lakelog.job.source_options import parse_inputs, select_sources
 from lakelog.model.checks import build_report, list_failed
-from lakelog.storage.activity import print_activity
+from lakelog.storage.activity import print_activity, print_progress
 from lakelog.storage.crashes import translate_crash, translate_crashes
 
 if TYPE_CHECKING:
@@ -87,8 +87,12 @@ def build_failure(error: LakelogError, topic: str | None = None, report: str | N
 def _run(args: Namespace, signals: Signals) -> Outcome:
     """Run every step that is due. A run that cannot start also produces a report."""
     from lakelog.job.preparation import Caller
+    from lakelog.job.progress import RunProgress
     from lakelog.job.run import QUIET, Watcher
     from lakelog.job.start import start_run
+
+    options = RunFlags.of(vars(args)).to_options(args.topic, get_root_override(args.root))
+    progress = RunProgress() if options.topic is None and options.every is None else None
 
     class JobCaller(Caller):
         def convert_error(self, error: BaseException) -> LakelogError:
@@ -99,6 +103,9 @@ def _run(args: Namespace, signals: Signals) -> Outcome:
             return signals.as_error(error)
 
         def watch(self, engines: Engines, topic: str) -> Watcher:
+            if progress is not None:
+                return progress.watch(engines, topic)
+
             @contextlib.contextmanager
             def during(step: str) -> Iterator[ProgressCallback]:
                 with print_activity(
@@ -108,12 +115,15 @@ def _run(args: Namespace, signals: Signals) -> Outcome:
 
             return replace(QUIET, during=during)
 
+        def inform(self, text: str) -> None:
+            print_progress(text)
+
         def show_cycle(self, cycle: Cycle) -> None:
             sys.stdout.write(cycle.to_json() + "\n")
             sys.stdout.flush()
 
-    options = RunFlags.of(vars(args)).to_options(args.topic, get_root_override(args.root))
-    report = start_run(lambda: load(root=args.root, config=args.config), options, JobCaller(signals))
+    with contextlib.nullcontext() if progress is None else progress.print_at_intervals():
+        report = start_run(lambda: load(root=args.root, config=args.config), options, JobCaller(signals))
     failure = report.error or {}
     return Outcome(report.to_json(), report.exit_code, str(failure.get("error", "")), str(failure.get("message", "")))
 

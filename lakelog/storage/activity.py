@@ -92,9 +92,14 @@ def print_activity(description: str, watched: Watched) -> Iterator[None]:
 
     def show(activity: Activity | None) -> None:
         if activity is not None and activity.is_large:
-            with contextlib.suppress(OSError, ValueError):
-                sys.stderr.write(f"{description} for {time.monotonic() - start:,.0f} s: {activity.describe()}\n")
-                sys.stderr.flush()
+            print_progress(f"{description} for {time.monotonic() - start:,.0f} s: {activity.describe()}")
 
     with poll_activity(watched, LINE_SECONDS, show):
         yield
+
+
+def print_progress(line: str) -> None:
+    """Print a line to standard error, unless that is closed."""
+    with contextlib.suppress(OSError, ValueError):
+        sys.stderr.write(line + "\n")
+        sys.stderr.flush()

@@ -157,7 +157,7 @@ import sys
 from types import SimpleNamespace
 from lakelog.cli.console.run_progress import TerminalCaller
 from lakelog.model.results import Step
-watcher = TerminalCaller(SimpleNamespace(json=False, signals=None), quiet=False, bars=True).watch(None, "orders")
+watcher = TerminalCaller(SimpleNamespace(json=False, signals=None), quiet=False).watch(None, "orders")
 sys.stdin.readline()
 for step in ("append", "merge"):
     watcher.after(Step(step, "nothing", 0.1))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import sys
 import threading
 from collections.abc import Callable, Iterator
@@ -63,3 +64,24 @@ def show_progress(
 
         with poll_activity(spark, POLL_SECONDS, show):
             yield report
+
+
+def is_animated() -> bool:
+    """Return whether standard error is a terminal that can redraw lines."""
+    return sys.stderr.isatty() and os.environ.get("TERM") not in ("dumb", "unknown")
+
+
+def show_lines(describe: Callable[[], list[str]]) -> contextlib.AbstractContextManager[object]:
+    """Keep the current result of ``describe`` at the bottom of the terminal while the block runs."""
+    from rich.console import Console
+    from rich.live import Live
+    from rich.text import Text
+
+    return Live(
+        get_renderable=lambda: Text("\n  ".join(describe()), "cyan", no_wrap=True, overflow="ellipsis"),
+        console=Console(stderr=True, soft_wrap=True),
+        refresh_per_second=1 / POLL_SECONDS,
+        transient=True,
+        # Redirected lines are printed above the display, on standard error. A file or a pipe must still get its own.
+        redirect_stdout=sys.stdout.isatty(),
+    )

@@ -1,4 +1,4 @@
-"""Show a run in the terminal: a progress bar during each step, and a line after it."""
+"""Show a run in the terminal: its progress during each step, and a line after it."""
 
 from __future__ import annotations
 
@@ -7,41 +7,42 @@ import os
 import sys
 import traceback
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from functools import partial
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.cli.console import output, reports, root
 from lakelog.cli.console.context import CommandContext
 from lakelog.cli.console.failure import convert_failure
-from lakelog.cli.console.progress import show_progress
+from lakelog.cli.console.progress import is_animated, show_lines, show_progress
 from lakelog.errors import LakelogError
 from lakelog.job.cycles import Cycle
 from lakelog.job.engines import Engines
 from lakelog.job.preparation import Caller
+from lakelog.job.progress import STEP_LABELS, RunProgress
 from lakelog.job.run import QUIET, Watcher
 from lakelog.job.settings import Settings
 from lakelog.model.results import NOTHING, SKIPPED, Step
 from lakelog.sources.protocol import ProgressCallback
 
-STEP_LABELS = {
-    "append": "appending",
-    "merge": "merging",
-    "snapshot": "snapshot",
-    "clean": "cleaning",
-    "check": "checking",
-    "publish": "publishing",
-    "maintain": "maintaining",
-}
-
 
 class TerminalCaller(Caller):
-    """The CLI's side of a run. ``bars`` must be off if several topics run at a time.
+    """The CLI's side of a run. One topic gets a progress bar for each step; for several, see `follow_topics`."""
 
-    ``terse`` leaves out the steps that had nothing to do.
-    """
-
-    def __init__(self, call: CommandContext, *, quiet: bool, bars: bool, terse: bool = False) -> None:
+    def __init__(self, call: CommandContext, *, quiet: bool) -> None:
         super().__init__(call.signals)
-        self.call, self.quiet, self.bars, self.terse = call, quiet, bars, terse
+        self.call = call
+        self.quiet = quiet
+        self._progress: RunProgress | None = None
+
+    @contextlib.contextmanager
+    def follow_topics(self) -> Iterator[None]:
+        """Show the state of all topics during the block, and leave out the steps that had nothing to do."""
+        self._progress = RunProgress(self._print_step)
+        show = show_lines(self._progress.describe) if is_animated() else self._progress.print_at_intervals()
+        with contextlib.nullcontext() if self.quiet else show:
+            yield
+        self._progress.flush()
 
     def check(self, settings: Settings, topics: Sequence[str]) -> None:
         """Fail on problems that are visible in the local file system."""
@@ -78,8 +79,11 @@ class TerminalCaller(Caller):
             output.print_error(name, message)
 
     def watch(self, engines: Engines, topic: str) -> Watcher:
-        """Show a progress bar, and print a line per step (to stderr with ``--json``)."""
-        print_step = output.print_message if self.call.json else output.print_line
+        """Show the topic's progress, and print a line per step (to stderr with ``--json``)."""
+        if self.quiet:
+            return QUIET
+        if self._progress is not None:
+            return replace(self._progress.watch(engines, topic), waits=output.print_message)
 
         @contextlib.contextmanager
         def during(step: str) -> Iterator[ProgressCallback]:
@@ -90,12 +94,12 @@ class TerminalCaller(Caller):
             ) as report_progress:
                 yield report_progress
 
-        def after(step: Step) -> None:
-            if self.terse and step.outcome in (NOTHING, SKIPPED):
-                return
-            _print_progress(print_step, reports.format_step(topic, step))
+        return Watcher(during, partial(self._print_step, topic), output.print_message)
 
-        return QUIET if self.quiet else Watcher(during if self.bars else QUIET.during, after, output.print_message)
+    def _print_step(self, topic: str, step: Step) -> None:
+        if self._progress is None or step.outcome not in (NOTHING, SKIPPED):
+            print_line = output.print_message if self.call.json else output.print_line
+            _print_progress(print_line, reports.format_step(topic, step))
 
 
 def _print_progress(print_line: Callable[[str], None], text: str) -> None:
