@@ -15,6 +15,7 @@ from benchmarks import (
     debezium,
     first,
     gate,
+    many_tables,
     merge,
     publish,
     reads,
@@ -41,6 +42,7 @@ def main() -> None:
             "continuous",
             "year",
             "replicate",
+            "tables",
             "scale",
             "first",
             "merge",
@@ -58,13 +60,23 @@ def main() -> None:
     parser.add_argument("--contenders", help="for scheduled and merge: names, separated by commas (default: all)")
     parser.add_argument("--work", type=Path, help="for scheduled and merge: keep inputs, lakes and results here")
     parser.add_argument(
-        "--repeats", type=int, help="for scheduled and year (default 1), replicate and debezium (3): runs of each kind"
+        "--repeats",
+        type=int,
+        help="for scheduled and year (default 1), replicate, tables and debezium (3): runs of each kind",
     )
     runs = parser.add_argument_group("scheduled")
     runs.add_argument("--rows", type=int, default=1_000_000, help="keys of the large topic (default 1000000)")
     runs.add_argument("--cases", default=",".join([*scheduled.CASES, "s3", "catalog"]), help="default %(default)s")
     parser.add_argument_group("year").add_argument("--days", type=int, default=365, help="the age (default 365)")
     parser.add_argument_group("replicate").add_argument("--parts", default="first,streams", help="default %(default)s")
+    many = parser.add_argument_group("tables (not part of all)")
+    many.add_argument("--counts", default="20,100", help="numbers of tables (default %(default)s)")
+    many.add_argument("--places", default=",".join(many_tables.PLACES), help="default %(default)s")
+    many.add_argument("--first-loads", type=int, default=1, help="first loads of each case (default 1)")
+    many.add_argument("--warm-up", type=int, default=4, help="tables that warm up the session (default 4)")
+    many.add_argument("--parallel", type=int, help="topics that lakelog runs at a time (default: its own)")
+    many.add_argument("--no-slot", action="store_true", help="query the tables instead of following PostgreSQL's log")
+    many.add_argument("--no-script", action="store_true", help="measure only lakelog")
     loops = parser.add_argument_group("continuous (not part of all; also takes --rows and --work)")
     loops.add_argument("--measures", default=",".join(continuous.PARTS), help="default %(default)s")
     loops.add_argument("--seconds", type=int, default=120, help="of warm-up, and then of traffic (default 120)")
@@ -99,6 +111,8 @@ def main() -> None:
     publishes.add_argument("--published-keys", type=float, default=4, help="million keys of the table (default 4)")
     publishes.add_argument("--publishes", type=int, default=3, help="measured batches (default 3)")
     options = parser.parse_args()
+    if not set(options.places.split(",")) <= set(many_tables.PLACES):
+        parser.error(f"--places {options.places}: choose from {', '.join(many_tables.PLACES)}")
     contenders = (options.contenders or "").replace(",", " ").split()
     print_heading()
     if options.what in ("scheduled", "all"):
@@ -124,6 +138,18 @@ def main() -> None:
     if options.what in ("replicate", "all"):
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(replicate.main, options.rows, options.repeats or 3, options.parts.split(",")).result()
+    if options.what == "tables":
+        plan = many_tables.Plan(
+            counts=[int(count) for count in options.counts.split(",")],
+            places=options.places.split(","),
+            loads=options.first_loads,
+            repeats=options.repeats or 3,
+            warm_up_tables=options.warm_up,
+            has_slot=not options.no_slot,
+            has_script=not options.no_script,
+            parallel=options.parallel,
+        )
+        many_tables.main(plan)
     if options.what == "continuous":
         measures = options.measures.split(",")
         continuous.main(continuous.Plan(options.rows, options.seconds, options.cycles, measures, options.work))
