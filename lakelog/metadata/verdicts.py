@@ -202,22 +202,22 @@ def _parse_verdicts(table_rows: Sequence[Row]) -> list[Verdict]:
             )
             verdicts.append(
                 Verdict(
-                    row["run"],
-                    row["topic"],
-                    row["door"],
-                    row["outcome"],
-                    findings.get(row["run"], []),
-                    row["suite"],
-                    as_datetime(row["ms"]),
-                    row["version"],
-                    details.get("records"),
-                    details.get("quarantined") or 0,
-                    starts,
-                    ends,
-                    details.get("reason"),
-                    details.get("accepts"),
-                    epochs,
-                    batches,
+                    run=row["run"],
+                    topic=row["topic"],
+                    door=row["door"],
+                    outcome=row["outcome"],
+                    findings=findings.get(row["run"], []),
+                    suite=row["suite"],
+                    at=as_datetime(row["ms"]),
+                    version=row["version"],
+                    records=details.get("records"),
+                    quarantined=details.get("quarantined") or 0,
+                    from_offsets=starts,
+                    to_offsets=ends,
+                    reason=details.get("reason"),
+                    accepts=details.get("accepts"),
+                    to_epochs=epochs,
+                    to_batches=batches,
                 )
             )
     return verdicts

@@ -56,15 +56,15 @@ def audit(log: TopicLog, *, now: int) -> Verdict:
     by_rule |= {finding.rule: finding for finding in results}
     findings = [by_rule[check.name] for check in suite.checks]
     verdict = Verdict(
-        uuid.uuid4().hex,
-        log.name,
-        "table",
-        decide_outcome(findings),
-        findings,
-        suite.digest,
-        as_datetime(now),
-        state.version,
-        max((finding.checked for finding in findings if finding.checked is not None), default=None),
+        run=uuid.uuid4().hex,
+        topic=log.name,
+        door="table",
+        outcome=decide_outcome(findings),
+        findings=findings,
+        suite=suite.digest,
+        at=as_datetime(now),
+        version=state.version,
+        records=max((finding.checked for finding in findings if finding.checked is not None), default=None),
     )
     verdicts.record(log, verdict, now=now)
     return verdict

@@ -336,16 +336,16 @@ class AppendGate:
         outcome = decide_outcome(findings, quarantined=quarantined)
         records = None if screened is None else screened.records
         return Verdict(
-            uuid.uuid4().hex,
-            self.log.name,
-            "append",
-            outcome,
-            findings,
-            self.suite.digest,
-            as_datetime(self.now),
-            None,
-            records,
-            quarantined if outcome == QUARANTINED else 0,
+            run=uuid.uuid4().hex,
+            topic=self.log.name,
+            door="append",
+            outcome=outcome,
+            findings=findings,
+            suite=self.suite.digest,
+            at=as_datetime(self.now),
+            version=None,
+            records=records,
+            quarantined=quarantined if outcome == QUARANTINED else 0,
         )
 
     def _record_failure(self, verdict: Verdict, screened: Screening | None = None) -> LakelogError:

@@ -125,22 +125,22 @@ class MergeGate:
         accepted = self.acceptance if outcome == ACCEPTED else None
         span = MergeRange.of(winners.step.start, winners.places)
         self.verdict = Verdict(
-            uuid.uuid4().hex,
-            self.log.name,
-            "merge",
-            outcome,
-            findings,
-            self.suite.digest,
-            as_datetime(self.now),
-            winners.version,
-            winners.step.total("records"),
-            0,
-            dict(winners.step.start),
-            dict(winners.step.ends),
-            accepted.reason if accepted else None,
-            accepted.verdict.run if accepted else None,
-            dict(span.epochs),
-            dict(span.batches),
+            run=uuid.uuid4().hex,
+            topic=self.log.name,
+            door="merge",
+            outcome=outcome,
+            findings=findings,
+            suite=self.suite.digest,
+            at=as_datetime(self.now),
+            version=winners.version,
+            records=winners.step.total("records"),
+            quarantined=0,
+            from_offsets=dict(winners.step.start),
+            to_offsets=dict(winners.step.ends),
+            reason=accepted.reason if accepted else None,
+            accepts=accepted.verdict.run if accepted else None,
+            to_epochs=dict(span.epochs),
+            to_batches=dict(span.batches),
         )
         if not self.verdict.ok:
             verdicts.record(self.log, self.verdict, now=self.now)

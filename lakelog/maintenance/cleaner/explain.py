@@ -170,24 +170,26 @@ class _PartitionContext:
         )
         action, at = self.predict_action(row, outcome, segment)
         headers = [] if row["headers"] is None else [[header["key"], header["value"]] for header in row["headers"]]
+        load, file = find_origin(self.appends, row["partition"], row["offset"])
         return ExplainedRecord(
-            row["offset"],
-            row["epoch"],
-            None if segment is None or not row["in_log"] else segment.base,
-            as_datetime(row["ms"]),
-            row["tombstone"],
-            to_json_value(row["value"], types["value"]),
-            headers,
-            to_json_value(row["version"], types["version"]),
-            row["invalid"],
-            row["offset"] < self.merged,
-            row["in_log"],
-            outcome.reason,
-            outcome.lost_to,
-            outcome.late_behind,
-            action,
-            None if at is None else as_datetime(at),
-            *find_origin(self.appends, row["partition"], row["offset"]),
+            offset=row["offset"],
+            epoch=row["epoch"],
+            segment=None if segment is None or not row["in_log"] else segment.base,
+            timestamp=as_datetime(row["ms"]),
+            tombstone=row["tombstone"],
+            value=to_json_value(row["value"], types["value"]),
+            headers=headers,
+            version=to_json_value(row["version"], types["version"]),
+            invalid=row["invalid"],
+            merged=row["offset"] < self.merged,
+            in_log=row["in_log"],
+            reason=outcome.reason,
+            lost_to=outcome.lost_to,
+            late_behind=outcome.late_behind,
+            cleaner=action,
+            cleaner_at=None if at is None else as_datetime(at),
+            load=load,
+            file=file,
         )
 
     def predict_action(self, row: Row, outcome: Outcome, segment: Segment | None) -> tuple[str, int | None]:
