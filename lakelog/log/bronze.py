@@ -161,8 +161,8 @@ def append(
         TopicNotFound: The topic was deleted. Nothing was written.
         Damaged: Raised by `guard.insert`, or it is unknown whether the batch was committed (OUTCOME_UNKNOWN).
 
-    Cost: one Spark job for the guard and one for the write. Each failed attempt adds a batch lookup and a read of the
-    log end. Per-key conditions scan the keys of the affected partitions.
+    Cost: one guarded write. Each failed attempt adds a batch lookup and a read of the log end. Per-key conditions scan
+    the keys of the affected partitions.
     """
     touched = conditions.list_guarded_partitions(batch.shares)
     epoch, current = captured.epoch, captured

@@ -148,8 +148,7 @@ def insert(
         Conflict: A concurrent commit changed data that the guard read.
         Damaged: The commit does not have ``count`` rows because the source lost records.
 
-    Cost: one Spark job for the guard and one for the write. Delta refreshes its transaction log once for a path table
-    and three times for a catalog table.
+    Cost: Delta refreshes its transaction log once for a path table and three times for a catalog table.
     """
     spark, table = log.spark, log.table
     view = f"lakelog_{uuid.uuid4().hex}"

@@ -1,8 +1,9 @@
 """One interface for reading metadata from a Delta table, through Spark or through delta-rs.
 
 A Spark job takes far longer to plan and schedule than a few rows take to read, so delta-rs is preferred even while
-Spark is running. Spark reads tables in a catalog or an object store, tables behind a remote Spark Connect server, and
-anything that delta-rs fails on. ``LAKELOG_METADATA_READER=spark`` turns delta-rs off wherever there is a session.
+Spark is running. Spark reads tables in a catalog, behind a remote Spark Connect server or in an object store that
+delta-rs cannot reach, and anything that delta-rs fails on. ``LAKELOG_METADATA_READER=spark`` turns delta-rs off
+wherever there is a session.
 
 In the cost notes of other modules, a "metadata query" is one read through this interface.
 
