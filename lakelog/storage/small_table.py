@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import Conflict
 from lakelog.model.names import TableRef
 from lakelog.model.retry import retry_on_conflict
+from lakelog.model.spark_functions import F
 from lakelog.storage import frames, table_properties, tables
+from lakelog.storage.statement import small_statement
 from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION
 
 if TYPE_CHECKING:
@@ -46,6 +48,19 @@ class SmallTable:
             self._create(spark)
         source = frames.create_local_frame(spark, self.columns, rows).coalesce(1)
         return retry_on_conflict(self.table, lambda: tables.merge_few_rows(source, self.table, on=on, clauses=clauses))
+
+    def replace(self, spark: SparkSession, rows: Sequence[tuple[Any, ...]], *, where: str) -> None:
+        """Replace the rows that match ``where`` by rewriting the table, which takes half the Spark jobs of a MERGE."""
+        if table_properties.read(spark, self.table) is None:
+            self._create(spark)
+        added = frames.create_local_frame(spark, self.columns, rows)
+
+        def write() -> None:
+            kept = tables.read(spark, self.table).filter(f"NOT ({where})")
+            with small_statement(spark):
+                tables.replace(kept.unionAll(added).coalesce(1), self.table, F.lit(True), user_metadata=None)
+
+        retry_on_conflict(self.table, write)
 
     def _create(self, spark: SparkSession) -> None:
         empty = frames.create_local_frame(spark, self.columns, [])

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 import struct
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
@@ -30,19 +30,28 @@ Change = tuple[int, int, str, "list[str | None] | None", "list[int] | None"]
 
 
 class Layout(NamedTuple):
-    """The columns to decode of one table: their names and declared types, and the indexes of those in the key."""
+    """The columns to decode of one table: their names and declared types, and the indexes of those in the key.
+
+    Attributes:
+        partitions: The object ids of the table's present partitions.
+        bases: By column, the internal name of the type behind a declared domain, or behind an array of one.
+    """
 
     names: Sequence[str]
     declared: Sequence[str]
     key: Sequence[int]
+    partitions: Collection[int] = ()
+    bases: Mapping[str, str] | None = None
 
 
-def is_decodable(declared: str) -> bool:
+def is_decodable(declared: str, base: str | None = None) -> bool:
     """Return whether a type's text in the log determines what a query gives.
 
     That of money depends on a locale, and that of xml lacks the document's declaration.
     """
-    return not (declared.removesuffix("[]") in ("money", "xml") or declared == "box[]" or declared.endswith("[][]"))
+    element = base or declared.removesuffix("[]")
+    is_boxes = element in ("box", "_box") and declared.endswith("[]")
+    return not (element in ("money", "xml") or is_boxes or declared.endswith("[][]"))
 
 
 def convert_array(text: str, convert: Callable[[str], str] | None = None) -> str:
@@ -72,18 +81,18 @@ def _add_mask(address: str) -> str:
     return address if "/" in address else f"{address}/{128 if ':' in address else 32}"
 
 
-def _choose_converter(declared: str) -> Callable[[str], str] | None:
+def _choose_converter(declared: str, base: str | None) -> Callable[[str], str] | None:
     """Return the function that turns a type's output into its cast to text, if the two differ."""
-    if not declared.endswith("[]"):
-        # A query casts these to text. It selects character(n) as it is, with its padding.
-        return {"boolean": _convert_boolean, "bpchar": _remove_padding}.get(declared)
     converters: dict[str, Callable[[str], str]] = {
-        "boolean": _convert_boolean,
+        **dict.fromkeys(("boolean", "bool"), _convert_boolean),
         **dict.fromkeys(("character", "bpchar"), _remove_padding),
         "inet": _add_mask,
     }
-    convert = converters.get(re.sub(r"\(.*\)|\[\]", "", declared))
-    return lambda text: convert_array(text, convert)
+    convert = converters.get(base or re.sub(r"\(.*\)|\[\]", "", declared))
+    if declared.endswith("[]"):
+        return lambda text: convert_array(text, convert)
+    # A query selects character(n) and inet as they are, without a cast.
+    return convert if base or declared in ("boolean", "bpchar") else None
 
 
 class _Relation:
@@ -92,7 +101,8 @@ class _Relation:
     def __init__(self, layout: Layout, names: Sequence[str]) -> None:
         self.key = layout.key
         self.places = [names.index(name) for name in layout.names] if set(names) >= set(layout.names) else None
-        converters = enumerate(map(_choose_converter, layout.declared))
+        bases = map((layout.bases or {}).get, layout.names)
+        converters = enumerate(map(_choose_converter, layout.declared, bases))
         self.converters = [(index, convert) for index, convert in converters if convert]
 
     def read_row(self, message: bytes, offset: int) -> tuple[list[Any], int]:
@@ -133,13 +143,15 @@ class Decoder:
         self._position = 0
         self._end = 0
         self._messages = 0
+        self._described: int | None = None
 
     def decode(self, message: bytes) -> Sequence[Change]:
         """Return the changes in one message."""
         self._messages += 1
         kind = message[:1]
+        described, self._described = self._described, None
         if kind in b"IUD":
-            return self._decode_row(kind, message)
+            return self._decode_row(kind, message, described)
         if kind == b"B":
             (self._position,) = struct.unpack_from(">q", message, 1)
         elif kind == b"C":
@@ -157,6 +169,7 @@ class Decoder:
 
     def _add_relation(self, message: bytes) -> None:
         (oid,) = struct.unpack_from(">I", message, 1)
+        self._described = oid
         if oid not in self._layouts:
             return
         # The names of the schema and the table, the replica identity and the number of columns come first.
@@ -169,13 +182,16 @@ class Decoder:
             offset = end + 9
         self._relations[oid] = _Relation(self._layouts[oid], names)
 
-    def _decode_row(self, kind: bytes, message: bytes) -> Sequence[Change]:
+    def _decode_row(self, kind: bytes, message: bytes, described: int | None) -> Sequence[Change]:
+        """``described`` is the relation of the previous message. That is how a partition's first change names it."""
         (oid,) = struct.unpack_from(">I", message, 1)
         relation = self._relations.get(oid)
         if relation is None:
             return ()
         position = self._position
-        if relation.places is None:
+        # A partition that has come and gone since the last run has left no trace in the catalog.
+        is_gone = described not in (None, oid) and described not in self._layouts[oid].partitions
+        if relation.places is None or is_gone:
             return [(oid, position, RELOAD, None, None)]
         row, offset = relation.read_row(message, 6)
         if kind == b"D":

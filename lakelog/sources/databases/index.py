@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any
 
-from lakelog.model.names import TableRef
+from lakelog.model.names import TableRef, quote_literal
 from lakelog.storage.reader import select_if_exists
 from lakelog.storage.small_table import SmallTable
 
@@ -38,13 +38,24 @@ class StreamIndex:
         """Return the entries of a kind by name. Changes to them are stored by `save`."""
         return self._entries.setdefault(kind, {})
 
-    def save(self, lake: BaseLake) -> None:
-        """Store the entries that have changed, in one commit."""
-        current = {
+    def _encode(self) -> dict[tuple[str, str], str]:
+        return {
             (kind, name): json.dumps(content, sort_keys=True)
             for kind, entries in self._entries.items()
             for name, content in entries.items()
         }
+
+    def overwrite(self, lake: BaseLake) -> None:
+        """Store all entries if any has changed, in one commit. For a few entries, this is cheaper than `save`."""
+        current = self._encode()
+        if current != self._stored and lake.is_lake():
+            rows = [(self._stream, *key, content) for key, content in current.items()]
+            SmallTable(self._table, COLUMNS).replace(lake.spark, rows, where=f"stream = {quote_literal(self._stream)}")
+            self._stored = current
+
+    def save(self, lake: BaseLake) -> None:
+        """Store the entries that have changed, in one commit."""
+        current = self._encode()
         keys = [key for key in {**self._stored, **current} if self._stored.get(key) != current.get(key)]
         if keys and lake.is_lake():
             SmallTable(self._table, COLUMNS).merge(

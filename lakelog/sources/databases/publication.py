@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 
 from lakelog.errors import InvalidConfig
-from lakelog.sources.jdbc.slot import LoggedTable, Server, Slot
+from lakelog.sources.jdbc.slot import PUBLISH_GENERATED, LoggedTable, Server, Slot
 
 
 def require_publication(slot: Slot, server: Server, wanted: Sequence[LoggedTable]) -> None:
@@ -14,7 +14,7 @@ def require_publication(slot: Slot, server: Server, wanted: Sequence[LoggedTable
         raise InvalidConfig(
             f"The slot {slot.name} needs a publication, and {server.user} may not create it, or does not own all its"
             f" tables. Nothing was written. Have an administrator run this, and try again:"
-            f" {slot.format_creation(wanted)}",
+            f" {slot.format_creation(server, wanted)}",
             setting="slot",
         )
 
@@ -32,9 +32,18 @@ def plan_statements(
     """
     if server.publication is None:
         is_needed = wanted or server.has_slot
-        return [slot.format_creation([table for table in wanted if table.is_owned])] if is_needed else []
+        return [slot.format_creation(server, [table for table in wanted if table.is_owned])] if is_needed else []
     statements = []
-    missing = [table for table in wanted if table.membership is None]
+    if not server.publishes_generated:
+        statement = f'ALTER PUBLICATION "{slot.name}" SET ({PUBLISH_GENERATED});'
+        if server.owns_publication:
+            statements.append(statement)
+        elif any(table.logs_whole_rows for table in wanted):
+            warn(
+                "If a table with REPLICA IDENTITY FULL gets a generated column, its updates will fail. Have an"
+                f" administrator run {statement}"
+            )
+    missing = [table for table in wanted if not table.is_published]
     if allowed := [table for table in missing if table.is_owned and server.owns_publication]:
         statements.append(slot.format_change("ADD", allowed))
     if others := [table for table in missing if table not in allowed]:
@@ -43,7 +52,7 @@ def plan_statements(
             f" {slot.format_change('ADD', others)}"
         )
     # A migration may have dropped the primary key of a table that is published already.
-    if broken := [table for table in tables if table.membership is not None and not table.is_safe_to_publish]:
+    if broken := [table for table in tables if table.is_published and not table.is_safe_to_publish]:
         listed = [table for table in broken if table.is_listed]
         if server.owns_publication and listed:
             statements.append(slot.format_change("DROP", listed))

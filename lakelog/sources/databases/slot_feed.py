@@ -137,10 +137,10 @@ class SlotReader(PostgreSQLReader):
 
     def discover(self, topics: Mapping[TableName, str], *, writes: bool) -> Iterator[None]:
         """Check the server, let the topics be created, and then append their changes and advance the slot."""
-        # The end of the log is read before the catalog, so that no change up to it has a newer layout.
-        server = self._slot.read_server()
+        server, logged, tables = self._slot.read_catalog()
+        self._tables = {item.table: item for item in tables}
         try:
-            logged = self._check_server(server, writes=writes)
+            self._check_server(server, logged, writes=writes)
             yield from super().discover(topics, writes=writes)
             if writes:
                 self._read_slot(server, logged, set(topics.values()))
@@ -149,25 +149,22 @@ class SlotReader(PostgreSQLReader):
             self._report_retained(server)
             raise
 
-    def _check_server(self, server: Server, *, writes: bool) -> dict[int, LoggedTable]:
-        """Raise `InvalidConfig` if an administrator has to act first, and return the server's tables."""
+    def _check_server(self, server: Server, logged: Mapping[int, LoggedTable], *, writes: bool) -> None:
+        """Raise `InvalidConfig` if an administrator has to act first."""
         self._slot.require_usable(server)
-        logged = self._slot.read_tables()
         if server.publication is None or not writes:
             wanted = [load.logged for load in self._plan_loads(server, logged, None).values()]
             publication.require_publication(self._slot, server, wanted)
             if not writes:
                 for statement in publication.plan_statements(self._slot, server, wanted, logged.values(), self._warn):
                     self._warn(f"The next run executes {statement}")
-        return logged
 
     def _read_slot(self, server: Server, logged: Mapping[int, LoggedTable], topics: set[str]) -> None:
         """Bring the publication and the slot up to date, and append the changes of the given topics."""
         loads = self._plan_loads(server, logged, self._list_topics())
         wanted = [load.logged for load in loads.values()]
         if statements := publication.plan_statements(self._slot, server, wanted, logged.values(), self._warn):
-            self._slot.execute("\n".join(statements))
-            logged = self._slot.read_tables()
+            logged = self._slot.read_catalog(after="\n".join(statements)).logged
         # A slot without a table would only fill the server's disk, as after a mistyped include.
         if not loads and not server.has_slot:
             return
@@ -175,7 +172,7 @@ class SlotReader(PostgreSQLReader):
         self._index[USED][self._slot.name] = {}
         for table, load in loads.items():
             load.logged = logged.get(load.logged.oid, load.logged)
-            if load.logged.membership is not None:
+            if load.logged.is_published:
                 self._loads[table] = load
         self._update_entries()
         self._follow(server, topics)
@@ -213,7 +210,7 @@ class SlotReader(PostgreSQLReader):
             if reason := slot_loading.explain_unfollowed(reader, key, logged[oid], server):
                 self._warn(f"{table} is queried in each run, and not read from the slot. {reason}")
             else:
-                loads[table] = _Load(name, reader, logged[oid], slot_loading.build_layout(reader, key))
+                loads[table] = _Load(name, reader, logged[oid], slot_loading.build_layout(reader, key, logged[oid]))
         return loads
 
     def _open_slot(self, server: Server) -> Server:
@@ -242,23 +239,22 @@ class SlotReader(PostgreSQLReader):
         return Conflict(f"{self.database.name}: another process is reading the slot {self._slot.name}. Retry later.")
 
     def _update_entries(self) -> None:
-        """Give a table a new generation if it was published again, or if its storage or an enumerated value changed."""
+        """Give a table a new generation if its fingerprint or one of its partitions has changed."""
         entries = {}
         for load in self._loads.values():
             table = load.logged
             entry = self._state["tables"].get(str(table.oid), {})
-            files = entry.get("files", {})
+            known = entry.get("partitions", {})
             # A new partition that is still empty changes no row.
-            current = {oid: file for oid, file in table.files.items() if oid in files or oid not in table.empty}
-            is_relabeled = any(table.labels.get(oid, label) != label for oid, label in entry.get("labels", {}).items())
-            if is_relabeled or (entry.get("membership"), files) != (table.membership, current):
-                entry = {"generation": uuid.uuid4().hex, "membership": table.membership, "released": 0}
-            load.entry = entries[str(table.oid)] = {**entry, "files": table.files, "labels": table.labels}
+            current = {oid: text for oid, text in table.partitions.items() if oid in known or oid not in table.empty}
+            if (entry.get("fingerprint"), known) != (table.fingerprint, current):
+                entry = {"generation": uuid.uuid4().hex, "fingerprint": table.fingerprint, "released": 0}
+            load.entry = entries[str(table.oid)] = {**entry, "partitions": table.partitions}
         self._state["tables"] = entries
 
     def _follow(self, server: Server, topics: set[str]) -> None:
         """Append the changes up to the end of the log to the given topics, and advance the slot."""
-        confirmed = server.confirmed
+        confirmed, advanced = server.confirmed, server
         while True:
             chunk = self._read_chunk(server.end, confirmed)
             for load in self._loads.values():
@@ -269,13 +265,13 @@ class SlotReader(PostgreSQLReader):
                     except Exception as error:
                         load.error = error
             position = self._release(chunk, confirmed, topics)
-            self._index.save(self.lakes.start_spark())
+            self._index.overwrite(self.lakes.start_spark())
             if position > confirmed:
-                self._slot.advance(position)
+                advanced = self._slot.advance(position)
                 confirmed = position
             if chunk.is_last or position < chunk.end:
                 break
-        self._report_retained(server if confirmed == server.confirmed else self._slot.read_server())
+        self._report_retained(advanced)
 
     def _read_chunk(self, end: int, confirmed: int) -> Chunk:
         """Read and decode the next messages in one Spark job, into memory or onto local disk."""

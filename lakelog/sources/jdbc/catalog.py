@@ -5,13 +5,13 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import NotFound
 from lakelog.ingest.messages.events import TableName
 from lakelog.sources.jdbc.catalog_queries import ColumnRow, KeyRow
 from lakelog.sources.jdbc.connection import JdbcConnection
-from lakelog.sources.jdbc.dialects import ColumnType
+from lakelog.sources.jdbc.dialects import ColumnType, Dialect
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -26,6 +26,7 @@ class SourceColumn:
         type: How to read it, or None if that is not supported.
         position: Its number in the table. In PostgreSQL, it never changes.
         is_readable: Whether the user has the privileges to select it.
+        base: If ``declared`` is a domain or an array of one, the type that the domain is based on in the end.
     """
 
     name: str
@@ -34,6 +35,7 @@ class SourceColumn:
     position: int = 0
     comment: str | None = None
     is_readable: bool = True
+    base: str | None = None
 
 
 @dataclass(frozen=True)
@@ -70,8 +72,15 @@ def list_tables(spark: SparkSession, connection: JdbcConnection, name: str | Non
     if (queries := dialect.build_catalog_queries(name)) is None:
         return None
     with connection.translate_errors():
-        column_rows = sorted(ColumnRow(*row) for row in connection.read(spark, queries.columns).collect())
-        keys = _group_keys(KeyRow(*row) for row in connection.read(spark, queries.keys).collect())
+        return build_tables(dialect, *(connection.read(spark, query).collect() for query in queries))
+
+
+def build_tables(
+    dialect: Dialect, column_results: Iterable[Iterable[Any]], key_results: Iterable[Iterable[Any]]
+) -> list[SourceTable]:
+    """Describe the tables, given the results of the `CatalogQueries`."""
+    column_rows = sorted(ColumnRow(*row) for row in column_results)
+    keys = _group_keys(KeyRow(*row) for row in key_results)
     tables = []
     for table, group in itertools.groupby(column_rows, lambda row: TableName(None, row.schema, row.table)):
         rows = list(group)
@@ -83,6 +92,7 @@ def list_tables(spark: SparkSession, connection: JdbcConnection, name: str | Non
                 position=row.position,
                 comment=row.comment or None,
                 is_readable=bool(row.is_readable),
+                base=row.base or None,
             )
             for row in rows
         )

@@ -30,6 +30,7 @@ class ColumnRow(NamedTuple):
     has_children: int
     identity: str | None
     storage: str | None
+    base: str | None
 
 
 class KeyRow(NamedTuple):
@@ -67,10 +68,16 @@ def build_postgresql_queries(table: str | None) -> CatalogQueries:
             (c.relkind = 'r' AND c.relhassubclass AND EXISTS (
                 SELECT FROM pg_inherits i JOIN pg_class child ON child.oid = i.inhrelid
                 WHERE i.inhparent = c.oid AND child.relnamespace::regnamespace::text !~ '^_timescaledb_'))::int AS c9,
-            c.oid::text AS c10, c.relfilenode::text AS c11
+            c.oid::text AS c10, c.relfilenode::text AS c11,
+            CASE WHEN declared.typtype = 'd' OR declared.typcategory = 'A' THEN (
+                WITH RECURSIVE chain(oid) AS (
+                    SELECT typbasetype FROM pg_type WHERE oid IN (declared.oid, declared.typelem) AND typtype = 'd'
+                    UNION ALL SELECT typbasetype FROM chain JOIN pg_type USING (oid) WHERE typtype = 'd')
+                SELECT typname::text FROM chain JOIN pg_type USING (oid) WHERE typtype != 'd') END AS c12
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
         JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
         JOIN pg_type t ON t.oid = a.atttypid
+        JOIN pg_type declared ON declared.oid = CASE WHEN t.typtype = 'd' THEN t.typbasetype ELSE t.oid END
         WHERE {chosen}"""
     keys = f"""
         SELECT n.nspname::text AS c0, c.relname::text AS c1, i.indexrelid::regclass::text AS c2,
@@ -100,7 +107,8 @@ def build_mysql_queries(table: str | None) -> CatalogQueries:
             CAST(c.ordinal_position AS SIGNED) AS c2, CAST(c.column_name AS CHAR) AS c3,
             CAST(c.column_type AS CHAR) AS c4, CAST(c.column_comment AS CHAR) AS c5,
             CAST(find_in_set('select', c.privileges) > 0 AS SIGNED) AS c6,
-            CAST(c.table_schema <=> database() AS SIGNED) AS c7, 0 AS c8, 0 AS c9, '' AS c10, '' AS c11
+            CAST(c.table_schema <=> database() AS SIGNED) AS c7, 0 AS c8, 0 AS c9, '' AS c10, '' AS c11,
+            '' AS c12
         FROM information_schema.columns c JOIN information_schema.tables t
             ON CAST(t.table_schema AS BINARY) = CAST(c.table_schema AS BINARY)
             AND CAST(t.table_name AS BINARY) = CAST(c.table_name AS BINARY)

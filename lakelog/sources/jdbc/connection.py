@@ -6,7 +6,7 @@ import contextlib
 import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, LakelogError, NotReady
@@ -94,6 +94,13 @@ class JdbcConnection:
         session = self.dialect.build_session_options(statement, allow_row_security=allow_row_security)
         options = {name.lower(): (name, text) for layer in (defaults, own, session) for name, text in layer.items()}
         return dict(options.values())
+
+    def with_setup(self, statement: str, **options: str) -> JdbcConnection:
+        """Return a connection that runs a statement before each query, and has these options instead of the user's."""
+        merged = {name.lower(): (name, text) for name, text in [*self.options.items(), *options.items()]}
+        _, setup = merged.pop("sessioninitstatement", ("", ""))
+        statements = "\n;".join(filter(None, (setup, statement)))
+        return replace(self, options={**dict(merged.values()), "sessionInitStatement": statements})
 
     def read(
         self,

@@ -163,6 +163,8 @@ class PostgreSQL(Dialect):
         """With ``row_security`` off, a query fails if a policy would hide rows from it."""
         statements = [
             f"SELECT set_config('lock_timeout', '{LOCK_SECONDS}s', false) WHERE current_setting('lock_timeout') = '0'",
+            # Compiling a query with many branches takes the server far longer than running it.
+            "SELECT set_config('jit', 'off', false) WHERE current_setting('jit', true) = 'on'",
             statement,
             "SET TIME ZONE 'UTC'; SET bytea_output = 'hex'; SET extra_float_digits = 3",
             f"SET row_security = {'on' if allow_row_security else 'off'}",

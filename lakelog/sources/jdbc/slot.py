@@ -5,20 +5,26 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from lakelog.errors import InvalidConfig
+from lakelog.errors import Conflict, InvalidConfig
+from lakelog.sources.jdbc import catalog
+from lakelog.sources.jdbc.catalog_queries import build_postgresql_queries
 from lakelog.sources.jdbc.connection import JdbcConnection
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
 MIN_SERVER_VERSION = 130000
+# From this version on, a table with REPLICA IDENTITY FULL rejects updates while it has an unpublished generated column.
+GENERATED_COLUMNS_VERSION = 180000
+PUBLISH_GENERATED = "publish_generated_columns = stored"
 # A message can be as large as a row, so few are fetched at once.
 FETCH_MESSAGES = 250
 # How long a full read waits for the transactions that began before it.
 WAIT_SECONDS = 10.0
+# The end of the log is noted before the catalog is read, so that no change up to it has a newer layout.
+NOTE_END = "SELECT set_config('lakelog.end', pg_current_wal_flush_lsn()::text, false) WHERE NOT pg_is_in_recovery()"
 SERVER_QUERY = """
     SELECT current_setting('server_version_num')::int AS version, current_setting('wal_level') AS wal_level,
         pg_is_in_recovery() AS is_standby, current_user::text AS user,
@@ -28,7 +34,9 @@ SERVER_QUERY = """
             FROM pg_roles WHERE rolname = current_user) AS may_replicate,
         has_database_privilege(current_database(), 'CREATE') AS may_create,
         (SELECT count(*) FROM pg_replication_slots) < current_setting('max_replication_slots')::int AS has_room,
-        CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn() - '0/0' END AS end,
+        CASE WHEN NOT pg_is_in_recovery() THEN coalesce(
+            nullif(current_setting('lakelog.end', true), '')::pg_lsn, pg_current_wal_flush_lsn()) - '0/0' END AS end,
+        pg_postmaster_start_time() AS started,
         txid_snapshot_xmin(txid_current_snapshot()) AS oldest_transaction,
         s.slot_name IS NOT NULL AS has_slot,
         s.plugin = 'pgoutput' AND s.database = current_database() AS is_slot_usable,
@@ -37,9 +45,12 @@ SERVER_QUERY = """
             OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL AS is_lost,
         p.oid::bigint AS publication, pg_has_role(p.pubowner, 'usage') AS owns_publication,
         p.pubinsert AND p.pubupdate AND p.pubdelete AS publishes_all,
-        (to_jsonb(p) ->> 'pubviaroot')::boolean AS publishes_roots
+        (to_jsonb(p) ->> 'pubviaroot')::boolean AS publishes_roots,
+        to_jsonb(p) ->> 'pubgencols' IS DISTINCT FROM 'n' AS publishes_generated
     FROM (SELECT) one LEFT JOIN pg_replication_slots s ON s.slot_name = '{name}'
     LEFT JOIN pg_publication p ON p.pubname = '{name}'"""
+# It must not wait for a lock on any table, as pg_partition_tree and pg_publication_tables would. The xmin of a catalog
+# row changes with each statement that alters it, even if a later one undoes that.
 TABLES_QUERY = """
     SELECT c.oid::bigint AS oid, quote_ident(n.nspname) || '.' || quote_ident(c.relname) AS name,
         pg_has_role(c.relowner, 'usage') AS is_owned, c.relkind = 'p' AS is_partitioned,
@@ -55,30 +66,58 @@ TABLES_QUERY = """
             SELECT FROM pg_inherits i JOIN pg_class child ON child.oid = i.inhrelid
             WHERE i.inhparent = c.oid AND child.relnamespace::regnamespace::text ~ '^_timescaledb_') AS is_logged,
         coalesce(leaves.have_identity, true) AS partitions_have_identity,
-        coalesce(leaves.files, json_build_object(c.oid, c.relfilenode)) AS files,
-        coalesce((SELECT json_object_agg(e.oid, e.enumlabel) FROM pg_enum e WHERE e.enumtypid IN (
-            SELECT unnest(ARRAY[t.oid, t.typelem, t.typbasetype]) FROM pg_attribute a
-            JOIN pg_type t ON t.oid = a.atttypid WHERE a.attrelid = c.oid)), json_build_object()) AS labels,
+        (greatest(c.reltuples, 0) * (c.relkind = 'r')::int + coalesce(leaves.estimated_rows, 0))::bigint
+            AS estimated_rows,
+        CASE WHEN member.id IS NOT NULL THEN md5(concat_ws(' ', c.xmin, c.relfilenode, p.xmin, member.id, (
+            WITH RECURSIVE used(type, version) AS (
+                SELECT c.reltype, '' UNION SELECT part.* FROM used,
+                    LATERAL (SELECT * FROM pg_type WHERE oid = used.type OFFSET 0) t, LATERAL (
+                    SELECT t.typelem, '' UNION ALL SELECT t.typbasetype, ''
+                    UNION ALL SELECT atttypid, concat(t.oid, '.', attnum, ':', xmin) FROM pg_attribute
+                        WHERE attrelid = t.typrelid AND attnum > 0
+                    UNION ALL SELECT 0, concat(oid, ':', xmin) FROM pg_enum WHERE t.typtype = 'e' AND enumtypid = t.oid
+                    UNION ALL SELECT rngsubtype, '' FROM pg_range r WHERE t.typtype IN ('r', 'm')
+                        AND t.oid::text IN (r.rngtypid::text, to_jsonb(r) ->> 'rngmultitypid')) part)
+            SELECT string_agg(version, ' ' ORDER BY version) FROM used))) END AS fingerprint,
+        coalesce(leaves.versions, json_build_object()) AS partitions,
         coalesce(leaves.empty, ARRAY[]::text[]) AS empty,
-        CASE WHEN published.tablename IS NOT NULL THEN coalesce(listed.oid, p.oid)::bigint END AS membership,
-        listed.oid IS NOT NULL AS is_listed,
+        member.id IS NOT NULL AS is_published, listed.oid IS NOT NULL AS is_listed,
         coalesce(to_jsonb(listed) ->> 'prqual', to_jsonb(listed) ->> 'prattrs') IS NOT NULL AS is_filtered
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
     LEFT JOIN pg_publication p ON p.pubname = '{name}'
     LEFT JOIN pg_publication_rel listed ON listed.prpubid = p.oid AND listed.prrelid = c.oid
-    LEFT JOIN (SELECT * FROM pg_publication_tables WHERE pubname = '{name}') published
-        ON published.schemaname = n.nspname AND published.tablename = c.relname
+    LEFT JOIN (
+        SELECT of_publication.refobjid AS publication, of_schema.refobjid AS schema, objid
+        FROM pg_depend of_publication JOIN pg_depend of_schema USING (classid, objid)
+        WHERE classid = to_regclass('pg_catalog.pg_publication_namespace')
+            AND of_publication.refclassid = 'pg_publication'::regclass
+            AND of_schema.refclassid = 'pg_namespace'::regclass
+    ) whole_schema ON whole_schema.publication = p.oid AND whole_schema.schema = n.oid
+    CROSS JOIN LATERAL (SELECT CASE WHEN pg_relation_is_publishable(c.oid)
+        THEN coalesce(listed.oid, whole_schema.objid, CASE WHEN p.puballtables THEN p.oid END) END AS id) member
     CROSS JOIN LATERAL (
+        WITH RECURSIVE tree(oid) AS (
+            SELECT inhrelid FROM pg_inherits WHERE inhparent = c.oid AND c.relkind = 'p'
+            UNION ALL SELECT inhrelid FROM tree JOIN pg_inherits ON inhparent = tree.oid)
         SELECT bool_and(leaf.relkind = 'r' AND leaf.relpersistence = 'p') AS is_logged,
             bool_and(leaf.relreplident = 'd' OR leaf.relreplident = 'f' AND NOT EXISTS (
                 SELECT FROM pg_attribute WHERE attrelid = leaf.oid AND attgenerated != '')) AS have_identity,
-            json_object_agg(leaf.oid, leaf.relfilenode) AS files,
-            array_agg(leaf.oid::text) FILTER (WHERE pg_relation_size(leaf.oid) = 0) AS empty
-        FROM pg_partition_tree(CASE WHEN c.relkind = 'p' THEN c.oid END) tree
-        JOIN pg_class leaf ON leaf.oid = tree.relid
-        WHERE tree.isleaf) leaves
+            sum(greatest(leaf.reltuples, 0)) AS estimated_rows,
+            json_object_agg(leaf.oid, concat(leaf.xmin, ':', leaf.relfilenode, ':', (
+                SELECT parent.xmin FROM pg_inherits i JOIN pg_class parent ON parent.oid = i.inhparent
+                WHERE i.inhrelid = leaf.oid))) AS versions,
+            array_agg(leaf.oid::text) FILTER (WHERE CASE WHEN member.id IS NOT NULL AND leaf.relfilenode = leaf.oid
+                AND leaf.oid NOT IN (SELECT relation FROM pg_locks WHERE mode = 'AccessExclusiveLock' AND relation > 0)
+                THEN pg_relation_size(leaf.oid) = 0 END) AS empty
+        FROM tree JOIN pg_class leaf USING (oid) WHERE leaf.relkind != 'p') leaves
     WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition
         AND n.nspname !~ '^pg_' AND n.nspname != 'information_schema'"""
+OPEN_TRANSACTION_QUERY = """
+    SELECT * FROM (
+        SELECT format('of process %s (user %s, database %s)', pid, usename, datname) AS name, age(backend_xid) AS age
+        FROM pg_stat_activity WHERE backend_xid IS NOT NULL
+        UNION ALL SELECT format('prepared as %L (database %s)', gid, database), age(transaction) FROM pg_prepared_xacts
+    ) open ORDER BY age DESC LIMIT 1"""
 
 
 class Server(NamedTuple):
@@ -87,10 +126,12 @@ class Server(NamedTuple):
     Attributes:
         has_room: Whether the server allows another slot.
         end: The end of the log.
+        started: When the server was started.
         oldest_transaction: Every transaction with a lower id has ended.
         confirmed: The slot has the transactions that commit from here on.
         retained_from: The slot keeps the server from removing the log from here on.
         publication: Its object id, or None if it does not exist.
+        publishes_generated: False if the server could publish stored generated columns, and the publication does not.
     """
 
     version: int
@@ -101,6 +142,7 @@ class Server(NamedTuple):
     may_create: bool
     has_room: bool
     end: int
+    started: str
     oldest_transaction: int
     has_slot: bool
     is_slot_usable: bool
@@ -111,6 +153,7 @@ class Server(NamedTuple):
     owns_publication: bool
     publishes_all: bool
     publishes_roots: bool
+    publishes_generated: bool
 
 
 class LoggedTable(NamedTuple):
@@ -119,10 +162,10 @@ class LoggedTable(NamedTuple):
     Attributes:
         name: Its qualified name, as SQL.
         identity: The columns of the index that identifies its updated and deleted rows, if it has one.
-        files: The storage of the table, or of each partition, by object id. TRUNCATE and rewrites change it.
-        labels: The values of its enumerated types, by object id. Renaming one changes rows without the log.
+        fingerprint: If it is published, a digest of all in the catalog that decides what its rows look like and which
+            changes are sent: its storage, its columns, their types to any depth, and the publication.
+        partitions: The same for each partition, by its object id.
         empty: The partitions that have never had a row.
-        membership: A number that changes when the table is added to the publication, or None if it is not in it.
         is_listed: Whether the publication names it, as opposed to covering all tables.
         is_filtered: Whether the publication has only some of its rows or columns.
     """
@@ -137,10 +180,11 @@ class LoggedTable(NamedTuple):
     generated: Sequence[str]
     is_logged: bool
     partitions_have_identity: bool
-    files: Mapping[str, str]
-    labels: Mapping[str, str]
+    estimated_rows: int
+    fingerprint: str | None
+    partitions: Mapping[str, str]
     empty: Sequence[str]
-    membership: int | None
+    is_published: bool
     is_listed: bool
     is_filtered: bool
 
@@ -157,6 +201,14 @@ class LoggedTable(NamedTuple):
         if self.is_partitioned:
             return bool(self.identity) and self.partitions_have_identity
         return bool(self.identity) or self.logs_whole_rows
+
+
+class Catalog(NamedTuple):
+    """The server and its tables at one moment. ``logged`` has the tables by their object ids."""
+
+    server: Server
+    logged: dict[int, LoggedTable]
+    tables: list[catalog.SourceTable]
 
 
 class Checkpoint(NamedTuple):
@@ -185,9 +237,16 @@ class Slot:
         """Describe the server, the slot and the publication."""
         return Server(**self._select(SERVER_QUERY.format(name=self.name))[0])
 
-    def read_tables(self) -> dict[int, LoggedTable]:
-        """Describe all tables, by their object ids."""
-        return {row["oid"]: LoggedTable(**row) for row in self._select(TABLES_QUERY.format(name=self.name))}
+    def read_catalog(self, after: str = "") -> Catalog:
+        """Run statements that return no rows, and then describe the server and all tables, in one Spark job."""
+        queries = [query.format(name=self.name) for query in (SERVER_QUERY, TABLES_QUERY)]
+        setup = f"{after.rstrip(';')}; {NOTE_END}" if after else NOTE_END
+        (server,), logged, columns, keys = self._select_all([*queries, *build_postgresql_queries(None)], setup)
+        return Catalog(
+            Server(**server),
+            {row["oid"]: LoggedTable(**row) for row in logged},
+            catalog.build_tables(self._connection.dialect, map(dict.values, columns), map(dict.values, keys)),
+        )
 
     def require_usable(self, server: Server) -> None:
         """Raise `InvalidConfig`, with the statements for an administrator, if this user cannot read the slot."""
@@ -212,10 +271,11 @@ class Slot:
                 setting="slot",
             )
 
-    def format_creation(self, tables: Sequence[LoggedTable]) -> str:
+    def format_creation(self, server: Server, tables: Sequence[LoggedTable]) -> str:
         """Return the statement that creates the publication."""
         listed = f" FOR TABLE {_list_tables(tables)}" if tables else ""
-        return f'CREATE PUBLICATION "{self.name}"{listed} WITH (publish_via_partition_root = true);'
+        generated = f", {PUBLISH_GENERATED}" if server.version >= GENERATED_COLUMNS_VERSION else ""
+        return f'CREATE PUBLICATION "{self.name}"{listed} WITH (publish_via_partition_root = true{generated});'
 
     def format_change(self, action: str, tables: Sequence[LoggedTable]) -> str:
         """Return the statement that would ``ADD`` tables to the publication, or ``DROP`` them."""
@@ -225,22 +285,22 @@ class Slot:
         """Return the statements that free the server of the slot."""
         return f"SELECT pg_drop_replication_slot('{self.name}'); DROP PUBLICATION \"{self.name}\";"
 
-    def execute(self, statement: str) -> None:
-        """Run a statement that returns no rows. Spark only runs queries, so it goes in as the session's setup."""
-        options = {name.lower(): (name, text) for name, text in self._connection.options.items()}
-        _, setup = options.pop("sessioninitstatement", ("", ""))
-        options.pop("fetchsize", None)
-        statements = "\n;".join(filter(None, (setup, statement)))
-        connection = replace(self._connection, options={**dict(options.values()), "sessionInitStatement": statements})
-        with connection.translate_errors():
-            # Without a fetch size, the connection commits each statement.
-            connection.read(self._spark, "SELECT 1 AS one", fetch_rows=0).collect()
-
     def create(self, *, replacing: bool) -> None:
         """Create the slot, which waits for the open transactions to end."""
         if replacing:
             self._select(f"SELECT pg_drop_replication_slot('{self.name}')::text")
-        self._select(f"SELECT slot_name FROM pg_create_logical_replication_slot('{self.name}', 'pgoutput')")
+        try:
+            self._select(f"SELECT slot_name FROM pg_create_logical_replication_slot('{self.name}', 'pgoutput')")
+        except Conflict as error:
+            oldest = self._select(OPEN_TRANSACTION_QUERY) if "timeout" in str(error) else []
+            if not oldest:
+                raise
+            raise Conflict(
+                f"{self._connection}: the slot {self.name} cannot be created until all open transactions on the server"
+                f" have ended, and the wait timed out. The oldest is the transaction {oldest[0]['name']}. Nothing was"
+                " written. End it, or retry later.",
+                name=error.name,
+            ) from None
 
     def peek(self, end: int, limit: int) -> DataFrame:
         """Return the messages up to a position, lazily. They end with the transaction in which the limit is reached."""
@@ -248,11 +308,12 @@ class Slot:
         changes = f"pg_logical_slot_peek_binary_changes('{self.name}', '{format_position(end)}', {limit}, {options})"
         return self._connection.read(self._spark, f"SELECT data FROM {changes}", fetch_rows=FETCH_MESSAGES)
 
-    def advance(self, position: int) -> None:
-        """Give up the transactions that committed before a position."""
-        move = f"pg_replication_slot_advance('{self.name}', '{format_position(position)}')"
+    def advance(self, position: int) -> Server:
+        """Give up the transactions that committed before a position, and describe the server afterwards."""
+        move = f"SELECT pg_replication_slot_advance('{self.name}', '{format_position(position)}')"
         # The first call frees the log only up to about the previous position.
-        self._select(f"SELECT ({move}).end_lsn AS moved FROM generate_series(1, 2)")
+        ((server,),) = self._select_all([SERVER_QUERY.format(name=self.name)], f"{move}; {move}")
+        return Server(**server)
 
     def take_checkpoint(self) -> Checkpoint:
         """Note the end of the log, and wait briefly until the transactions that are open at that moment have ended."""
@@ -265,9 +326,16 @@ class Slot:
         return Checkpoint(mark["position"], None)
 
     def _select(self, query: str) -> list[dict[str, Any]]:
-        with self._connection.translate_errors():
-            rows = self._connection.read(self._spark, f"SELECT row_to_json(q)::text AS row FROM ({query}) q").collect()
-        return [json.loads(row[0]) for row in rows]
+        return self._select_all([query])[0]
+
+    def _select_all(self, queries: Sequence[str], setup: str = "") -> list[list[dict[str, Any]]]:
+        """Return the rows of each query. Spark only runs queries, so other statements go in as the session's setup."""
+        # Without a fetch size, the connection commits the setup.
+        connection = self._connection.with_setup(setup, fetchsize="0")
+        parts = (f"SELECT {index} AS part, row_to_json(q)::text FROM ({sql}) q" for index, sql in enumerate(queries))
+        with connection.translate_errors():
+            rows = connection.read(self._spark, " UNION ALL ".join(parts)).collect()
+        return [[json.loads(text) for part, text in rows if part == index] for index in range(len(queries))]
 
 
 def _list_tables(tables: Sequence[LoggedTable]) -> str:

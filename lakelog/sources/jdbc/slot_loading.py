@@ -54,7 +54,8 @@ def explain_unfollowed(reader: JdbcTableReader, key: Collection[str], table: Log
     unlogged = [
         column.source
         for column in reader.columns
-        if column.source in table.generated or not pgoutput.is_decodable(column.described.declared)
+        if column.source in table.generated
+        or not pgoutput.is_decodable(column.described.declared, column.described.base)
     ]
     if not table.is_logged:
         return "Its rows are unlogged, or stored in other tables."
@@ -79,13 +80,15 @@ def explain_unfollowed(reader: JdbcTableReader, key: Collection[str], table: Log
     return None
 
 
-def build_layout(reader: JdbcTableReader, key: Collection[str]) -> pgoutput.Layout:
+def build_layout(reader: JdbcTableReader, key: Collection[str], table: LoggedTable) -> pgoutput.Layout:
     """Return what the decoder needs to know of a table."""
     names = {*map(fold_name, key)}
     return pgoutput.Layout(
         names=[column.source for column in reader.columns],
         declared=[column.described.declared for column in reader.columns],
         key=[index for index, column in enumerate(reader.columns) if fold_name(column.name) in names],
+        partitions={*map(int, table.partitions)},
+        bases={column.source: column.described.base for column in reader.columns if column.described.base},
     )
 
 
