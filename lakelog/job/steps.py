@@ -131,6 +131,8 @@ def append(work: RunContext, on_progress: ProgressCallback) -> StepResult:
         error, last = caught, caught.details.get("taken")
         reports = [*caught.details.get("sources", []), *([last] if last is not None else [])]
         caught.details = {name: value for name, value in caught.details.items() if name not in ("taken", "sources")}
+    if any(source.DIGESTS_ITS_READ for source in work.sources):
+        work.schedule["sources"] = _digest_sources(work)
     # A file that was too young for a digest may be old enough by now.
     if digest is None and error is None and (digest := _digest_sources(work)) and _report_if_idle(work) is not None:
         work.schedule["sources"] = digest

@@ -1293,6 +1293,7 @@ class Taken(Result):
         compared: For a JDBC source that compared all rows with the topic, the number of keys that were ``inserted``,
             ``updated`` and ``deleted``. With a cursor, ``missed`` counts those of the first two that it had passed.
         retained_bytes: For a replication slot, the size of the log that it keeps on the server.
+        verified_at: For a JDBC source, when all of the topic's rows were last found or made equal to the table's.
     """
 
     _SHOWN = ("topic", "source", "files", "records")
@@ -1311,6 +1312,7 @@ class Taken(Result):
     ends: dict[int, int] = field(default_factory=dict)
     compared: dict[str, int] = field(default_factory=dict)
     retained_bytes: int | None = None
+    verified_at: datetime.datetime | None = None
 
     @property
     def warnings(self) -> dict[str, int]:
@@ -1359,7 +1361,8 @@ class Run(Result):
             ``idle_until``, ``maintained_at`` (both in epoch milliseconds) and ``compacted_version``.
         published: The lag of the published table afterwards, with the fields of `PublishedStatus`, if there is one.
         backlog: What each source still had to load afterwards: its ``source``, the ``unit`` and the ``count``. A
-            source that could not be measured is left out. A replication slot adds its ``retained_bytes``.
+            source that could not be measured is left out. A JDBC source adds its ``verified_at``, and a replication
+            slot its ``retained_bytes``.
         max_staleness_ms: The topic's ``max.staleness.ms``, or None if it has no limit.
     """
 

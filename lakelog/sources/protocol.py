@@ -54,6 +54,7 @@ class Source(ABC):
         KIND: The setting that selects this kind in lakelog.toml. It also starts the source's key in the ledger.
         SETTINGS: The types of its settings, besides ``KIND``, ``name`` and the mapping options.
         CONNECTORS: The Spark connectors that a session needs to read it, such as ``kafka``.
+        DIGESTS_ITS_READ: After `append`, `read_digest` describes what that read. A table may change and change back.
         name: The source's name in the ledger, if the user chose one.
         mapping: How its rows become records.
     """
@@ -63,6 +64,7 @@ class Source(ABC):
     KIND: ClassVar[str]
     SETTINGS: ClassVar[Mapping[str, SettingType]]
     CONNECTORS: ClassVar[tuple[str, ...]] = ()
+    DIGESTS_ITS_READ: ClassVar[bool] = False
     name: str | None
     mapping: RowMapping
 

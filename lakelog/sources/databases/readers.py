@@ -27,6 +27,7 @@ from lakelog.sources.jdbc import access, catalog
 from lakelog.sources.jdbc.reading import JdbcTableReader
 from lakelog.sources.jdbc.settings import REPLICA_SETTINGS
 from lakelog.sources.jdbc.source import JdbcSource
+from lakelog.sources.jdbc.survey import Survey, SurveyedSource
 from lakelog.sources.listing import list_files
 from lakelog.sources.protocol import Source
 from lakelog.storage import frames
@@ -157,6 +158,10 @@ class JdbcReader(DatabaseReader):
             found = [catalog.find_table(spark, connection, name) for name in names]
         return {item.table: item for item in found}
 
+    @cached_property
+    def _survey(self) -> Survey:
+        return Survey(self.lakes.start_spark())
+
     def list_tables(self) -> list[TableName]:
         """List the tables in the catalog."""
         return list(self._tables)
@@ -224,7 +229,9 @@ class JdbcReader(DatabaseReader):
 
     def open_source(self, table: TableName, topic: str) -> Source:
         """Return the source that queries the table."""
-        return self.open_table(table)
+        source = SurveyedSource(**vars(self.open_table(table)), survey=self._survey)
+        self._survey.add(source)
+        return source
 
     def open_table(self, table: TableName) -> JdbcSource:
         """Return a JDBC source. A table without the database's cursor column is read whole."""

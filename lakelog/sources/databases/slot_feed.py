@@ -390,7 +390,9 @@ class SlotReader(PostgreSQLReader):
         """Return the source that reports a table's changes or reads it in full, or else an ordinary JDBC source."""
         load = self._loads.get(table)
         if load is None:
-            return self.open_table(table)
+            return super().open_source(table, topic)
+        if load.position is None:
+            self._survey.add(load.reader.source)
         return TableOfSlot(self, load, load.reader.source.name, load.reader.source.mapping)
 
     def report(self, load: _Load) -> Taken:
@@ -415,7 +417,9 @@ class SlotReader(PostgreSQLReader):
         last = read_last_state(topic.log, source.identity)
         is_new = last is None or last.log is None or last.log["stamp"] != load.stamp
         position = LogPosition(load.stamp, checkpoint.position, checkpoint.open_transaction if is_new else None)
-        whole = load_table(topic, source, log=position._asdict())
+        reader, summary = JdbcTableReader(topic.spark, source), self._survey.find(source)
+        reader.plain_rows = None if summary is None or summary.unusual else summary.rows
+        whole = load_table(topic, source, log=position._asdict(), reader=reader)
         load.position = checkpoint.position
         load.batches = [*taken.batches, *whole.batches]
         taken, load.batches = replace(self.report(load), compared=whole.compared), []

@@ -22,6 +22,9 @@ CONNECT_SECONDS = 30
 LOCK_SECONDS = 300
 SILENCE_SECONDS = 1800
 MAX_FETCH_ROWS = 10_000
+# The control characters that separate the values of a hashed row, and that stand for NULL.
+SEPARATOR = 31
+NULL_MARK = 30
 NORMAL_JSON = "coalesce(to_json(try_parse_json(@)), @)"
 
 
@@ -89,6 +92,9 @@ class Dialect:
         TEXT: The template that selects any column as text.
         HASH: The template that gives a non-negative hash of a column.
         EXACT: The template for a form of a value that is equal only to itself, whatever the column's collation.
+        HEX: The template for bytes as hexadecimal text. It is blank if the database computes no digests.
+        DIVIDE: The operator that divides integers.
+        AVOID_SORTS: A statement that keeps the server from sorting a whole table to form a few groups.
     """
 
     DRIVER: ClassVar[str | None] = None
@@ -97,6 +103,9 @@ class Dialect:
     TEXT: ClassVar[str | None] = None
     HASH: ClassVar[str | None] = None
     EXACT: ClassVar[str] = "@"
+    HEX: ClassVar[str] = ""
+    DIVIDE: ClassVar[str] = "/"
+    AVOID_SORTS: ClassVar[str] = ""
 
     def quote(self, name: str) -> str:
         """Quote an identifier."""
@@ -121,6 +130,10 @@ class Dialect:
         """Return SQL for about the size of a value in bytes, or None if the type is small or needs no such care."""
         return None
 
+    def build_hash_sql(self, texts: Sequence[str]) -> str:
+        """Return SQL for the first 32 bits of the MD5 of some texts, which are joined in UTF-8. Requires `HEX`."""
+        raise NotImplementedError
+
     def build_catalog_queries(self, table: str | None) -> CatalogQueries | None:
         """Build the queries for all tables, or for the tables and views that may have this name.
 
@@ -143,6 +156,8 @@ class PostgreSQL(Dialect):
         "tcpKeepAlive": "true",
     }
     TEXT, HASH = "@::text", "(hashtext(@::text) & 2147483647)"
+    HEX = "encode(@, 'hex')"
+    AVOID_SORTS = "SET enable_sort = off"
     NATIVE: ClassVar[Mapping[str, str]] = {
         "smallint": "smallint",
         "integer": "int",
@@ -178,6 +193,12 @@ class PostgreSQL(Dialect):
             return f"octet_length({column})::bigint * {2 if kind.ddl == 'binary' else 1}"
         is_small = not kind.ddl.startswith(("string", "array")) or declared in ("uuid", "enum")
         return None if is_small else f"pg_column_size({column})::bigint * 8"
+
+    def build_hash_sql(self, texts: Sequence[str]) -> str:
+        """Join an array, because a function takes at most 100 arguments. Its texts may have different collations."""
+        listed = ", ".join(f'{text} COLLATE "C"' for text in texts)
+        row = f"convert_to(array_to_string(ARRAY[{listed}], chr({SEPARATOR}), chr({NULL_MARK})), 'UTF8')"
+        return f"('x' || left(md5({row}), 8))::bit(32)::bigint"
 
     def build_catalog_queries(self, table: str | None) -> CatalogQueries:
         """Build the queries on ``pg_catalog``."""
@@ -247,6 +268,8 @@ class MySQL(Dialect):
         "sessionVariables": f"lock_wait_timeout={LOCK_SECONDS},net_write_timeout=600",
     }
     TEXT, HASH, EXACT = "CAST(@ AS CHAR)", "CRC32(@)", "CAST(@ AS BINARY)"
+    HEX = "lower(hex(@))"
+    DIVIDE = "DIV"
     # The Spark type of each integer type, if signed and if unsigned.
     INTEGER_TYPES: ClassVar[Mapping[str, tuple[str, str]]] = {
         "tinyint": ("tinyint", "smallint"),
@@ -278,6 +301,12 @@ class MySQL(Dialect):
         """Allow double quotes, which Spark uses for a URL that it does not know."""
         statements = _join_statements([statement, "SET time_zone = '+00:00', sql_mode = 'ANSI_QUOTES'"])
         return {"sessionInitStatement": statements, **({"allowMultiQueries": "true"} if statement else {})}
+
+    def build_hash_sql(self, texts: Sequence[str]) -> str:
+        """A row above ``max_allowed_packet`` cannot be joined. It gets a random hash, and so counts as changed."""
+        values = ", ".join(f"coalesce(CAST({text} AS BINARY), char({NULL_MARK}))" for text in texts)
+        digits = f"conv(left(md5(concat_ws(char({SEPARATOR}), {values})), 8), 16, 10)"
+        return f"CAST(coalesce({digits}, floor(rand() * 1e9)) AS SIGNED)"
 
     def build_catalog_queries(self, table: str | None) -> CatalogQueries:
         """Build the queries on ``information_schema``."""

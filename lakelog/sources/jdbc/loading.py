@@ -17,17 +17,16 @@ from lakelog.ingest.inputs.tabular import CORRUPT, flatten_type, flatten_types
 from lakelog.ingest.staging.hazards import apply_policy
 from lakelog.latest.sync import Difference
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.durations import parse_duration_ms
 from lakelog.model.hints import compare_hint, configure_hint, copy_hint
 from lakelog.model.limits import BROADCAST_MAX_KEYS
 from lakelog.model.names import quote_identifier
-from lakelog.model.records import UNUSED_FIELD, build_size_sql, format_ddl
+from lakelog.model.records import UNUSED_FIELD, as_datetime, build_size_sql, format_ddl
 from lakelog.model.results import Appended, Taken
 from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.sources.jdbc import following
-from lakelog.sources.jdbc.reading import Extent, JdbcColumn, JdbcTableReader
+from lakelog.sources.jdbc import digests, following
+from lakelog.sources.jdbc.reading import ROWS_PER_CONNECTION, Extent, JdbcColumn, JdbcTableReader
 from lakelog.sources.jdbc.settings import JdbcSettings
 from lakelog.sources.jdbc.state import ReadState, describe_columns, hash_layout, read_last_state
 from lakelog.sources.protocol import build_batch, build_result
@@ -49,6 +48,7 @@ class ReadPlan:
 
     Attributes:
         extent: The rows to read. If they are the whole table, keys that they lack are deleted.
+        scope: If digests have shown that all other keys are equal, the keys to compare.
         state: The ledger entry to commit with the differences.
         epoch: The log's epoch before the read.
         is_first: Whether the log is empty, so that there is nothing to compare.
@@ -59,6 +59,7 @@ class ReadPlan:
     """
 
     extent: Extent
+    scope: digests.Scope
     state: ReadState
     epoch: int
     is_first: bool
@@ -68,7 +69,9 @@ class ReadPlan:
     warnings: Mapping[str, int]
 
 
-def load_table(topic: Topic, source: JdbcSettings, *, log: Mapping[str, Any] | None = None) -> Taken:
+def load_table(
+    topic: Topic, source: JdbcSettings, *, log: Mapping[str, Any] | None = None, reader: JdbcTableReader | None = None
+) -> Taken:
     """Follow the table's columns, read all rows or the cursor's window, and append the differences in one commit.
 
     ``log`` is the position in a replication slot at which the topic continues afterwards.
@@ -80,7 +83,7 @@ def load_table(topic: Topic, source: JdbcSettings, *, log: Mapping[str, Any] | N
 
     Cost: One query that counts the rows, and their read. Except in a first load, also two scans of the latest table.
     """
-    reader = JdbcTableReader(topic.spark, source)
+    reader = reader or JdbcTableReader(topic.spark, source)
     if source.replica is not None:
         following.lift_limits(topic)
     notices: dict[str, int] = {}
@@ -125,7 +128,7 @@ def plan_read(
     is_due = True
     if known and known.cursor is not None and known.storage in (None, reader.table.storage):
         start = reader.find_window_start(known.cursor)
-        is_due = not 0 <= now - known.compared < (parse_duration_ms(source.compare_every) or 0)
+        is_due = not known.compared <= now < digests.find_due_time(source, known.compared)
     extent = reader.measure(key, None if is_due else start, watched)
     if known and not extent.is_whole and _is_reloaded(known, extent):
         start = None
@@ -152,8 +155,16 @@ def plan_read(
     )
     is_outdated = known is None or known.identity not in (None, state.identity)
     has_moved = source.cursor is not None and (is_due or known is None or state.cursor != known.cursor)
+    scope = digests.ALL_KEYS
+    # Other tables are compared in each run, and their changes would be all over them.
+    is_followed = source.cursor is not None or log is not None
+    if known and is_due and is_followed and not is_first and extent.rows > ROWS_PER_CONNECTION:
+        # The guard against mass deletes only sees a whole table, so it must have no cause to stop a smaller scope.
+        scope = digests.find_differing(topic, reader, scope, min(0.5, topic.config.share(sync.MAX_DELETE_RATIO)))
+        extent = replace(extent, condition=scope.source)
     return ReadPlan(
         extent,
+        scope,
         state,
         epoch=end.epoch,
         is_first=is_first,
@@ -173,7 +184,6 @@ def apply_read(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
     if plan.is_first and reader.has_unique_key_in(list_names("key", topic.types.key)) and not source.mapping.select:
         appended = topic.append(rows, token=token, epoch=plan.epoch, **source.mapping.arguments())
         return _build_result(topic, source, plan, appended, {})
-    narrow = functools.partial(sync.restrict_to_listed_keys, broadcast=plan.extent.rows <= BROADCAST_MAX_KEYS)
     synced, difference = sync.sync_rows(
         topic._context,
         rows,
@@ -183,18 +193,26 @@ def apply_read(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
         advice=f"If {source.table} has lost those rows on purpose, run"
         f" {compare_hint(topic.name, 'repair', 'confirm')}. To allow this in every run, raise"
         f" {sync.MAX_DELETE_RATIO} to 1.",
-        narrow=None if plan.extent.is_whole else narrow,
+        narrow=_choose_narrowing(plan),
         skip_if_equal=not plan.must_commit,
         # A slot passes on every delete, so a TRUNCATE or a dropped partition needs no confirmation either.
         confirm=plan.state.log is not None,
         describe_risk=_describe_shrinking,
     )
     if synced is None or difference is None:
-        return build_result(topic.name, source, [], kind="read")
+        return build_result(topic.name, source, [], kind="read", verified_at=as_datetime(plan.state.compared))
     compared = {name: difference.counts[name] for name in ("inserted", "updated", "deleted") if plan.is_reported}
     if plan.cursor_start is not None:
         compared |= _count_missed(topic, reader, difference, plan.cursor_start)
     return _build_result(topic, source, plan, synced, compared)
+
+
+def _choose_narrowing(plan: ReadPlan) -> sync.Narrow | None:
+    if plan.scope != digests.ALL_KEYS:
+        return lambda dump, current: (dump, current.filter(plan.scope.topic))
+    if plan.extent.is_whole:
+        return None
+    return functools.partial(sync.restrict_to_listed_keys, broadcast=plan.extent.rows <= BROADCAST_MAX_KEYS)
 
 
 def _build_result(
@@ -204,7 +222,8 @@ def _build_result(
     if compared.get("missed"):
         warnings[MISSED_ROWS] = compared["missed"]
     batch = build_batch([plan.state.label], replace(appended, warnings=warnings))
-    return build_result(topic.name, source, [] if appended.repeated else [batch], kind="read", compared=compared)
+    batches, verified_at = [] if appended.repeated else [batch], as_datetime(plan.state.compared)
+    return build_result(topic.name, source, batches, kind="read", compared=compared, verified_at=verified_at)
 
 
 def _list_targets(topic: Topic, reader: JdbcTableReader) -> dict[str, DataType]:

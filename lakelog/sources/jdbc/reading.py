@@ -6,7 +6,7 @@ import datetime
 import itertools
 import re
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidConfig, InvalidRequest
@@ -37,6 +37,7 @@ NARROW_ROW_BYTES = FETCH_BYTES // MAX_FETCH_ROWS
 # The local hours in which no time zone sets its clocks back.
 DAYTIME_HOURS = range(5, 21)
 HOUR_MICROS = 3600 * 10**6
+HASH = f"{INTERNAL}hash"
 COUNT = ColumnType("bigint")
 RESERVED_NAMES = (*ROW_FIELDS, *FLAT_FIELDS, *FEED_COLUMNS)
 EPOCH = datetime.datetime.fromisoformat("1970-01-01")
@@ -72,18 +73,22 @@ class Extent:
 
     condition: str
     rows: int
-    predicates: Sequence[str]
-    split: str
-    cursor: int | None
-    substituted: Mapping[JdbcColumn, int]
-    misfits: Sequence[JdbcColumn]
-    is_whole: bool
-    key_range: tuple[int, int] | None
-    fetch_rows: int
+    predicates: Sequence[str] = ()
+    split: str = "0"
+    cursor: int | None = None
+    substituted: Mapping[JdbcColumn, int] = field(default_factory=dict)
+    misfits: Sequence[JdbcColumn] = ()
+    is_whole: bool = True
+    key_range: tuple[int, int] | None = None
+    fetch_rows: int = MAX_FETCH_ROWS
 
 
 class JdbcTableReader:
     """Reads one table.
+
+    Attributes:
+        table_sql: The table, for a FROM clause.
+        plain_rows: The number of rows, if the table is known to be small, with no misfit and no need for a stand-in.
 
     Raises:
         NotFound: The table does not exist.
@@ -96,15 +101,16 @@ class JdbcTableReader:
         self.spark, self.source, self._dialect = spark, source, source.connection.dialect
         self.table = source.described or catalog.find_table(spark, source.connection, source.table)
         require_access(source, self.table)
-        self._from = catalog.build_table_sql(source.connection, self.table.table)
+        self.table_sql = catalog.build_table_sql(source.connection, self.table.table)
         # In a database's replica, the tables that inherit from this one have topics of their own.
         self._includes_children = self.table.has_children and source.replica is None
         if self.table.has_children and not self._includes_children:
-            self._from = f"ONLY {self._from}"
+            self.table_sql = f"ONLY {self.table_sql}"
         # A mistyped exclusion would copy a column that was meant to stay behind.
         for setting in ("exclude_columns", "rename_columns"):
             for name in getattr(source, setting):
                 self.find_column(name, setting)
+        self.plain_rows: int | None = None
         self.columns = self._choose_columns()
         self.cursor = None if source.cursor is None else self._choose_cursor(source.cursor)
 
@@ -178,7 +184,7 @@ class JdbcTableReader:
             return 0
         selected = (fill(column.type.select, self._dialect.quote(column.source)) for column in columns)
         groups = ", ".join(fill(self._dialect.EXACT, sql) for sql in selected)
-        repeated = f"(SELECT 1 AS one FROM {self._from} GROUP BY {groups} HAVING count(*) > 1) r"
+        repeated = f"(SELECT 1 AS one FROM {self.table_sql} GROUP BY {groups} HAVING count(*) > 1) r"
         return self._read_numbers({"count(*)": COUNT}, "1 = 1", repeated)["count(*)"] or 0
 
     def require_unique_keys(self, topic: str, key: Sequence[str]) -> None:
@@ -190,7 +196,7 @@ class JdbcTableReader:
         if self._includes_children:
             advice = (
                 "A query of it includes the tables that inherit from it, which its key does not cover. Read a view of"
-                f" SELECT * FROM ONLY {self._from}, or replicate the database, which gives each table a topic."
+                f" SELECT * FROM ONLY {self.table_sql}, or replicate the database, which gives each table a topic."
             )
         elif self.source.replica is not None:
             advice += f" For that, set key_columns and topic under {self.source.replica.section}."
@@ -224,12 +230,16 @@ class JdbcTableReader:
             return f"timestampdiff(MICROSECOND, TIMESTAMP_NTZ '1970-01-01', CAST({value} AS TIMESTAMP_NTZ))"
         return f"CAST({value} AS DECIMAL(38,0))"
 
-    def measure(self, key: Sequence[str], since: int | None = None, watched: Sequence[JdbcColumn] = ()) -> Extent:
-        """Count all rows, or those from a cursor value on, and plan how to read them. Runs one query.
+    def measure(
+        self, key: Sequence[str], since: int | None = None, watched: Sequence[JdbcColumn] = (), condition: str = "1 = 1"
+    ) -> Extent:
+        """Count the rows that meet a condition, or those from a cursor value on, and plan their read. Runs one query.
 
         The rows are divided by the first column of ``key``. Each connection sees the table at another moment, so a
         division by anything that an update can change would miss or repeat rows.
         """
+        if self.plain_rows is not None:
+            return Extent(condition, self.plain_rows)
         quote = self._dialect.quote
         first = next((item for item in self.columns if key and fold_name(item.name) == fold_name(key[0])), None)
         selected: dict[str, ColumnType] = {}
@@ -250,12 +260,11 @@ class JdbcTableReader:
         if first is not None and (first.type.ddl in INTEGERS or _is_whole(first.type.ddl)):
             bounds = [ask(f"{name}({quote(first.source)})", first.type) for name in ("min", "max")]
             if self.cursor is not None and any(unique[0] == first.source for unique in self.table.keys):
-                table_bounds = [ask(f"(SELECT {bound} FROM {self._from})", first.type) for bound in bounds]
+                table_bounds = [ask(f"(SELECT {bound} FROM {self.table_sql})", first.type) for bound in bounds]
         largest = wide_bytes = highest = has_older = ""
-        if size := self._build_row_size_sql():
+        if size := self.build_row_size_sql():
             largest = ask(f"max({size})")
             wide_bytes = ask(f"sum(CASE WHEN {size} > {NARROW_ROW_BYTES} THEN {size} END)")
-        condition = "1 = 1"
         if self.cursor is not None:
             column = quote(self.cursor.source)
             # One row with a future time must not move the cursor past the changes that are still to come.
@@ -264,7 +273,7 @@ class JdbcTableReader:
             if since is not None:
                 start = self._format_cursor(since)
                 condition = f"({column} >= {start} OR {column} IS NULL)"
-                older = f"SELECT 1 FROM {self._from} WHERE {column} < {start}"
+                older = f"SELECT 1 FROM {self.table_sql} WHERE {column} < {start}"
                 has_older = ask(f"CASE WHEN EXISTS ({older}) THEN 1 ELSE 0 END") if self.table.keys else ""
         found = self._read_numbers(selected, condition)
         rows = found[count] or 0
@@ -305,7 +314,7 @@ class JdbcTableReader:
         inner = [f"{split} >= {start} AND {split} < {end}" for start, end in itertools.pairwise(starts)]
         return quote(first.source), [f"{split} < {starts[0]} OR {split} IS NULL", *inner, f"{split} >= {starts[-1]}"]
 
-    def _build_row_size_sql(self) -> str:
+    def build_row_size_sql(self) -> str:
         """Return SQL for about the bytes of a row's large values, or nothing if the driver needs no limit."""
         sizes = (
             self._dialect.build_size_sql(self._dialect.quote(column.source), column.described.declared)
@@ -329,7 +338,7 @@ class JdbcTableReader:
         names = ", ".join(f"{fill(kind.select, sql)} AS {self._dialect.quote(alias)}" for sql, kind, alias in selected)
         numbers = [self.build_cursor_sql(_build_parse_sql(kind, alias), kind.ddl) for _, kind, alias in selected]
         with self.source.connection.translate_errors():
-            rows = self._query(f"SELECT {names} FROM {table or self._from} WHERE {condition}")
+            rows = self._query(f"SELECT {names} FROM {table or self.table_sql} WHERE {condition}")
             (row,) = rows.selectExpr(*numbers).collect()
         return {sql: None if number is None else int(number) for sql, number in zip(aggregates, row, strict=True)}
 
@@ -338,6 +347,12 @@ class JdbcTableReader:
         counts = {item.name: self._build_count_sql(item, item.type.misfit) for item in self.columns if item.type.misfit}
         found = self._read_numbers(dict.fromkeys(counts.values(), COUNT), "1 = 1") if counts else {}
         return [name for name, sql in counts.items() if found[sql]]
+
+    def find_key_after(self, column: JdbcColumn, condition: str, rows: int) -> int | None:
+        """Return the value of an indexed integer column that follows this many rows, or None if there are fewer."""
+        name = self._dialect.quote(column.source)
+        row = f"(SELECT {name} AS k FROM {self.table_sql} WHERE {condition} ORDER BY 1 LIMIT 1 OFFSET {rows}) r"
+        return self._read_numbers({"max(k)": COUNT}, "1 = 1", row)["max(k)"]
 
     def list_substituting_columns(self, targets: Mapping[str, DataType]) -> list[JdbcColumn]:
         """List the columns in which `read` may give a stand-in for a value."""
@@ -354,12 +369,20 @@ class JdbcTableReader:
 
     def read(self, extent: Extent, targets: Mapping[str, DataType], without: Collection[str] = ()) -> DataFrame:
         """Return the rows, lazily. ``targets`` are the topic's columns, and ``without`` are columns not to read."""
+        return self.read_with("", extent, targets, without)
+
+    def read_with(
+        self, row_hash: str, extent: Extent, targets: Mapping[str, DataType], without: Collection[str]
+    ) -> DataFrame:
+        """`read`, and select the database's SQL ``row_hash`` as the column `HASH`, unless it is blank."""
         columns = self._adapt_columns(targets, without)
         quote = self._dialect.quote
         selected = [f"{fill(kind.select, quote(column.source))} AS {quote(alias)}" for column, kind, alias in columns]
-        query = f"SELECT {', '.join(selected)}, {extent.split} AS {quote('split')} FROM {self._from}"
+        if row_hash:
+            selected.append(f"{row_hash} AS {quote(HASH)}")
+        query = f"SELECT {', '.join(selected)}, {extent.split} AS {quote('split')} FROM {self.table_sql}"
         rows = self._query(f"{query} WHERE {extent.condition}", extent.predicates, extent.fetch_rows)
-        return self.convert(rows, targets, without=without)
+        return self.convert(rows, targets, without=without, keep=[HASH] if row_hash else [])
 
     def _adapt_columns(
         self, targets: Mapping[str, DataType], without: Collection[str]

@@ -1,0 +1,175 @@
+"""Find where a table and its topic differ without fetching the rows, by sums of row hashes that both sides compute.
+
+The database hashes each row's text, and Spark prints the topic's values as the database would. A value that it prints
+otherwise, such as a float with an exponent, only makes its bucket of keys look different, which is then read.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from lakelog.api import append
+from lakelog.api.topic import Topic
+from lakelog.errors import InvalidRequest
+from lakelog.ingest.columns import fold_name
+from lakelog.ingest.inputs.tabular import flatten_type
+from lakelog.model.durations import parse_duration_ms
+from lakelog.model.names import quote_identifier
+from lakelog.model.records import LTZ, format_ddl
+from lakelog.sources.jdbc.dialects import INTEGERS, NULL_MARK, SEPARATOR, TIMES, MySQL, fill
+from lakelog.sources.jdbc.reading import JdbcColumn, JdbcTableReader
+from lakelog.sources.jdbc.settings import JdbcSettings
+from lakelog.storage import tables
+
+if TYPE_CHECKING:
+    from pyspark.sql.types import DataType
+
+# Neighboring integer keys share a bucket, because recent changes tend to be neighbors.
+BUCKETS = 10_007
+NEIGHBORS = 64
+
+
+class Scope(NamedTuple):
+    """Some keys, as a condition in the database's SQL, and as one on the topic's ``key`` in Spark SQL."""
+
+    source: str = "1 = 1"
+    topic: str = "true"
+
+    def restrict(self, source: str, topic: str) -> Scope:
+        """Return the keys that also meet another condition."""
+        return Scope(f"{self.source} AND {source}", f"{self.topic} AND {topic}")
+
+
+ALL_KEYS = Scope()
+NO_KEYS = Scope("1 = 0", "false")
+
+
+class Pair(NamedTuple):
+    """A column of the table, with its Spark SQL and its type in the topic's records."""
+
+    column: JdbcColumn
+    path: str
+    stored: DataType
+
+
+def find_next_turn(source: JdbcSettings, after: int) -> int:
+    """Return a table's next time for a comparison. Each table has its own in each period of ``compare_every``."""
+    phase = int(hashlib.sha256(source.identity.encode()).hexdigest(), 16)
+    return after + 1 + (phase - after - 1) % (parse_duration_ms(source.compare_every) or 1)
+
+
+def find_due_time(source: JdbcSettings, compared: int) -> int:
+    """Return when the next comparison is due: at the table's turn, or after a whole period if that comes too soon."""
+    period, turn = parse_duration_ms(source.compare_every) or 0, find_next_turn(source, compared)
+    return turn if period // 24 < turn - compared <= period else compared + period
+
+
+def pair_columns(topic: Topic, reader: JdbcTableReader, side: str) -> list[Pair]:
+    """List the columns of the topic's ``key`` or ``value`` that the table has."""
+    data_type = getattr(topic.types, side)
+    columns = {fold_name(column.name): column for column in reader.columns}
+    return [
+        Pair(column, f"{side}.{quote_identifier(name)}" if data_type.typeName() == "struct" else side, stored)
+        for name, stored in flatten_type(side, data_type).items()
+        if (column := columns.get(fold_name(name)))
+    ]
+
+
+def is_integer(pair: Pair) -> bool:
+    """Return whether a column is an integer on both sides, so that they order it alike."""
+    return pair.column.type.ddl in INTEGERS and format_ddl(pair.stored) in INTEGERS
+
+
+def build_text_sql(reader: JdbcTableReader, column: JdbcColumn, stored: DataType | None = None) -> str:
+    """Return the database's SQL for a column as text. A decimal gets at least the digits of its ``stored`` type."""
+    dialect, kind = reader.source.connection.dialect, column.type
+    name, scale = dialect.quote(column.source), getattr(stored, "scale", 0)
+    if kind.ddl == "binary":
+        return fill(dialect.HEX, name)
+    if scale and column.described.declared.startswith(("numeric", "decimal")) and kind.ddl.startswith("decimal"):
+        name = f"({name} + 0.{'0' * scale})"
+    elif kind.ddl not in TIMES:
+        name = f"({fill(kind.select, name)})"
+    return fill(str(dialect.TEXT), name)
+
+
+def _print_value(value: str, stored: DataType, declared: str, *, is_mysql: bool) -> str:
+    """Return Spark SQL that prints a value as `build_text_sql` does in most cases."""
+    ddl = format_ddl(stored)
+    if element := getattr(stored, "elementType", None):
+        return f"to_json(transform({value}, item -> {_print_value('item', element, declared, is_mysql=is_mysql)}))"
+    if ddl == LTZ:
+        value = f"TIMESTAMP_NTZ '1970-01-01' + unix_micros({value}) * INTERVAL '0.000001' SECOND"
+    if is_mysql and ddl in (LTZ, "timestamp_ntz") and declared.endswith(")"):
+        return f"date_format({value}, 'yyyy-MM-dd HH:mm:ss.{'S' * int(declared[-2])}')"
+    templates = {
+        LTZ: "string(@)" if is_mysql else "concat(string(@), '+00')",
+        "binary": "lower(hex(@))",
+        "boolean": "string(int(@))" if is_mysql else "string(@)",
+        "float": f"regexp_replace(string({'double(@)' if is_mysql else '@'}), '[.]0$', '')",
+        "double": "regexp_replace(string(@), '[.]0$', '')",
+        "string": "rtrim(@)" if declared.startswith("character(") else "@",
+    }
+    return fill(templates.get(ddl, "string(@)"), value)
+
+
+def _build_hashes(reader: JdbcTableReader, pairs: Sequence[Pair]) -> tuple[str, str]:
+    """Return the SQL for the hash of some columns, in the database and in Spark."""
+    dialect = reader.source.connection.dialect
+    texts = [
+        _print_value(pair.path, pair.stored, pair.column.described.declared, is_mysql=isinstance(dialect, MySQL))
+        for pair in pairs
+    ]
+    row = f"array_join(array({', '.join(texts)}), char({SEPARATOR}), char({NULL_MARK}))"
+    in_source = dialect.build_hash_sql([build_text_sql(reader, pair.column, pair.stored) for pair in pairs])
+    return in_source, f"bigint(conv(substr(md5({row}), 1, 8), 16, 10))"
+
+
+def find_differing(topic: Topic, reader: JdbcTableReader, scope: Scope, max_share: float = 0.5) -> Scope:
+    """Return the part of a scope outside which the table and the topic are equal. That may be `NO_KEYS`.
+
+    The whole scope is returned if it would have more than ``max_share`` of the topic's rows, or if digests cannot tell.
+
+    Cost: one scan of the scope on each side, and up to `BUCKETS` rows from each.
+    """
+    connection, key = reader.source.connection, pair_columns(topic, reader, "key")
+    dialect = connection.dialect
+    if not dialect.HEX or reader.source.mapping or len(key) != len(flatten_type("key", topic.types.key)):
+        return scope
+    if len(key) == 1 and is_integer(key[0]):
+        places = (
+            f"{dialect.quote(key[0].column.source)} {dialect.DIVIDE} {NEIGHBORS}",
+            f"{key[0].path} DIV {NEIGHBORS}",
+        )
+    else:
+        places = _build_hashes(reader, key)
+    source_bucket, topic_bucket = (f"({place}) % {BUCKETS}" for place in places)
+    source_hash, topic_hash = _build_hashes(reader, [*key, *pair_columns(topic, reader, "value")])
+    query = (
+        f"SELECT {source_bucket} AS c0, count(*) AS c1, sum({source_hash}) AS c2 FROM {reader.table_sql}"
+        f" WHERE {scope.source} GROUP BY 1"
+    )
+    try:
+        with connection.translate_errors():
+            rows = connection.with_setup(dialect.AVOID_SORTS).read(
+                topic.spark, query, allow_row_security=reader.source.allow_row_security
+            )
+            in_source = {bucket: tuple(digest) for bucket, *digest in rows.collect()}
+    except InvalidRequest:
+        # A server may lack MD5. If the fault is in the table, its read reports it.
+        return scope
+    with tables.translate_errors(topic.name):
+        end = topic._context.prepare_operation(dry_run=True)
+        current = append.read_current_rows(topic._context, topic.log, end).filter(f"NOT tombstone AND {scope.topic}")
+        hashes = current.selectExpr(f"{topic_bucket} AS bucket", "1 AS one", f"{topic_hash} AS hash")
+        in_topic = {bucket: tuple(digest) for bucket, *digest in hashes.groupBy("bucket").sum("one", "hash").collect()}
+    differing = {bucket for bucket, _ in in_source.items() ^ in_topic.items()}
+    if not differing:
+        return NO_KEYS
+    sizes = {bucket: count for bucket, (count, _) in in_topic.items()}
+    if None in differing or sum(sizes.get(bucket, 0) for bucket in differing) > max_share * sum(sizes.values()):
+        return scope
+    listed = ", ".join(map(str, sorted(differing)))
+    return scope.restrict(f"{source_bucket} IN ({listed})", f"{topic_bucket} IN ({listed})")
