@@ -38,11 +38,15 @@ def _measure_source(topic: Topic, source: Source) -> list[dict[str, Any]]:
     if isinstance(source, WatchedKafkaSource):
         position = {} if source.is_down() else kafka_watch.read_position(topic, source)
         ends = source.fetch_end_offsets() if position else None
-        return [] if ends is None else [_build_entry(str(source), "range", kafka_watch.count_unread(position, ends))]
+        return (
+            []
+            if ends is None
+            else [_build_entry(str(source), {"kind": "range"}, kafka_watch.count_unread(position, ends))]
+        )
     backlog = source.find_backlog(topic)
     if backlog is None:
         return []
-    return [_build_entry(str(source), backlog.report.kind, backlog.items, backlog.report.retained_bytes)]
+    return [_build_entry(str(source), backlog.report.to_dict(), backlog.items)]
 
 
 def find_backlog_after_run(topic: Topic, sources: Sequence[Source], steps: Sequence[Step]) -> list[dict[str, Any]]:
@@ -58,13 +62,13 @@ def find_backlog_after_run(topic: Topic, sources: Sequence[Source], steps: Seque
         ends = source.fetch_end_offsets() if isinstance(source, WatchedKafkaSource) and report["files"] else None
         position = {int(index): offset for index, offset in report.get("ends", {}).items()}
         unread = kafka_watch.count_unread(position, ends or {})
-        entries.append(_build_entry(str(source), report["kind"], unread, report.get("retained_bytes")))
+        entries.append(_build_entry(str(source), report, unread))
     return entries
 
 
-def _build_entry(source: str, kind: str, count: int, retained_bytes: int | None = None) -> dict[str, Any]:
-    retained = {} if retained_bytes is None else {"retained_bytes": retained_bytes}
-    return {"source": source, "unit": UNITS.get(kind, kind), "count": count, **retained}
+def _build_entry(source: str, report: Mapping[str, Any], count: int) -> dict[str, Any]:
+    facts = {name: report[name] for name in ("retained_bytes", "verified_at") if report.get(name) is not None}
+    return {"source": source, "unit": UNITS.get(report["kind"], report["kind"]), "count": count, **facts}
 
 
 def describe_backlog(backlog: Sequence[Mapping[str, Any]]) -> str:

@@ -43,7 +43,7 @@ def prepare_databases(
     """
     unfinished = {}
     if writes and settings.databases and rebuild.list_interrupted(engines.cheapest):
-        unfinished = rebuild.finish_interrupted(engines.start_spark())
+        unfinished = rebuild.finish_interrupted(engines.start_spark(), engines.list_running_elsewhere)
     # Such a topic may not exist at present, so no database would claim it.
     for name in only or ():
         if error := rebuild.find_failure(name, unfinished):
@@ -61,10 +61,11 @@ def apply_settings(lake: BaseLake, settings: Settings, topic: str | None, *, dry
     """Create or update the declared topics and those of the databases, or only one of them."""
     if not settings.databases or topic in settings.topics:
         return apply_declarations(lake, settings.select_topics(topic), dry_run=dry_run)
-    unfinished = {} if dry_run else rebuild.finish_interrupted(lake)
+    engines = Engines.of(lake)
+    unfinished = {} if dry_run else rebuild.finish_interrupted(lake, engines.list_running_elsewhere)
     if error := next(iter(unfinished.values()), None) if topic is None else rebuild.find_failure(topic, unfinished):
         raise error
-    plans, declarations = list_plans(settings, Engines.of(lake)), dict(settings.topics)
+    plans, declarations = list_plans(settings, engines), dict(settings.topics)
     for plan in plans:
         plan.discover()
         declarations |= plan.declarations

@@ -1,11 +1,17 @@
 import pytest
 
-from tests.databases.servers import PASSWORD, PostgreSQL
+from tests.databases.servers import PASSWORD, POSTGRESQL_VERSIONS, PostgreSQL
 
 
 @pytest.fixture
 def postgres():
     with PostgreSQL() as server:
+        yield server
+
+
+@pytest.fixture(params=POSTGRESQL_VERSIONS)
+def each_postgres(request):
+    with request.param() as server:
         yield server
 
 

@@ -55,10 +55,14 @@ class Server:
 class PostgreSQL(Server):
     """A server with logical replication, for the length of a `with` block."""
 
+    def __init__(self, encoding="UTF8"):
+        self.encoding = encoding
+
+    def _find_programs(self):
+        return find_program("initdb", "postgresql", os.environ.get("PGBIN"), *glob("/usr/lib/postgresql/*/bin")).parent
+
     def __enter__(self):
-        self.programs = find_program(
-            "initdb", "postgresql", os.environ.get("PGBIN"), *glob("/usr/lib/postgresql/*/bin")
-        ).parent
+        self.programs = self._find_programs()
         # PostgreSQL does not run as root, and another user cannot enter pytest's temporary folders.
         self.user = "postgres" if os.geteuid() == 0 else None
         self.folder, self.port = tempfile.mkdtemp(prefix="lakelog-postgresql-"), _free_port()
@@ -77,7 +81,7 @@ class PostgreSQL(Server):
             f"-p {self.port} -c listen_addresses=127.0.0.1 -c unix_socket_directories= -c wal_level=logical"
             " -c timezone=UTC -c fsync=off -c deadlock_timeout=20ms"
         )
-        self._run("initdb", "-Ucdc", "-Atrust", "-EUTF8", "--no-locale", "--no-sync")
+        self._run("initdb", "-Ucdc", "-Atrust", f"-E{self.encoding}", "--no-locale", "--no-sync")
         rules = Path(self.folder, "data", "pg_hba.conf")
         rules.write_text(f"host all {USER} 127.0.0.1/32 scram-sha-256\n{rules.read_text()}")
         self._run("pg_ctl", "-w", "-l", "server.log", "start", "-o", self.options)
@@ -91,6 +95,18 @@ class PostgreSQL(Server):
     def crash(self):
         """Stop the server without a checkpoint, and start it again."""
         self._run("pg_ctl", "-w", "-l", "server.log", "-m", "immediate", "restart", "-o", self.options)
+
+    @contextlib.contextmanager
+    def lose_changes(self):
+        """Take a snapshot of the server's disk before the block, and restore it afterwards."""
+        self._while_stopped("cp -a data snapshot")
+        yield
+        self._while_stopped("rm -r data && mv snapshot data")
+
+    def _while_stopped(self, script):
+        self._run("pg_ctl", "-w", "-m", "fast", "stop")
+        subprocess.run(["sh", "-c", script], cwd=self.folder, check=True)
+        self._run("pg_ctl", "-w", "-l", "server.log", "start", "-o", self.options)
 
     def _run(self, program, *arguments):
         command = [self.programs / program, "-D", "data", *arguments]
@@ -116,6 +132,18 @@ class PostgreSQL(Server):
             return f"CASE WHEN num_nulls({name}) = 0 THEN concat({name}) END"
 
         return f"SELECT json_build_array({', '.join(itertools.starmap(build, columns))}) FROM {table}"
+
+
+class PostgreSQL18(PostgreSQL):
+    """PostgreSQL 18, from the folder in PG18_BIN. The test is skipped without it."""
+
+    def _find_programs(self):
+        if "PG18_BIN" not in os.environ:
+            pytest.skip("Set PG18_BIN to the programs of conda-forge's postgresql=18.")
+        return Path(os.environ["PG18_BIN"])
+
+
+POSTGRESQL_VERSIONS = [PostgreSQL, pytest.param(PostgreSQL18, marks=pytest.mark.long)]
 
 
 class MariaDB(Server):

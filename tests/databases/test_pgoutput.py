@@ -1,13 +1,16 @@
 """The decoder of PostgreSQL's log, on the messages of a real server."""
 
 import json
+import random
 
 import pytest
 
 from lakelog.ingest.messages.pgoutput import Decoder, Layout, is_decodable
+from lakelog.sources.jdbc import catalog
+from lakelog.sources.jdbc.catalog_queries import build_postgresql_queries
 from lakelog.sources.jdbc.dialects import PostgreSQL as Dialect
 from lakelog.sources.jdbc.dialects import fill
-from tests.databases.servers import PostgreSQL
+from tests.databases.servers import POSTGRESQL_VERSIONS
 
 LARGE = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 500) i)"
 VALUES = {
@@ -29,10 +32,21 @@ VALUES = {
     "date": "'0044-03-15 BC'",
 }
 
+SIMPLE_VALUES = {
+    "boolean": "true",
+    "mood": "'so so'",
+    "text": "'a,\"(b) '",
+    "bytea": "'\\x00'",
+    "int4range": "'[1,3)'",
+    "box": "'(1,1),(0,0)'",
+    "money": "1.5",
+    "xml": """'<?xml version="1.0" encoding="UTF-8"?><a/>'""",
+}
 
-@pytest.fixture(scope="module")
-def server():
-    with PostgreSQL() as running:
+
+@pytest.fixture(scope="module", params=POSTGRESQL_VERSIONS)
+def server(request):
+    with request.param() as running:
         running.execute(
             "CREATE PUBLICATION p FOR ALL TABLES; SELECT pg_create_logical_replication_slot('s', 'pgoutput')"
         )
@@ -56,6 +70,52 @@ def test_texts_are_those_of_a_query(server):
     ]
     expected = json.loads(server.execute(f"SELECT json_build_array({', '.join(selected)}) FROM kinds"))
     assert decode(server, "kinds", Layout(names, list(VALUES), [])) == [("insert", expected, None)]
+
+
+def generate_type(choose, name, statements):
+    """Nest domains, arrays and composite types around a simple type. Return the result's name and a value."""
+    declared, value = choose.choice([*VALUES.items(), *SIMPLE_VALUES.items()])
+    value = f"({value})::{declared}"
+    for depth in range(choose.randint(1, 4)):
+        outer, kind = f"{name}_{depth}", choose.choice(["domain", "domain", "array", "composite"])
+        if kind == "array" and not declared.endswith("[]"):
+            outer, value = f"{declared}[]", f"ARRAY[{value}, NULL]"
+        elif kind == "composite":
+            statements.append(f"CREATE TYPE {outer} AS (a {declared}, b bool);")
+            value = f"ROW({value}, true)"
+        else:
+            statements.append(f"CREATE DOMAIN {outer} AS {declared};")
+        declared, value = outer, f"({value})::{outer}"
+    return declared, value
+
+
+def test_nested_types_have_the_texts_of_a_query(server):
+    choose, statements = random.Random(0), ["CREATE TYPE mood AS ENUM ('so so');"]
+    types, values = zip(*(generate_type(choose, f"t{index}", statements) for index in range(600)), strict=True)
+    decoded = 0
+    server.execute("".join(statements))
+    for start in range(0, len(types), 60):
+        table, part = f"nested{start}", slice(start, start + 60)
+        listed = ", ".join(f"c{index} {declared}" for index, declared in enumerate(types[part]))
+        server.execute(f"CREATE TABLE {table} ({listed}); INSERT INTO {table} VALUES ({', '.join(values[part])})")
+        rows = json.loads(server.execute(f"SELECT json_agg(q) FROM ({build_postgresql_queries(table).columns}) q"))
+        (described,) = catalog.build_tables(Dialect(), map(dict.values, rows), [])
+        columns = [column for column in described.columns if is_decodable(column.declared, column.base)]
+        # The driver reads booleans as such, and other values in the spelling of their output function.
+        selected = [
+            f"{column.name}::text"
+            if column.declared == "boolean"
+            else f"concat({fill(column.type.select, column.name)})"
+            for column in columns
+        ]
+        expected = json.loads(server.execute(f"SELECT json_build_array({', '.join(selected)}) FROM {table}"))
+        bases = {column.name: column.base for column in columns}
+        ((_, texts, _),) = decode(server, table, Layout([*bases], [item.declared for item in columns], [], (), bases))
+        assert [
+            (column, text) for column, text, right in zip(columns, texts, expected, strict=True) if text != right
+        ] == []
+        decoded += len(columns)
+    assert decoded > 500
 
 
 def test_xml_is_left_to_queries(server):

@@ -91,6 +91,27 @@ def test_a_rename_and_new_comments_are_published_without_any_changed_row(postgre
     run(cli, "verify t")
 
 
+def test_a_run_of_the_topic_finishes_its_rebuild_unless_another_is_at_it(postgres, spark, cli, here, monkeypatch):
+    def die_before_copying_back(context, old, new, **options):
+        if new == "t":
+            raise Conflict("The process was stopped.")
+        return copy_topic(context, old, new, **options)
+
+    copy_topic = copying.copy_topic
+    postgres.execute("CREATE TABLE t (a text, id int PRIMARY KEY, b int); INSERT INTO t VALUES ('a', 1, 2)")
+    run(cli, f"replicate {postgres.url} {LOGIN}")
+    postgres.execute("ALTER TABLE t RENAME a TO renamed")
+    with monkeypatch.context() as patch:
+        patch.setattr(copying, "copy_topic", die_before_copying_back)
+        run(cli, "run t", 75)
+    with monkeypatch.context() as patch:
+        patch.setattr(Engines, "list_running_elsewhere", lambda engines, topics: [*topics])
+        assert "t: another run is rebuilding the topic" in run(cli, "run t", 75).err
+    assert "t" not in Lake(spark, "./lake").topics()
+    run(cli, "run t")
+    assert [field.name for field in DeltaTable("lake/t/published").schema().fields] == ["id", "renamed", "b"]
+
+
 def test_a_named_snapshot_is_not_given_up_for_a_rebuild(postgres, cli, here):
     postgres.execute("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1)")
     run(cli, f"replicate {postgres.url} {LOGIN}")

@@ -21,6 +21,11 @@ ROW = f"""19.999, 1.5, 0.1, true, '1582-10-10', '1883-01-01 00:00+05:30', 'ab', 
 RENAMED = {"unit_price": "Unit Price"}
 
 
+@pytest.fixture
+def postgres(each_postgres):
+    return each_postgres
+
+
 def replicate(cli, server, options=""):
     return run(cli, f"replicate {server.url} --user cdc --name shop --slot lakelog {options}")
 

@@ -77,8 +77,13 @@ def validate_lake(
         raise NotFound(f"{root} {explain_not_a_lake(folder)}{advice}", name="NOT_A_LAKE")
     for name in topics:
         if not _is_directory(folder / name / "bronze" / "_delta_log"):
-            _require_unlisted(settings, name)
+            from lakelog.sources.jdbc.rebuild import is_in_progress
+
             existing = sorted(list_topic_directories(folder))
+            # A run finishes the rebuild of a replica, in the middle of which the topic does not exist.
+            if writing and settings.databases and is_in_progress(name, existing):
+                continue
+            _require_unlisted(settings, name)
             hint = f"{did_you_mean(name, existing)} Topics: {', '.join(existing) or 'none'}."
             raise TopicNotFound(
                 f"There is no topic {name} in {root}.{hint}{settings.suggest_apply(name)}", existing=existing

@@ -162,6 +162,10 @@ def describe_freshness(topic: str, freshness: Freshness | None) -> list[str]:
             sentences.append(f"the source {entry['source']} has {format_count(entry['count'], entry['unit'])} to load.")
         if "retained_bytes" in entry:
             sentences.append(f"its replication slot kept {format_size(entry['retained_bytes'])} of log on the server.")
+        if "verified_at" in entry:
+            sentences.append(
+                f"it was last proven equal to its table at {entry['verified_at'][:19].replace('T', ' ')} UTC."
+            )
     return sentences
 
 

@@ -35,6 +35,7 @@ class Layout(NamedTuple):
     Attributes:
         partitions: The object ids of the table's present partitions.
         bases: By column, the internal name of the type behind a declared domain, or behind an array of one.
+        codec: The encoding of the messages.
     """
 
     names: Sequence[str]
@@ -42,6 +43,7 @@ class Layout(NamedTuple):
     key: Sequence[int]
     partitions: Collection[int] = ()
     bases: Mapping[str, str] | None = None
+    codec: str = "utf-8"
 
 
 def is_decodable(declared: str, base: str | None = None) -> bool:
@@ -100,6 +102,7 @@ class _Relation:
 
     def __init__(self, layout: Layout, names: Sequence[str]) -> None:
         self.key = layout.key
+        self.codec = layout.codec
         self.places = [names.index(name) for name in layout.names] if set(names) >= set(layout.names) else None
         bases = map((layout.bases or {}).get, layout.names)
         converters = enumerate(map(_choose_converter, layout.declared, bases))
@@ -115,11 +118,12 @@ class _Relation:
             if kind == b"t":
                 start = offset + 5
                 offset = start + struct.unpack_from(">i", message, offset + 1)[0]
-                values.append(message[start:offset].decode())
+                values.append(message[start:offset])
             else:
                 values.append(None if kind == b"n" else UNCHANGED)
                 offset += 1
         row = [values[place] for place in self.places or ()]
+        row = [value.decode(self.codec) if type(value) is bytes else value for value in row]
         for index, convert in self.converters:
             if type(row[index]) is str:
                 row[index] = convert(row[index])
@@ -151,7 +155,12 @@ class Decoder:
         kind = message[:1]
         described, self._described = self._described, None
         if kind in b"IUD":
-            return self._decode_row(kind, message, described)
+            (oid,) = struct.unpack_from(">I", message, 1)
+            try:
+                return self._decode_row(oid, kind, message, described)
+            except UnicodeDecodeError:
+                # The table's read reports the byte, unless the row has been corrected since.
+                return [(oid, self._position, RELOAD, None, None)]
         if kind == b"B":
             (self._position,) = struct.unpack_from(">q", message, 1)
         elif kind == b"C":
@@ -177,14 +186,13 @@ class Decoder:
         names = []
         while offset < len(message):
             end = message.index(0, offset + 1)
-            names.append(message[offset + 1 : end].decode())
+            names.append(message[offset + 1 : end].decode(self._layouts[oid].codec, "replace"))
             # Each name is preceded by a flag, and followed by its type and the type's modifier.
             offset = end + 9
         self._relations[oid] = _Relation(self._layouts[oid], names)
 
-    def _decode_row(self, kind: bytes, message: bytes, described: int | None) -> Sequence[Change]:
+    def _decode_row(self, oid: int, kind: bytes, message: bytes, described: int | None) -> Sequence[Change]:
         """``described`` is the relation of the previous message. That is how a partition's first change names it."""
-        (oid,) = struct.unpack_from(">I", message, 1)
         relation = self._relations.get(oid)
         if relation is None:
             return ()

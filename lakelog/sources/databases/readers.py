@@ -23,7 +23,7 @@ from lakelog.model.text import format_count
 from lakelog.model.widening import build_struct
 from lakelog.sources.databases.config import FILE_TYPES, Database, matches
 from lakelog.sources.directory import DirectorySource, sort_names
-from lakelog.sources.jdbc import access, catalog
+from lakelog.sources.jdbc import access, catalog, following
 from lakelog.sources.jdbc.reading import JdbcTableReader
 from lakelog.sources.jdbc.settings import REPLICA_SETTINGS
 from lakelog.sources.jdbc.source import JdbcSource
@@ -200,6 +200,7 @@ class JdbcReader(DatabaseReader):
         """Derive the topic from the catalog."""
         try:
             reader = JdbcTableReader(self.lakes.start_spark().spark, self.open_table(table))
+            following.require_exclusions(reader, None)
         except InvalidRequest as error:
             raise InvalidRequest(f"{str(error).removesuffix('.')}, under {self.format_section(table)}.") from None
         names = {clean_name(column.source): column.name for column in reader.columns}

@@ -25,15 +25,17 @@ from lakelog.ingest.messages import pgoutput
 from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.spark_decoder import ship_decoder
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.databases import Compared
 from lakelog.model.mapping import RowMapping
+from lakelog.model.records import as_datetime
 from lakelog.model.results import Taken, TakenBatch
 from lakelog.model.spark_functions import F
-from lakelog.model.text import format_size
-from lakelog.sources.databases import publication
+from lakelog.model.text import format_count, format_size
+from lakelog.sources.databases import publication, safety_net
 from lakelog.sources.databases.config import REPLICA_OF, Database
 from lakelog.sources.databases.former_slots import USED, PostgreSQLReader
 from lakelog.sources.databases.readers import DatabaseSource, JdbcReader, Lakes
-from lakelog.sources.jdbc import slot_loading
+from lakelog.sources.jdbc import failures, slot_loading
 from lakelog.sources.jdbc.loading import load_table
 from lakelog.sources.jdbc.reading import JdbcTableReader
 from lakelog.sources.jdbc.slot import Checkpoint, LoggedTable, Server, Slot
@@ -49,6 +51,8 @@ if TYPE_CHECKING:
 
 # The slot is read in chunks of whole transactions, each of which ends once it has this many messages.
 CHUNK_MESSAGES = 2_000_000
+# If the server has no room for that many, the chunks shrink down to this size.
+MIN_CHUNK_MESSAGES = 1000
 # Without changes to its tables, the slot is advanced after this much log, the usual size of one log file.
 IDLE_ADVANCE_BYTES = 16 << 20
 # How long the slot keeps the changes of a topic that fails to load them.
@@ -90,6 +94,7 @@ class _Load:
             ``released`` is the last change that the slot has given up, and ``held_since`` when it began to wait.
         position: The topic's position, or None if it must read the whole table.
         waiting: The number of changes that the slot keeps for the topic.
+        repaired: What the safety net has repaired, as in `Taken.compared`.
     """
 
     topic: str
@@ -101,6 +106,12 @@ class _Load:
     batches: list[TakenBatch] = field(default_factory=list)
     error: Exception | None = None
     waiting: int = 0
+    repaired: dict[str, int] = field(default_factory=dict)
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the topic has the changes that have been read from the slot."""
+        return self.position is not None and self.error is None
 
     @property
     def stamp(self) -> str:
@@ -124,6 +135,7 @@ class SlotReader(PostgreSQLReader):
         self._checkpoint: Checkpoint | None = None
         self._lock = threading.Lock()
         self._retained_bytes: int | None = None
+        self._chunk_messages = CHUNK_MESSAGES
 
     @cached_property
     def _slot(self) -> Slot:
@@ -174,8 +186,9 @@ class SlotReader(PostgreSQLReader):
             load.logged = logged.get(load.logged.oid, load.logged)
             if load.logged.is_published:
                 self._loads[table] = load
-        self._update_entries()
-        self._follow(server, topics)
+        self._update_entries(server)
+        self._follow_within_limit(server, topics)
+        self._verify(topics)
 
     def _list_topics(self) -> dict[tuple[str, str], Topic]:
         """Return all topics by their ``replica.of`` and their name, including those that this command leaves out."""
@@ -210,7 +223,9 @@ class SlotReader(PostgreSQLReader):
             if reason := slot_loading.explain_unfollowed(reader, key, logged[oid], server):
                 self._warn(f"{table} is queried in each run, and not read from the slot. {reason}")
             else:
-                loads[table] = _Load(name, reader, logged[oid], slot_loading.build_layout(reader, key, logged[oid]))
+                loads[table] = _Load(
+                    name, reader, logged[oid], slot_loading.build_layout(reader, key, logged[oid], server)
+                )
         return loads
 
     def _open_slot(self, server: Server) -> Server:
@@ -238,8 +253,11 @@ class SlotReader(PostgreSQLReader):
     def _build_conflict(self) -> Conflict:
         return Conflict(f"{self.database.name}: another process is reading the slot {self._slot.name}. Retry later.")
 
-    def _update_entries(self) -> None:
+    def _update_entries(self, server: Server) -> None:
         """Give a table a new generation if its fingerprint or one of its partitions has changed."""
+        # A slot moves back in a crash, but also in a restore or a failover, after which the log has other changes.
+        is_rewound = self._state.get("started") != server.started and server.confirmed < self._state["scanned"]
+        self._state["started"] = server.started
         entries = {}
         for load in self._loads.values():
             table = load.logged
@@ -249,11 +267,68 @@ class SlotReader(PostgreSQLReader):
             current = {oid: text for oid, text in table.partitions.items() if oid in known or oid not in table.empty}
             if (entry.get("fingerprint"), known) != (table.fingerprint, current):
                 entry = {"generation": uuid.uuid4().hex, "fingerprint": table.fingerprint, "released": 0}
+                safety_net.restart(entry, self.lakes.cheapest.clock())
+            elif is_rewound:
+                safety_net.restart(entry, None)
             load.entry = entries[str(table.oid)] = {**entry, "partitions": table.partitions}
         self._state["tables"] = entries
 
-    def _follow(self, server: Server, topics: set[str]) -> None:
-        """Append the changes up to the end of the log to the given topics, and advance the slot."""
+    def _verify(self, topics: set[str]) -> None:
+        """Let the safety net check what is due. A table that is locked, or whose check fails, waits for a later run."""
+        checks = []
+        for load in self._loads.values():
+            rows = load.logged.estimated_rows
+            share = safety_net.find_due_share(load.reader, load.entry, rows, self.lakes.cheapest.clock())
+            if share and load.topic in topics and load.is_current and not load.logged.is_locked:
+                with self._warn_if_unchecked(load):
+                    topic = self.lakes.start_spark().topic(load.topic)
+                    checks.append((load, safety_net.Check(topic, load.reader, load.entry, rows, share)))
+        is_settled = not any(check.has_suspects for _, check in checks) or self._catch_up(topics)
+        for load, check in checks:
+            with self._warn_if_unchecked(load):
+                if load.is_current and (is_settled or not check.has_suspects) and (found := check.finish()):
+                    self._report_repair(load, found)
+        self._index.overwrite(self.lakes.start_spark())
+
+    @contextlib.contextmanager
+    def _warn_if_unchecked(self, load: _Load) -> Iterator[None]:
+        try:
+            yield
+        except LakelogError as error:
+            self._warn(f"{load.topic} could not be compared with its table, and the next run tries again. {error}")
+
+    def _catch_up(self, topics: set[str]) -> bool:
+        """Append the changes that have come during this command, and return whether the topics now have them all."""
+        server, logged, _ = self._slot.read_catalog()
+        known = [load.logged for load in self._loads.values()]
+        if not all(table.oid in logged and table.is_defined_like(logged[table.oid]) for table in known):
+            return False
+        return self._follow_within_limit(server, topics)
+
+    def _report_repair(self, load: _Load, found: Compared) -> None:
+        if wrong := found.missing + found.different + found.extra:
+            load.repaired = {"inserted": found.missing, "updated": found.different, "deleted": found.extra}
+            load.repaired["missed"] = wrong
+            outcome = "They were repaired." if found.failure is None else f"{found.repaired} were repaired."
+            self._warn(
+                f"{load.topic} had {format_count(wrong, 'wrong row')} ({found.missing:,} missing, {found.extra:,}"
+                f" extra, {found.different:,} different), such as the key {found.examples[0]['key']}. {outcome} The"
+                " table was changed without a trace in the log, the server was restored, or something else wrote to"
+                " the topic."
+            )
+
+    def _follow_within_limit(self, server: Server, topics: set[str]) -> bool:
+        """`_follow`, in smaller chunks if the user's temporary files may not hold one."""
+        try:
+            return self._follow(server, topics)
+        except Invalid as error:
+            if failures.TEMPORARY_FILES not in str(error) or self._chunk_messages <= MIN_CHUNK_MESSAGES:
+                raise
+        self._chunk_messages //= 8
+        return self._follow_within_limit(server._replace(confirmed=self._slot.read_server().confirmed), topics)
+
+    def _follow(self, server: Server, topics: set[str]) -> bool:
+        """Append the changes to the given topics, and advance the slot. Return whether the log was read to its end."""
         confirmed, advanced = server.confirmed, server
         while True:
             chunk = self._read_chunk(server.end, confirmed)
@@ -272,6 +347,7 @@ class SlotReader(PostgreSQLReader):
             if chunk.is_last or position < chunk.end:
                 break
         self._report_retained(advanced)
+        return chunk.is_last
 
     def _read_chunk(self, end: int, confirmed: int) -> Chunk:
         """Read and decode the next messages in one Spark job, into memory or onto local disk."""
@@ -279,7 +355,7 @@ class SlotReader(PostgreSQLReader):
         layouts = {load.logged.oid: load.layout for load in self._loads.values()}
         ship_decoder()
         with self.database.connection.translate_errors():
-            messages = self._slot.peek(max(end, confirmed), CHUNK_MESSAGES)
+            messages = self._slot.peek(max(end, confirmed), self._chunk_messages)
             rows = messages.mapInArrow(lambda batches: pgoutput.decode_batches(batches, layouts), pgoutput.COLUMNS)
             rows = frames.checkpoint_lazily(rows)
             groups = (
@@ -297,7 +373,7 @@ class SlotReader(PostgreSQLReader):
             raise self._build_conflict()
         (summary,) = (group for group in groups if group["is_end"])
         changed = {group["relation"]: Changed(*group[2:]) for group in groups if not group["is_end"]}
-        is_last = summary["relation"] < CHUNK_MESSAGES
+        is_last = summary["relation"] < self._chunk_messages
         return Chunk(rows, max(end, summary["last"]) if is_last else summary["last"], changed, is_last)
 
     def _load_changes(self, load: _Load, chunk: Chunk, server: Server, *, writes: bool) -> None:
@@ -397,8 +473,15 @@ class SlotReader(PostgreSQLReader):
 
     def report(self, load: _Load) -> Taken:
         """Report the changes that were appended to a topic."""
+        verified = None if load.position is None else load.entry.get("verified")
         return build_result(
-            load.topic, load.reader.source, load.batches, kind="read", retained_bytes=self._retained_bytes
+            load.topic,
+            load.reader.source,
+            load.batches,
+            kind="read",
+            compared=load.repaired,
+            retained_bytes=self._retained_bytes,
+            verified_at=None if verified is None else as_datetime(verified),
         )
 
     def take(self, load: _Load, topic: Topic) -> Taken:
@@ -455,7 +538,7 @@ class TableOfSlot(DatabaseSource):
         load = self.load
         if load.waiting:
             return Backlog(load.waiting, None, self.reader.report(load))
-        is_idle = load.position is not None and load.error is None and not load.batches
+        is_idle = load.is_current and not load.batches
         return Backlog(0, 0, self.reader.report(load)) if is_idle else None
 
     def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:

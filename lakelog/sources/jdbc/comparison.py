@@ -29,9 +29,11 @@ from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.widening import widen_column
 from lakelog.sources.jdbc.dialects import fill
-from lakelog.sources.jdbc.following import add_nulls, list_dropped_columns
+from lakelog.sources.jdbc.digests import ALL_KEYS, Scope
+from lakelog.sources.jdbc.following import add_nulls, list_dropped_columns, require_exclusions
 from lakelog.sources.jdbc.reading import JdbcColumn, JdbcTableReader
-from lakelog.sources.jdbc.source import JdbcSource
+from lakelog.sources.jdbc.settings import JdbcSettings
+from lakelog.sources.jdbc.state import read_last_state
 from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
@@ -50,11 +52,13 @@ class Comparison:
         source: The table.
         is_direct: The topic is loaded from this source. Otherwise a change stream has spelled its values, and the
             columns for which that matters are left out.
+        scope: The keys to compare.
     """
 
-    def __init__(self, topic: Topic, source: JdbcSource, *, is_direct: bool) -> None:
-        self.topic, self._source = topic, source
+    def __init__(self, topic: Topic, source: JdbcSettings, *, is_direct: bool, scope: Scope = ALL_KEYS) -> None:
+        self.topic, self._source, self._scope = topic, source, scope
         self._reader = reader = JdbcTableReader(topic.spark, replace(source, cursor=None))
+        require_exclusions(reader, read_last_state(topic.log, source.identity) if reader.missing_exclusions else None)
         reader.require_unique_keys(topic.name, list_names("key", topic.types.key))
         targets = {fold_name(name): kind for name, kind in flatten_type("value", topic.types.value).items()}
         self._unread = [
@@ -71,7 +75,7 @@ class Comparison:
         end = topic._context.prepare_operation(dry_run=True)
         self._log, self._rows = topic.log, 0
         with self._source.connection.translate_errors(), tables.translate_errors(topic.name):
-            current = append.read_current_rows(topic._context, topic.log, end)
+            current = append.read_current_rows(topic._context, topic.log, end).filter(scope.topic)
             self._suspects = frames.checkpoint_lazily(self._find_suspects(self._read_table(), current))
             self._first_count = self.count = self._suspects.count()
 
@@ -92,7 +96,7 @@ class Comparison:
     def _read_table(self) -> DataFrame:
         """Read the table as records. Under ``unknown.columns=add``, `_log` gets the columns that the topic lacks."""
         topic, mapping = self.topic, self._source.mapping
-        extent = self._reader.measure(list_names("key", topic.types.key))
+        extent = self._reader.measure(list_names("key", topic.types.key), condition=self._scope.source)
         targets = {} if mapping.select else flatten_types(topic.types)
         rows = add_nulls(topic, self._reader.read(extent, targets, self._unread), self._nulls)
         policy = "add" if topic.config.text("unknown.columns") == "add" else "ignore"

@@ -12,8 +12,9 @@ PLATFORM_ERROR = re.compile(r"\[DATA_SOURCE_OPTIONS?_[^\n]{1,300}|[^\n]{0,200}\b
 ROW_SECURITY_ADVICE = (
     "Give the user the attribute BYPASSRLS, or set allow_row_security = true to copy only the rows that it can see."
 )
+TEMPORARY_FILES = "temp_file_limit"
 # What the driver's message matches, what happened, and the advice. The first match applies.
-LOGIN_FAILURES = (
+LASTING_FAILURES = (
     (
         r"public key retrieval|RSA public key",
         "the login needs an encrypted connection",
@@ -35,6 +36,16 @@ LOGIN_FAILURES = (
         "Correct the database's name in the URL.",
     ),
     (r"row-level security", "row-level security would hide rows", ROW_SECURITY_ADVICE),
+    (
+        TEMPORARY_FILES,
+        "the read needs more temporary space than the user may have",
+        "Have an administrator raise the user's temp_file_limit.",
+    ),
+    (
+        r"has no equivalent in encoding|invalid byte sequence for encoding",
+        "a row has a byte that is not text in the database's encoding",
+        "Correct the row. If that does not help, the byte is still in the log: drop the slot, which is created again.",
+    ),
 )
 TRANSIENT_FAILURES = (
     (
@@ -69,7 +80,7 @@ TRANSIENT_FAILURES = (
 
 def translate_reason(database: str, reason: str) -> LakelogError:
     """Return the error for a message of the database or its driver, from which secrets have been removed."""
-    for pattern, problem, advice in LOGIN_FAILURES:
+    for pattern, problem, advice in LASTING_FAILURES:
         if re.search(pattern, reason, re.IGNORECASE):
             return InvalidConfig(f"{database}: {problem}: {reason}. Nothing was written. {advice}")
     for pattern, problem, advice in TRANSIENT_FAILURES:

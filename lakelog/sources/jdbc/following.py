@@ -69,6 +69,21 @@ def can_rebuild(topic: Topic, reader: JdbcTableReader) -> bool:
     return reader.source.replica is not None and is_following(topic, reader) and topic.types.key.typeName() == "struct"
 
 
+def require_exclusions(reader: JdbcTableReader, last: ReadState | None) -> None:
+    """Raise `InvalidConfig` if the table lacks an excluded column, unless that has been dropped since a load.
+
+    With a mistyped or renamed one, a column that was meant to stay behind would be copied.
+    """
+    excluded = {} if last is None else last.excluded or {}
+    known = () if last is None else last.columns or ()
+    added = [column.described.position for column in reader.columns if column.name not in known]
+    for name in reader.missing_exclusions:
+        # Only PostgreSQL keeps the position of a renamed column.
+        may_be_renamed = excluded.get(name) in added if reader.table.identity else excluded.get(name) and added
+        if last is None or name not in excluded or may_be_renamed or (added and last.identity != reader.table.identity):
+            reader.find_column(name, "exclude_columns")
+
+
 def follow_columns(
     topic: Topic, reader: JdbcTableReader, last: ReadState | None, misfits: Collection[str] = ()
 ) -> dict[str, int]:

@@ -95,6 +95,7 @@ def load_table(
     while attempts.start_next():
         with contextlib.suppress(FencedEpoch), source.connection.translate_errors():
             last = read_last_state(topic.log, source.identity)
+            following.require_exclusions(reader, last)
             notices |= following.follow_columns(topic, reader, last, misfits)
             plan = plan_read(topic, reader, last, log)
             if plan is None:
@@ -139,6 +140,7 @@ def plan_read(
     if known and is_first and not extent.rows and log is None:
         return None
     warnings |= {reader.describe_substitution(column): count for column, count in extent.substituted.items()}
+    positions = {column.name: column.position for column in reader.table.columns}
     state = ReadState(
         number=1 if last is None else last.number + 1,
         layout=hash_layout(reader),
@@ -152,8 +154,11 @@ def plan_read(
         storage=reader.table.storage,
         highest_key=None if extent.key_range is None else extent.key_range[1],
         log=log,
+        excluded={name: positions.get(name) for name in source.exclude_columns},
     )
-    is_outdated = known is None or known.identity not in (None, state.identity)
+    is_outdated = (
+        known is None or known.identity not in (None, state.identity) or (known.excluded or {}) != state.excluded
+    )
     has_moved = source.cursor is not None and (is_due or known is None or state.cursor != known.cursor)
     scope = digests.ALL_KEYS
     # Other tables are compared in each run, and their changes would be all over them.

@@ -88,6 +88,7 @@ class JdbcTableReader:
 
     Attributes:
         table_sql: The table, for a FROM clause.
+        missing_exclusions: The excluded columns that the table lacks. See `following.require_exclusions`.
         plain_rows: The number of rows, if the table is known to be small, with no misfit and no need for a stand-in.
 
     Raises:
@@ -106,10 +107,9 @@ class JdbcTableReader:
         self._includes_children = self.table.has_children and source.replica is None
         if self.table.has_children and not self._includes_children:
             self.table_sql = f"ONLY {self.table_sql}"
-        # A mistyped exclusion would copy a column that was meant to stay behind.
-        for setting in ("exclude_columns", "rename_columns"):
-            for name in getattr(source, setting):
-                self.find_column(name, setting)
+        for name in source.rename_columns:
+            self.find_column(name, "rename_columns")
+        self.missing_exclusions = sorted({*source.exclude_columns} - {column.name for column in self.table.columns})
         self.plain_rows: int | None = None
         self.columns = self._choose_columns()
         self.cursor = None if source.cursor is None else self._choose_cursor(source.cursor)

@@ -11,13 +11,13 @@ import contextlib
 import json
 import re
 import warnings
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api import copying
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
-from lakelog.errors import Invalid, InvalidRequest, LakelogError, NotFound, extend_message
+from lakelog.errors import Conflict, Invalid, InvalidRequest, LakelogError, NotFound, extend_message
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.ingest.values.texts import is_number
 from lakelog.maintenance.delete import read_topic_uuid
@@ -97,14 +97,20 @@ def list_interrupted(lake: BaseLake) -> list[str]:
     return [name for name in (lake.topics() if lake.is_lake() else []) if TEMPORARY_NAME.fullmatch(name)]
 
 
-def finish_interrupted(lake: BaseLake) -> dict[str, LakelogError]:
+def finish_interrupted(lake: BaseLake, list_running: Callable[[Collection[str]], list[str]]) -> dict[str, LakelogError]:
     """Finish the rebuilds that have made their first copy. The next load repeats one that has not.
+
+    ``list_running`` tells which topics have a run in another process. Their rebuilds are left to that run.
 
     Returns:
         The error of each rebuild that failed again, by the name of its temporary topic. See `find_failure`.
     """
-    failures = {}
+    failures: dict[str, LakelogError] = {}
     for temporary in list_interrupted(lake):
+        if lake.is_lake() and (running := list_running([temporary.rpartition("_rebuild_")[0]])):
+            message = f"{running[0]}: another run is rebuilding the topic. Retry later."
+            failures[temporary] = Conflict(message, name="RUN_IN_PROGRESS")
+            continue
         try:
             with contextlib.suppress(NotFound):
                 _finish(lake, temporary)

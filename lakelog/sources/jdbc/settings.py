@@ -51,7 +51,7 @@ class JdbcSettings(Source):
         name: The source's name in the ledger. Defaults to the URL and the table.
         cursor: A time or integer column that rises with each change. Without one, each load reads the whole table.
         overlap: How far before the highest cursor value to reread: a duration, or a number for an integer column.
-        compare_every: With a cursor, how often to read the whole table.
+        compare_every: With a cursor or a slot, how often to compare the whole table.
         connections: The most parallel connections for a large table.
         exclude_columns: The columns not to read.
         rename_columns: The names that some columns have in the topic.

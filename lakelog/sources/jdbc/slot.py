@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -23,6 +24,13 @@ PUBLISH_GENERATED = "publish_generated_columns = stored"
 FETCH_MESSAGES = 250
 # How long a full read waits for the transactions that began before it.
 WAIT_SECONDS = 10.0
+# The server would fail the whole read for one byte that it cannot convert, so the decoder converts these encodings.
+UNCONVERTED = "WIN|LATIN"
+# The server collects the messages before it sends any, in a temporary file once they exceed work_mem.
+PREPARE_PEEK = f"""
+    SELECT set_config('work_mem', '64MB', false) WHERE pg_size_bytes(current_setting('work_mem')) < 64 << 20;
+    SELECT set_config('client_encoding', 'SQL_ASCII', false)
+    WHERE current_setting('server_encoding') ~ '^({UNCONVERTED}|SQL_ASCII)'"""
 # The end of the log is noted before the catalog is read, so that no change up to it has a newer layout.
 NOTE_END = "SELECT set_config('lakelog.end', pg_current_wal_flush_lsn()::text, false) WHERE NOT pg_is_in_recovery()"
 SERVER_QUERY = """
@@ -36,7 +44,7 @@ SERVER_QUERY = """
         (SELECT count(*) FROM pg_replication_slots) < current_setting('max_replication_slots')::int AS has_room,
         CASE WHEN NOT pg_is_in_recovery() THEN coalesce(
             nullif(current_setting('lakelog.end', true), '')::pg_lsn, pg_current_wal_flush_lsn()) - '0/0' END AS end,
-        pg_postmaster_start_time() AS started,
+        pg_postmaster_start_time() AS started, current_setting('server_encoding') AS encoding,
         txid_snapshot_xmin(txid_current_snapshot()) AS oldest_transaction,
         s.slot_name IS NOT NULL AS has_slot,
         s.plugin = 'pgoutput' AND s.database = current_database() AS is_slot_usable,
@@ -52,6 +60,7 @@ SERVER_QUERY = """
 # It must not wait for a lock on any table, as pg_partition_tree and pg_publication_tables would. The xmin of a catalog
 # row changes with each statement that alters it, even if a later one undoes that.
 TABLES_QUERY = """
+    WITH locked AS (SELECT relation FROM pg_locks WHERE mode = 'AccessExclusiveLock' AND relation IS NOT NULL)
     SELECT c.oid::bigint AS oid, quote_ident(n.nspname) || '.' || quote_ident(c.relname) AS name,
         pg_has_role(c.relowner, 'usage') AS is_owned, c.relkind = 'p' AS is_partitioned,
         c.relreplident = 'f' AS logs_whole_rows,
@@ -68,6 +77,7 @@ TABLES_QUERY = """
         coalesce(leaves.have_identity, true) AS partitions_have_identity,
         (greatest(c.reltuples, 0) * (c.relkind = 'r')::int + coalesce(leaves.estimated_rows, 0))::bigint
             AS estimated_rows,
+        c.oid IN (TABLE locked) OR coalesce(leaves.is_locked, false) AS is_locked,
         CASE WHEN member.id IS NOT NULL THEN md5(concat_ws(' ', c.xmin, c.relfilenode, p.xmin, member.id, (
             WITH RECURSIVE used(type, version) AS (
                 SELECT c.reltype, '' UNION SELECT part.* FROM used,
@@ -102,12 +112,12 @@ TABLES_QUERY = """
         SELECT bool_and(leaf.relkind = 'r' AND leaf.relpersistence = 'p') AS is_logged,
             bool_and(leaf.relreplident = 'd' OR leaf.relreplident = 'f' AND NOT EXISTS (
                 SELECT FROM pg_attribute WHERE attrelid = leaf.oid AND attgenerated != '')) AS have_identity,
-            sum(greatest(leaf.reltuples, 0)) AS estimated_rows,
+            sum(greatest(leaf.reltuples, 0)) AS estimated_rows, bool_or(leaf.oid IN (TABLE locked)) AS is_locked,
             json_object_agg(leaf.oid, concat(leaf.xmin, ':', leaf.relfilenode, ':', (
                 SELECT parent.xmin FROM pg_inherits i JOIN pg_class parent ON parent.oid = i.inhparent
                 WHERE i.inhrelid = leaf.oid))) AS versions,
             array_agg(leaf.oid::text) FILTER (WHERE CASE WHEN member.id IS NOT NULL AND leaf.relfilenode = leaf.oid
-                AND leaf.oid NOT IN (SELECT relation FROM pg_locks WHERE mode = 'AccessExclusiveLock' AND relation > 0)
+                AND leaf.oid NOT IN (TABLE locked)
                 THEN pg_relation_size(leaf.oid) = 0 END) AS empty
         FROM tree JOIN pg_class leaf USING (oid) WHERE leaf.relkind != 'p') leaves
     WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition
@@ -143,6 +153,7 @@ class Server(NamedTuple):
     has_room: bool
     end: int
     started: str
+    encoding: str
     oldest_transaction: int
     has_slot: bool
     is_slot_usable: bool
@@ -154,6 +165,11 @@ class Server(NamedTuple):
     publishes_all: bool
     publishes_roots: bool
     publishes_generated: bool
+
+    @property
+    def codec(self) -> str:
+        """Python's name for the encoding of the slot's messages."""
+        return self.encoding.replace("WIN", "cp") if re.match(UNCONVERTED, self.encoding) else "utf-8"
 
 
 class LoggedTable(NamedTuple):
@@ -181,12 +197,17 @@ class LoggedTable(NamedTuple):
     is_logged: bool
     partitions_have_identity: bool
     estimated_rows: int
+    is_locked: bool
     fingerprint: str | None
     partitions: Mapping[str, str]
     empty: Sequence[str]
     is_published: bool
     is_listed: bool
     is_filtered: bool
+
+    def is_defined_like(self, other: LoggedTable) -> bool:
+        """Return whether the catalog has had no change that matters between two descriptions of the table."""
+        return (self.fingerprint, self.partitions) == (other.fingerprint, other.partitions)
 
     @property
     def has_generated_identity(self) -> bool:
@@ -306,7 +327,8 @@ class Slot:
         """Return the messages up to a position, lazily. They end with the transaction in which the limit is reached."""
         options = f"'proto_version', '1', 'publication_names', '{self.name}'"
         changes = f"pg_logical_slot_peek_binary_changes('{self.name}', '{format_position(end)}', {limit}, {options})"
-        return self._connection.read(self._spark, f"SELECT data FROM {changes}", fetch_rows=FETCH_MESSAGES)
+        connection = self._connection.with_setup(PREPARE_PEEK, allowEncodingChanges="true")
+        return connection.read(self._spark, f"SELECT data FROM {changes}", fetch_rows=FETCH_MESSAGES)
 
     def advance(self, position: int) -> Server:
         """Give up the transactions that committed before a position, and describe the server afterwards."""

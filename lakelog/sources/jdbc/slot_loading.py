@@ -80,7 +80,7 @@ def explain_unfollowed(reader: JdbcTableReader, key: Collection[str], table: Log
     return None
 
 
-def build_layout(reader: JdbcTableReader, key: Collection[str], table: LoggedTable) -> pgoutput.Layout:
+def build_layout(reader: JdbcTableReader, key: Collection[str], table: LoggedTable, server: Server) -> pgoutput.Layout:
     """Return what the decoder needs to know of a table."""
     names = {*map(fold_name, key)}
     return pgoutput.Layout(
@@ -89,6 +89,7 @@ def build_layout(reader: JdbcTableReader, key: Collection[str], table: LoggedTab
         key=[index for index, column in enumerate(reader.columns) if fold_name(column.name) in names],
         partitions={*map(int, table.partitions)},
         bases={column.source: column.described.base for column in reader.columns if column.described.base},
+        codec=server.codec,
     )
 
 

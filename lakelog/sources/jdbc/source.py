@@ -31,9 +31,11 @@ class JdbcSource(JdbcSettings):
 
     def check(self, topic: Topic) -> None:
         """Check that the table exists and that its columns can be read."""
+        from lakelog.sources.jdbc.following import require_exclusions
         from lakelog.sources.jdbc.reading import JdbcTableReader
+        from lakelog.sources.jdbc.state import read_last_state
 
-        JdbcTableReader(topic.spark, self)
+        require_exclusions(JdbcTableReader(topic.spark, self), read_last_state(topic.log, self.identity))
 
     def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append the rows that differ."""

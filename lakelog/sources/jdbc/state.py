@@ -38,6 +38,7 @@ class ReadState:
         storage: That of the `SourceTable`.
         highest_key: The end of the `Extent`'s ``key_range``.
         log: For a table that is followed through a replication slot, the fields of its `LogPosition`.
+        excluded: The position of each excluded column, or None once it has been dropped.
     """
 
     number: int
@@ -52,6 +53,7 @@ class ReadState:
     storage: str | None = None
     highest_key: int | None = None
     log: Mapping[str, Any] | None = None
+    excluded: Mapping[str, int | None] | None = None
 
     def has_columns_of(self, reader: JdbcTableReader) -> bool:
         """Return whether the table still has the columns that were read, and not others of the same names and types."""
@@ -75,7 +77,7 @@ def hash_layout(reader: JdbcTableReader) -> str:
     """Return a digest of what can change rows without changing their cursor values: the columns and the mapping."""
     columns = [(column.source, column.name, column.type.ddl) for column in reader.columns]
     declared = [column.declared for column in reader.table.columns]
-    layout = [columns, declared, reader.source.cursor, reader.source.mapping.arguments()]
+    layout = [columns, declared, reader.source.cursor, reader.source.mapping.arguments(), *reader.missing_exclusions]
     return hashlib.sha256(json.dumps(layout, sort_keys=True).encode()).hexdigest()[:16]
 
 

@@ -1,0 +1,88 @@
+"""Prove that a topic which follows a slot equals its table, once in each ``compare_every``, and repair it if not.
+
+A table's entry in the slot's index has the progress: when the last pass ended (``verified``), and of the present pass
+the share that is ``done`` and the ``next`` key. A large table with an integer key is checked range by range as the
+period passes. Any other is checked as a whole at its turn.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from lakelog.model.databases import Compared
+from lakelog.sources.jdbc import digests
+from lakelog.sources.jdbc.comparison import Comparison
+from lakelog.sources.jdbc.reading import JdbcTableReader
+
+if TYPE_CHECKING:
+    from lakelog.api.topic import Topic
+
+RANGE_ROWS = 1_000_000
+
+
+def find_due_share(reader: JdbcTableReader, entry: dict[str, Any], rows: int, now: int) -> float | None:
+    """Return the share of a table of about this many rows that must be checked by now, or None if it has been."""
+    verified = entry.get("verified")
+    if verified is None or not verified <= now < (due := digests.find_due_time(reader.source, verified)):
+        return 1
+    ranges = max(1, rows // RANGE_ROWS)
+    share: float = ranges * (now - verified) // (due - verified) / ranges
+    return share if share > entry.get("done", 0) else None
+
+
+class Check:
+    """One step of a table's pass, up to ``share``. Creating it compares the digests, and reads the rows that differ.
+
+    Those may differ by changes that are on their way. Before `finish`, the slot must be read to its new end.
+    """
+
+    def __init__(self, topic: Topic, reader: JdbcTableReader, entry: dict[str, Any], rows: int, share: float) -> None:
+        self._entry, self._share, self._now = entry, share, topic.clock()
+        self._next = entry.get("next")
+        scope = self._choose_range(topic, reader, round(rows * (share - entry.get("done", 0))))
+        if scope != digests.NO_KEYS:
+            scope = digests.find_differing(topic, reader, scope)
+        self._comparison = None
+        if scope != digests.NO_KEYS:
+            self._comparison = Comparison(topic, reader.source, is_direct=True, scope=scope)
+
+    def _choose_range(self, topic: Topic, reader: JdbcTableReader, rows: int) -> digests.Scope:
+        """Return the next keys, and note where they end. The last step of a pass takes all that remain."""
+        leading = {key[0] for key in reader.table.keys}
+        pairs = filter(digests.is_integer, digests.pair_columns(topic, reader, "key"))
+        pair = next((pair for pair in pairs if pair.column.source in leading), None)
+        scope = digests.ALL_KEYS
+        if pair is None:
+            return scope if self._share == 1 else digests.NO_KEYS
+        name = reader.source.connection.dialect.quote(pair.column.source)
+        if self._next is not None:
+            scope = scope.restrict(f"{name} >= {self._next}", f"{pair.path} >= {self._next}")
+        if self._share == 1:
+            return scope
+        if (end := reader.find_key_after(pair.column, scope.source, rows)) is None:
+            return digests.NO_KEYS
+        self._next = end
+        return scope.restrict(f"{name} < {end}", f"{pair.path} < {end}")
+
+    @property
+    def has_suspects(self) -> bool:
+        """Whether any rows differed."""
+        return self._comparison is not None and self._comparison.count > 0
+
+    def finish(self) -> Compared | None:
+        """Repair the rows that still differ and report them, and record the progress unless some could not be."""
+        result = None
+        if self._comparison is not None and self.has_suspects:
+            self._comparison.drop_arrived()
+            result = self._comparison.repair(self._comparison.finish(), confirm=True)
+        if result is not None and result.repaired is not None and result.failure is not None:
+            return result
+        self._entry.update(done=self._share, next=self._next)
+        if self._share == 1:
+            restart(self._entry, self._now)
+        return result
+
+
+def restart(entry: dict[str, Any], verified: int | None) -> None:
+    """Begin a new pass. If it is not known when the table was last equal, all of it is due at once."""
+    entry.update(verified=verified, done=0, next=None)

@@ -1,0 +1,247 @@
+"""Whatever happens on the server, a table that follows a slot does not stay wrong, and does not stop the others."""
+
+import contextlib
+import json
+import os
+import random
+import re
+
+import pytest
+
+from lakelog import Lake
+from lakelog.errors import Conflict, LakelogError
+from lakelog.ingest.messages.pgoutput import RELOAD, Decoder, Layout
+from lakelog.job.report_files import format_metrics
+from lakelog.sources.databases import safety_net, slot_feed
+from lakelog.sources.databases.index import StreamIndex
+from lakelog.sources.jdbc import digests, slot, slot_loading
+from tests.databases.administration import EVENTS, SCHEMA
+from tests.databases.replicas import assert_equal, read_rows, run
+from tests.databases.servers import PostgreSQL, PostgreSQL18
+
+HOUR = 3_600_000
+LARGE = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 500) i)"
+WRITES = (
+    "INSERT INTO items (id, n, body) VALUES ({n}, 0, " + LARGE + "); INSERT INTO events VALUES ({n}, 1, 0)",
+    "UPDATE items SET n = {n} WHERE id % 2 = {n} % 2; UPDATE events SET n = {n} WHERE id % 3 = {n} % 3",
+    "UPDATE items SET id = {n} WHERE id = (SELECT max(id) FROM items)",
+    "DELETE FROM items WHERE id = (SELECT min(id) FROM items); DELETE FROM events WHERE id = {n} % 9",
+)
+
+
+def configure(here, server, more='user = "cdc"'):
+    text = f'root = "./lake"\n[databases.shop]\njdbc = "{server.url}"\nslot = "lakelog"\n{more}'
+    (here / "lakelog.toml").write_text(text)
+
+
+def list_warnings(cli, code=0):
+    return json.loads(run(cli, "run --all --json", code).out)["databases"][0]["warnings"]
+
+
+def test_each_event_is_noticed_and_ordinary_work_is_not(each_postgres):
+    def observe():
+        """Return each table's definition, and the tables for which the log asks for a comparison."""
+        query = slot.TABLES_QUERY.format(name="lakelog")
+        tables = {row["name"][7:]: row for row in json.loads(server.execute(f"SELECT json_agg(q) FROM ({query}) q"))}
+        layouts = {
+            row["oid"]: Layout(["id"], ["integer"], [0], [*map(int, row["partitions"])]) for row in tables.values()
+        }
+        options = "'proto_version', '1', 'publication_names', 'lakelog'"
+        changes = f"SELECT encode(data, 'hex') FROM pg_logical_slot_get_binary_changes('s', NULL, NULL, {options})"
+        decoder = Decoder(layouts)
+        changes = [change for text in server.execute(changes).split() for change in decoder.decode(bytes.fromhex(text))]
+        reloaded = {change[0] for change in changes if change[2] == RELOAD}
+        return tables, {name for name, row in tables.items() if row["oid"] in reloaded}
+
+    def list_noticed(statements):
+        before, _ = observe()
+        server.execute(statements)
+        after, noticed = observe()
+        for name, old in before.items():
+            new = after[name]
+            partitions = {
+                oid: text
+                for oid, text in new["partitions"].items()
+                if oid in old["partitions"] or oid not in new["empty"]
+            }
+            if (new["fingerprint"], partitions) != (old["fingerprint"], old["partitions"]):
+                noticed.add(name)
+        return noticed
+
+    server = each_postgres
+    server.execute(
+        f"""{SCHEMA} CREATE PUBLICATION lakelog FOR TABLE items, events WITH (publish_via_partition_root);
+        SELECT pg_create_logical_replication_slot('s', 'pgoutput')"""
+    )
+    ordinary = """UPDATE items SET n = 1; UPDATE events SET n = 1; VACUUM FREEZE ANALYZE; CREATE INDEX ON items (n);
+        CREATE TABLE day0 PARTITION OF events FOR VALUES IN (0); ALTER PUBLICATION lakelog ADD TABLE other"""
+    assert list_noticed(f"CREATE TABLE other (id int PRIMARY KEY); {ordinary}") == set()
+    server.execute("DROP TABLE other")
+    for number, (event, (table, statements)) in enumerate(EVENTS.items(), 2):
+        assert table in list_noticed(statements.format(n=number)), event
+
+
+class Killed(BaseException):
+    """Ends a run as a kill would, past every handler of errors."""
+
+
+@pytest.mark.long
+def test_random_administration(each_postgres, spark, here, monkeypatch):
+    """LAKELOG_TEST_SEED chooses another mix. A day never passes, so the triggers must find everything."""
+    server, choose = each_postgres, random.Random(os.environ.get("LAKELOG_TEST_SEED", "0"))
+    numbers = iter(range(100, 10_000))
+    steps = [
+        (slot.Slot, "advance"),
+        (StreamIndex, "overwrite"),
+        (slot_loading, "append_changes"),
+        (slot_feed, "load_table"),
+    ]
+
+    def write():
+        for statements in choose.sample(WRITES, 2):
+            server.execute(statements.format(n=next(numbers)))
+
+    def run_until_killed():
+        owner, name = choose.choice(steps)
+        step, is_after = getattr(owner, name), choose.random() < 0.5
+
+        def die(*arguments, **options):
+            if is_after:
+                step(*arguments, **options)
+            raise Killed
+
+        with monkeypatch.context() as patch, contextlib.suppress(Killed, LakelogError):
+            patch.setattr(owner, name, die)
+            lake.run()
+
+    server.execute(SCHEMA)
+    configure(here, server)
+    lake = Lake(spark, "./lake")
+    lake.run()
+    for event in choose.sample(sorted(EVENTS), int(os.environ.get("LAKELOG_TEST_STEPS", len(EVENTS)))):
+        write()
+        server.execute(EVENTS[event][1].format(n=next(numbers)))
+        write()
+        if choose.random() < 0.5:
+            run_until_killed()
+            write()
+        if choose.random() < 0.25:
+            server.crash()
+        lake.run()
+        for table in ("items", "events"):
+            assert_equal(server, table, table)
+
+
+@pytest.mark.long
+def test_safety_net_repairs_and_reports_wrong_rows(postgres, spark, cli, here, clock, monkeypatch):
+    monkeypatch.setattr(safety_net, "RANGE_ROWS", 500)
+    postgres.execute(
+        "CREATE TABLE items (id int PRIMARY KEY, n int); INSERT INTO items SELECT generate_series(1, 1000), 0; ANALYZE"
+    )
+    configure(here, postgres)
+    lake = Lake(spark, "./lake", clock=clock)
+    monkeypatch.setattr(digests, "find_next_turn", lambda source, after: after + 24 * HOUR)
+    (loaded,) = lake.run()
+    # No trigger sees these. The rows are in different ranges of keys.
+    lake.topic("items").append([{"id": 1, "n": 666}, {"id": 5000, "n": 0}])
+    lake.run()
+    assert read_rows("items")[0] == (1, 666)
+
+    # These changes come after the run has read the slot.
+    find = digests.find_differing
+
+    def find_after_changes(*arguments):
+        postgres.execute("UPDATE items SET n = n + 1 WHERE id IN (2, 999); DELETE FROM items WHERE id = 3")
+        return find(*arguments)
+
+    monkeypatch.setattr(digests, "find_differing", find_after_changes)
+    clock.tick(13 * HOUR)
+    (report,) = lake.run()
+    assert report.counts["missed"] == 1
+    assert report.backlog[0]["verified_at"] == loaded.backlog[0]["verified_at"]
+    assert read_rows("items")[:3] == [(1, 0), (2, 1), (4, 0)]
+    assert read_rows("items")[-1] == (5000, 0)
+
+    clock.tick(11 * HOUR)
+    with pytest.warns(UserWarning, match=r"items had 1 wrong row \(0 missing, 1 extra, 0 different\).*repaired"):
+        (report,) = lake.run()
+    assert_equal(postgres, "items", "items")
+    (verified,) = re.findall(r"lakelog_source_verified_timestamp_seconds\{.*\} (.*)", format_metrics(report))
+    assert float(verified) == clock.now / 1000
+    assert "last proven equal to its table at 2023-11-15 22:13:20 UTC" in run(cli, "status items").out
+
+
+@pytest.mark.long
+def test_server_restored_from_a_disk_snapshot(each_postgres, cli, here):
+    server = each_postgres
+    server.execute("CREATE TABLE items (id int PRIMARY KEY, n int); INSERT INTO items VALUES (1, 0), (2, 0)")
+    configure(here, server, 'user = "cdc"\ninclude = ["items"]')
+    run(cli, "run --all")
+    with server.lose_changes():
+        server.execute("UPDATE items SET n = 1 WHERE id = 1")
+        run(cli, "run --all")
+    server.execute("UPDATE items SET n = 2 WHERE id = 2; CREATE TABLE noise AS SELECT generate_series(1, 50000)")
+    (warning,) = list_warnings(cli)
+    assert "items had 2 wrong rows" in warning
+    assert read_rows("items") == [(1, 0), (2, 2)]
+
+
+@pytest.mark.long
+def test_trouble_is_named_and_stays_with_its_table(spark, cli, here, monkeypatch):
+    with PostgreSQL("WIN1252") as server:
+        server.execute(
+            """CREATE TABLE items (id int PRIMARY KEY, name text); CREATE TABLE notes (LIKE items INCLUDING ALL);
+            CREATE TABLE other (id int) PARTITION BY LIST (id); CREATE TABLE other1 PARTITION OF other DEFAULT;
+            ALTER ROLE cdc SET lock_timeout = '1s'; ALTER ROLE cdc SET temp_file_limit = '100kB'"""
+        )
+        configure(here, server, 'user = "cdc"\ninclude = ["items", "notes"]')
+        with (
+            server.commit_late("INSERT INTO other VALUES (1)"),
+            pytest.raises(Conflict, match=r"transaction of process \d+"),
+        ):
+            Lake(spark, "./lake").run()
+        run(cli, "run --all")
+
+        # Little memory makes the server spill the messages of these transactions.
+        monkeypatch.setattr(slot, "PREPARE_PEEK", f"{slot.PREPARE_PEEK}; SET work_mem = '64kB'")
+        monkeypatch.setattr(slot_feed, "CHUNK_MESSAGES", 8000)
+        server.execute("".join(f"INSERT INTO items VALUES ({key}, E'caf\\xe9');" for key in range(900)))
+        server.execute("INSERT INTO notes VALUES (1, E'caf\\x81')")
+        with server.commit_late("LOCK TABLE other1"):
+            failed = run(cli, "run --all", 2)
+        assert re.search("notes.*a row has a byte that is not text", failed.err)
+        assert read_rows("items") == [(key, "café") for key in range(900)]
+
+        server.execute("UPDATE notes SET name = 'cafe'")
+        run(cli, "run --all")
+        assert read_rows("notes") == [(1, "cafe")]
+
+
+@pytest.mark.long
+def test_generated_column_does_not_stop_the_application(cli, here):
+    with PostgreSQL18() as server:
+        server.execute(
+            """CREATE TABLE items (id int PRIMARY KEY, n int); ALTER TABLE items REPLICA IDENTITY FULL;
+            INSERT INTO items VALUES (1, 1); CREATE PUBLICATION lakelog FOR TABLE items"""
+        )
+        configure(here, server)
+        run(cli, "run --all")
+        server.execute("ALTER TABLE items ADD twice int GENERATED ALWAYS AS (2 * n) STORED; UPDATE items SET n = 2")
+        run(cli, "run --all")
+        assert read_rows("items") == [(1, 2, 4)]
+
+
+@pytest.mark.long
+def test_excluded_column_may_be_dropped_but_not_renamed(postgres, cli, here):
+    postgres.execute(
+        "CREATE TABLE items (id int PRIMARY KEY, n int, secret text); INSERT INTO items VALUES (1, 1, 'x')"
+    )
+    configure(here, postgres, 'user = "cdc"\ntables.items.exclude_columns = ["secret"]')
+    run(cli, "run --all")
+    postgres.execute("ALTER TABLE items RENAME secret TO hidden")
+    assert "has no column secret, which exclude_columns names" in run(cli, "run --all", 2).err
+    postgres.execute("ALTER TABLE items DROP hidden; UPDATE items SET n = 2")
+    run(cli, "run --all")
+    assert read_rows("items") == [(1, 2)]
+    configure(here, postgres, 'user = "cdc"\ntables.items.exclude_columns = ["secret", "m"]')
+    assert "has no column m, which exclude_columns names" in run(cli, "run --all", 2).err
