@@ -2,23 +2,30 @@
 
 The first load compares ``lakelog replicate`` with Spark's JDBC read and a Delta write. Each is a new process with a
 2 GB driver, and the server's CPU time is left out of both. The second part loads the same change events from one
-directory and from a directory per table, in one session. The third follows a small and a large table through a slot.
+directory and from a directory per table, in one session. The third follows a small and a large table through a slot,
+and measures a day of the safety net for the large one.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import shutil
 import statistics
 import tempfile
+import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
+from unittest import mock
 
+import psutil
 from deltalake import DeltaTable
 from pyspark.sql import SparkSession
 
-from benchmarks.measure import measure_block
+from benchmarks.measure import measure_block, read_cpu_seconds
 from benchmarks.scheduled import run_job
 from benchmarks.table import Line, show
 from lakelog import Lake, local_session
@@ -26,11 +33,13 @@ from lakelog.job.databases import prepare_databases
 from lakelog.job.engines import Engines
 from lakelog.job.settings import load
 from lakelog.sources.append import append_from
+from lakelog.sources.databases.slot_feed import SlotReader
 from tests.databases.servers import PostgreSQL
 from tests.ingest.debezium.streams import postgresql
 
 TABLES, EVENTS_PER_TABLE = 20, 5_000
 SMALL_TABLE, SMALL_RUN, LARGE_TRANSACTION = 100_000, 1_000, 1_000_000
+HOUR_MS = 3_600_000
 DELETION_VECTORS = "delta.enableDeletionVectors = true"
 ORDERS = """
 CREATE TABLE orders (
@@ -150,13 +159,68 @@ class SlotReplica(NamedTuple):
         return cost
 
 
-def load_replica(spark: SparkSession, work: Path, server: PostgreSQL, rows: int) -> SlotReplica:
-    """Load a table for the first time, and give its published table deletion vectors."""
+@dataclass
+class BothSides:
+    """The CPU seconds of lakelog and of a server, and the wall seconds, added up over some blocks."""
+
+    server: PostgreSQL
+    own_cpu: float = 0.0
+    server_cpu: float = 0.0
+    wall: float = 0.0
+
+    def _read_server_cpu(self) -> float:
+        """Count the connections that have ended, and so none of the server's background work."""
+        time.sleep(0.1)
+        pid = int(Path(self.server.folder, "data", "postmaster.pid").read_text().split()[0])
+        times = psutil.Process(pid).cpu_times()
+        return times.children_user + times.children_system
+
+    @contextlib.contextmanager
+    def measure(self) -> Iterator[None]:
+        server_cpu, own_cpu, wall = self._read_server_cpu(), read_cpu_seconds(), time.perf_counter()
+        yield
+        self.wall += time.perf_counter() - wall
+        self.own_cpu += read_cpu_seconds() - own_cpu
+        self.server_cpu += self._read_server_cpu() - server_cpu
+
+    def describe(self, what: str, base: Line | None = None) -> Line:
+        more = f"lakelog {self.own_cpu:.1f} s, server {self.server_cpu:.1f} s"
+        return Line(what, self.own_cpu + self.server_cpu, self.wall, base and base.cpu, more=more)
+
+
+def measure_safety_net(replica: SlotReplica, first_load: Line) -> None:
+    """Run hourly by a simulated clock. The first pass over the table ends early, at its turn, and does not count."""
+    now, verify = replica.lake.clock(), SlotReader._verify
+    lake = Lake(replica.lake.spark, replica.lake.root, clock=lambda: now)
+
+    def run() -> str:
+        (report,) = lake.run(replica.toml)
+        if "missed" in report.counts:
+            raise SystemExit("The safety net found wrong rows.")
+        return report.backlog[0]["verified_at"]
+
+    def verify_and_measure(*arguments: object) -> None:
+        with cost.measure():
+            verify(*arguments)
+
+    for _ in range(2):
+        cost, verified = BothSides(replica.server), run()
+        with mock.patch.object(SlotReader, "_verify", verify_and_measure):
+            while run() == verified:
+                now += HOUR_MS
+    show(f"Both sides, {replica.rows:,} rows", [first_load, cost.describe("a day of the safety net", first_load)])
+
+
+def load_replica(spark: SparkSession, work: Path, server: PostgreSQL, rows: int) -> tuple[SlotReplica, Line]:
+    """Load a table for the first time, and give its published table deletion vectors. Also return the load's cost."""
     replica = SlotReplica(rows, server, Lake(spark, work / f"slot{server.port}"), work / f"slot{server.port}.toml")
     replica.toml.write_text(f'[databases.shop]\njdbc = "{server.url}"\nuser = "cdc"\nslot = "lakelog"\n')
-    show("First load through a slot", [Line(f"{rows:,} rows", *replica.time_run(rows))])
+    cost = BothSides(server)
+    with cost.measure():
+        own = Line(f"{rows:,} rows", *replica.time_run(rows))
+    show("First load through a slot", [own])
     spark.sql(f"ALTER TABLE delta.`{replica.lake.root}/orders/published` SET TBLPROPERTIES ({DELETION_VECTORS})")
-    return replica
+    return replica, cost.describe("first load")
 
 
 def measure_small_runs(replicas: list[SlotReplica], repeats: int, *, scattered: bool) -> None:
@@ -178,15 +242,17 @@ def measure_slot(work: Path, rows: int, repeats: int) -> None:
         filled = pool.submit(large.execute, ORDERS.format(rows=rows))
         small.execute(ORDERS.format(rows=SMALL_TABLE))
         spark = local_session()
-        replicas = [load_replica(spark, work, small, SMALL_TABLE)]
+        replicas = [load_replica(spark, work, small, SMALL_TABLE)[0]]
         filled.result()
-        replicas.append(load_replica(spark, work, large, rows))
+        replica, first_load = load_replica(spark, work, large, rows)
+        replicas.append(replica)
         for scattered in (False, True):
             measure_small_runs(replicas, repeats, scattered=scattered)
         count = min(rows, LARGE_TRANSACTION)
         cpu, wall = replicas[1].time_update(count, 1)
         line = Line(f"{count:,} updates of {rows:,} rows", cpu, wall, more=f"{count / wall:,.0f} changes a second")
         show("A run after one large transaction", [line])
+        measure_safety_net(replica, first_load)
 
 
 def main(rows: int, repeats: int, cases: list[str]) -> None:
