@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from lakelog.errors import InvalidConfig
@@ -63,7 +63,11 @@ def parse_sources(entries: Any, *, where: str, folder: Any) -> tuple[Source, ...
         for index, item in enumerate(entries)
     )
     require_distinct(sources, where)
-    return sources
+    declared = tuple(source.identity for source in sources)
+    return tuple(
+        replace(source, declared=declared) if isinstance(source, (DirectorySource, TableSource)) else source
+        for source in sources
+    )
 
 
 def require_distinct(sources: Sequence[Source], where: str) -> None:

@@ -31,6 +31,7 @@ from lakelog.model.text import choose_hint, format_count
 from lakelog.model.toml_tables import NonEmpty, SettingType
 from lakelog.sources.append import try_append
 from lakelog.sources.listing import File, Fingerprint, fingerprint_file, is_unchanged, list_files
+from lakelog.sources.moved import require_unmoved
 from lakelog.sources.protocol import (
     Backlog,
     ProgressCallback,
@@ -76,6 +77,7 @@ class DirectorySource(Source):
         files: The `FILE_OPTIONS` that are set.
         decode: How to decode files of messages, as in `Topic.append`.
         sync: Each file is a full dump, as in `Topic.sync`.
+        declared: The ledger keys of all the topic's sources, if this one is from lakelog.toml.
     """
 
     KIND: ClassVar[str] = "directory"
@@ -95,6 +97,7 @@ class DirectorySource(Source):
     decode: str | Mapping[str, str] | None = None
     mapping: RowMapping = RowMapping()
     sync: bool = False
+    declared: tuple[str, ...] = field(default=(), compare=False)
 
     def __post_init__(self) -> None:
         if self.sync and (self.decode or self.mapping.partial or self.mapping.preset):
@@ -203,9 +206,10 @@ def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] 
 
     Raises:
         NotFound: The directory does not exist.
-        Refused: An appended file now has different content (SOURCE_FILE_CHANGED).
+        Refused: An appended file now has different content (SOURCE_FILE_CHANGED), or the directory has moved.
     """
-    epoch = read_log_end(topic.log).epoch
+    end = read_log_end(topic.log)
+    epoch = end.epoch
     entries = ledger.read_entries(topic.log, *source.identities)
     new, known, skipped = [], 0, []
     for file in list_files(source.directory, recursive=source.recursive) if files is None else files:
@@ -219,6 +223,15 @@ def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] 
             new.append(file)
     if not new:
         return Listing(new, known, skipped, epoch)
+    if not entries:
+        by_name = {file.name: file for file in new}
+        require_unmoved(
+            topic,
+            source,
+            declared=source.declared,
+            end=end,
+            has_entry=lambda entry: _is_file_of(entry, by_name.get(entry.name)),
+        )
     rank = {name: index for index, name in enumerate(sort_names([*entries, *(file.name for file in new)], source))}
     new.sort(key=lambda file: rank[file.name])
     last = max((name for name, entry in entries.items() if not entry.reverted), key=rank.__getitem__, default=None)
@@ -227,6 +240,13 @@ def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] 
     corrected = {file.name for file in new if file.name in entries}
     is_emptied = bool(entries) and not known and not corrected
     return Listing(new, known, skipped, epoch, has_changes, late, is_emptied, corrected)
+
+
+def _is_file_of(entry: LedgerEntry, file: File | None) -> bool:
+    """Return whether a file is the one that an entry describes, or may be its correction."""
+    if file is None:
+        return False
+    return entry.reverted or (file.size == entry.size and fingerprint_file(file).digest == entry.content)
 
 
 def _find_complete_files(topic: Topic, source: DirectorySource) -> Listing:

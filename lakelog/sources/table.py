@@ -7,7 +7,7 @@ Every other change is read from the table's change data feed.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from lakelog.errors import LakelogError, NotFound, Refused
@@ -21,6 +21,7 @@ from lakelog.model.results import Taken, TakenBatch
 from lakelog.model.spark_functions import F
 from lakelog.model.toml_tables import SettingType
 from lakelog.sources.append import try_append
+from lakelog.sources.moved import require_unmoved
 from lakelog.sources.protocol import (
     Backlog,
     ProgressCallback,
@@ -58,6 +59,7 @@ class TableSource(Source):
         name: The source's name in the ledger; defaults to its location.
         starting_version: No earlier version is read, even after a restore. By default, the first read takes all rows.
         reload_without_feed: Reload the table when a version changed rows and has no change data feed.
+        declared: The ledger keys of all the topic's sources, if this one is from lakelog.toml.
     """
 
     KIND: ClassVar[str] = "table"
@@ -68,6 +70,7 @@ class TableSource(Source):
     starting_version: int | None = None
     reload_without_feed: bool = False
     mapping: RowMapping = RowMapping()
+    declared: tuple[str, ...] = field(default=(), compare=False)
 
     @classmethod
     def parse(cls, settings: Mapping[str, Any], where: str, folder: Any) -> TableSource:
@@ -154,13 +157,18 @@ def find_position(topic: Topic, source: TableSource) -> TablePosition:
 
     Raises:
         NotFound: The table does not exist.
-        Refused: The table was recreated (SOURCE_REPLACED), or its history no longer reaches back to the read position
-            (SOURCE_EXPIRED).
+        Refused: The table was recreated or moved (SOURCE_REPLACED), or its history no longer reaches back to the read
+            position (SOURCE_EXPIRED).
     """
-    epoch = read_log_end(topic.log).epoch
+    end = read_log_end(topic.log)
+    epoch = end.epoch
     identity = tables.read_table_id(topic.spark, source.ref)
     last = _read_last_entry(topic, source)
-    if last is not None and last.content != identity:
+    if last is None:
+        require_unmoved(
+            topic, source, declared=source.declared, end=end, has_entry=lambda entry: entry.content == identity
+        )
+    elif last.content != identity:
         raise Refused(
             f"{topic.name}: {source} was recreated since it was last read. Nothing was written. {RELOAD_ADVICE}",
             name="SOURCE_REPLACED",

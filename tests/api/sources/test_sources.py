@@ -14,7 +14,7 @@ from lakelog import InvalidRecords, Lake, NotFound, Refused
 from lakelog.model.records import Types
 from lakelog.sources import directory
 from lakelog.sources.append import append_from
-from lakelog.sources.configured import DirectorySource
+from lakelog.sources.configured import DirectorySource, parse_sources
 from lakelog.sources.listing import list_files
 from tests.api.sources.inputs import DAY, keys, names, write
 from tests.conftest import Clock
@@ -26,6 +26,29 @@ from tests.quality.folders import write as write_suite
 def inbox(tmp_path: Path) -> Path:
     (tmp_path / "in").mkdir()
     return tmp_path / "in"
+
+
+def test_moved_directory_does_not_load_again(lake: Lake, inbox: Path, tmp_path: Path) -> None:
+    topic = lake.create_topic("orders", key="STRING", value="STRING")
+    write(inbox, "a.ndjson", "a1")
+    append_from(topic, [DirectorySource(str(inbox))])
+    moved = inbox.rename(tmp_path / "moved")
+    write(moved, "b.ndjson", "b1")
+    write(tmp_path / "other", "a.ndjson", "a2")
+
+    def list_new(*entries: Any) -> list[str]:
+        source = parse_sources(list(entries), where="sources", folder=tmp_path)[0]
+        return [file.name for file in directory.find_new_files(topic, source).new]
+
+    with pytest.raises(Refused, match=f'add name = "{inbox}"') as raised:
+        list_new("./moved")
+    assert raised.value.name == "SOURCE_REPLACED"
+    assert list_new({"directory": "./moved", "name": str(inbox)}) == ["b.ndjson"]
+    assert list_new({"directory": "./moved", "name": "again"}) == ["a.ndjson", "b.ndjson"]
+    # Neither a second source with an equal file, nor other content, nor a directory given with --from is a move.
+    assert list_new("./moved", "./in") == ["a.ndjson", "b.ndjson"]
+    assert list_new("./other") == ["a.ndjson"]
+    assert len(directory.find_new_files(topic, DirectorySource(str(moved))).new) == 2
 
 
 def test_each_file_is_appended_once(lake: Lake, clock: Clock, inbox: Path) -> None:

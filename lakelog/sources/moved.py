@@ -1,0 +1,51 @@
+"""Detect a source that has moved. The ledger knows an unnamed source by its location, so it would load again."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Collection
+from typing import TYPE_CHECKING
+
+from lakelog.errors import Refused
+from lakelog.log import ledger
+from lakelog.log.ledger import LedgerEntry
+from lakelog.metadata.tail import LogEnd
+from lakelog.sources.protocol import Source
+
+if TYPE_CHECKING:
+    from lakelog.api.topic import Topic
+
+
+def require_unmoved(
+    topic: Topic, source: Source, *, declared: Collection[str], end: LogEnd, has_entry: Callable[[LedgerEntry], bool]
+) -> None:
+    """Reject the first load of a source in lakelog.toml if it has input that came from a source no longer listed.
+
+    Loading that input again would bring back reverted files and outdated rows.
+
+    Args:
+        topic: The target topic.
+        source: A source that has no ledger entry yet.
+        declared: The ledger keys of the topic's sources in lakelog.toml. Empty if ``source`` is not among them.
+        end: The end of the topic's log.
+        has_entry: Whether the source has the input that an entry of another source describes.
+
+    Raises:
+        Refused: It has (SOURCE_REPLACED).
+    """
+    if source.name or not declared or not any(tail.end for tail in end.tails.values()):
+        return
+    for identity in ledger.list_sources(topic.log):
+        kind, _, former = identity.partition(" ")
+        if kind != source.KIND or identity in declared:
+            continue
+        if any(map(has_entry, ledger.read_entries(topic.log, identity).values())):
+            raise Refused(
+                f"{topic.name}: {source} has data that was already loaded from {former}. Nothing was written. If the"
+                f" {kind} has moved, add name = {json.dumps(former, ensure_ascii=False)} to its source in"
+                " lakelog.toml, so that it continues where it was. To load everything again, give it any other name.",
+                name="SOURCE_REPLACED",
+                expected=former,
+                actual=str(source),
+                source=str(source),
+            )
