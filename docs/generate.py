@@ -8,7 +8,8 @@ import functools
 import inspect
 import re
 import textwrap
-from collections.abc import Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,7 @@ import typer
 
 import lakelog
 from lakelog.cli.main import app
+from lakelog.ingest.options import INPUT_OPTIONS
 from lakelog.job.parameters import _build_parser
 from lakelog.model.config import SETTINGS
 
@@ -32,6 +34,9 @@ and fail without a terminal unless you pass `--yes`. See also [exit codes](error
 GLOBAL_INTRO = """\
 `--root`, `--config`, `--json`, `--yes` and `--debug` can go before or after the command. If a command has its own
 `--config NAME=VALUE`, put `--config FILE` before the command."""
+# The options that are described once, as far as several commands agree on them, and those that every job takes.
+SHARED_FLAGS = {"--engine", "--format", *(f"--{name.replace('_', '-')}" for name in INPUT_OPTIONS)}
+JOB_FLAGS = {"--root", "--config"}
 SETTINGS_INTRO = """\
 Settings use Kafka's names where Kafka has one. A topic's own value overrides the lake's default, which overrides the
 default below. Unknown names are rejected. The lake's location, Spark and sources are configured in
@@ -103,6 +108,19 @@ def describe_parameter(parameter: Any) -> tuple[str, str]:
     return f"`{syntax}`", description + (" Required." if parameter.required else "")
 
 
+def get_flag(row: tuple[str, str]) -> str:
+    """Return the flag with which a row of options begins."""
+    return row[0].split()[0].strip("`,")
+
+
+def render_options(heading: str, rows: Sequence[tuple[str, str]], shared: Collection[tuple[str, str]]) -> Iterator[str]:
+    """Yield the table of a command's own options, and the names of its shared ones."""
+    yield format_table((heading, "Description"), [row for row in rows if row not in shared])
+    # Only its choices tell the format of the input from that of the output.
+    if flags := [row[0] if get_flag(row) == "--format" else f"`{get_flag(row)}`" for row in rows if row in shared]:
+        yield f"[Shared options](#shared-options): {', '.join(flags)}."
+
+
 def render_cli() -> Iterator[str]:
     """Yield the paragraphs of the CLI reference."""
     root = typer.main.get_group(app)
@@ -114,19 +132,27 @@ def render_cli() -> Iterator[str]:
         [(format_link(name, name), format_text(command.help.split("\n\n")[0])) for name, command in commands.items()],
     )
     yield from ("## Global options", GLOBAL_INTRO, format_table(("Option", "Description"), global_options))
+    options = {
+        name: [describe_parameter(parameter) for parameter in command.params if not parameter.hidden]
+        for name, command in commands.items()
+    }
+    uses = Counter(row for rows in options.values() for row in rows if get_flag(row) in SHARED_FLAGS)
+    shared = sorted(row for row, count in uses.items() if count > 1)
+    yield from ("## Shared options", format_table(("Option", "Description"), shared))
     for name, command in commands.items():
-        rows = [describe_parameter(parameter) for parameter in command.params if not parameter.hidden]
+        rows = [row for row in options[name] if row not in global_options]
         yield from (f"## {name}", format_text(command.help))
-        yield format_table(("Argument or option", "Description"), [row for row in rows if row not in global_options])
+        yield from render_options("Argument or option", rows, shared)
         examples = textwrap.dedent(command.epilog.partition(":\n")[2])
         yield f"```sh\n{examples}\n```"
-    yield from render_jobs()
+    yield from render_jobs(shared)
 
 
-def render_jobs() -> Iterator[str]:
+def render_jobs(shared: Collection[tuple[str, str]]) -> Iterator[str]:
     """Yield the paragraphs that describe the job scripts."""
     yield "## Job scripts"
     yield "Run a [job](../guides/scheduling.md#job-scripts) as `python jobs/NAME.py` or `lakelog-job NAME`."
+    yield "Every job takes the [global options](#global-options) `--root` and `--config`."
     # argparse has no public way to list a parser's arguments.
     (jobs,) = (action for action in _build_parser()._actions if isinstance(action, argparse._SubParsersAction))
     for name, parser in jobs.choices.items():
@@ -137,7 +163,7 @@ def render_jobs() -> Iterator[str]:
             required = " (required)" if action.required and action.option_strings else ""
             rows.append((f"`{' '.join([*action.option_strings, *value])}`{required}", description))
         yield from (f"### jobs/{name}.py", format_text(parser.description))
-        yield format_table(("Option", "Description"), rows)
+        yield from render_options("Option", [row for row in rows if get_flag(row) not in JOB_FLAGS], shared)
 
 
 def render_settings() -> Iterator[str]:
