@@ -52,11 +52,14 @@ nav:
       - guides/erasure.md
       - guides/monitoring.md
       - guides/repair.md
+      - guides/backup.md
+      - guides/troubleshooting.md
   - Deploy:
       - guides/platforms.md
       - guides/scheduling.md
       - guides/recipes.md
       - guides/sizing.md
+      - guides/privileges.md
       - guides/clusters.md
       - guides/databricks.md
   - Reference:
