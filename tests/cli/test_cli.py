@@ -218,6 +218,7 @@ def test_topic_lifecycle(here: Path, cli: Cli) -> None:
     assert cli("topic list").out == ""
 
 
+@pytest.mark.long
 def test_input_and_output_formats(here: Path, cli: Cli) -> None:
     (here / "in.ndjson").write_text(LINES)
     cli("topic create orders --key STRING --value STRING")

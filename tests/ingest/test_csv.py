@@ -20,6 +20,7 @@ from tests.conftest import CliResult
 from tests.quality.folders import rows, write
 from tests.strategies import limit_examples
 from tests.tables import read_versions
+from tests.tiers import keep_in_default
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -130,7 +131,7 @@ WRONG: dict[str, tuple[str | bytes, tuple[str, ...]]] = {
 }
 
 
-@pytest.mark.parametrize("what", WRONG)
+@pytest.mark.parametrize("what", keep_in_default(WRONG, "a quote that is not closed"))
 def test_malformed_csv_is_reported_by_file_and_line(what: str, text: Topic, tmp_path: Path) -> None:
     content, words = WRONG[what]
     _assert_rejected(text, _write_file(tmp_path / "some file.csv", content), "some file.csv", *words)
@@ -194,6 +195,7 @@ def test_wrong_delimiter_encoding_or_header_gets_a_hint(text: Topic, tmp_path: P
     )
 
 
+@pytest.mark.long
 def test_directories_and_compressed_files_are_read(text: Topic, tmp_path: Path) -> None:
     import gzip
 
@@ -221,6 +223,7 @@ def test_large_file_is_read_in_batches(shared_lake: Lake, tmp_path: Path) -> Non
     )
 
 
+@pytest.mark.long
 def test_cli_accepts_the_csv_options(
     shared_lake: Lake, text: Topic, cli: Callable[..., CliResult], tmp_path: Path
 ) -> None:

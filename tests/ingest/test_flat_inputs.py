@@ -33,6 +33,7 @@ def orders():
     return duckdb.sql(QUERY).df().astype({"quantity": float, "order_date": "M8[ns]", "updated_at": "M8[ns]"})
 
 
+@pytest.mark.long
 def test_json_lines_of_pandas_spark_and_duckdb(spark, read_texts, orders, tmp_path):
     folder = tmp_path / "in"
     spark.sql(QUERY).coalesce(1).write.json(str(folder))

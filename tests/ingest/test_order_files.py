@@ -26,6 +26,7 @@ EXPECTED = [
 DATE = r"2026-(\d\d)-(\d\d)"
 
 
+@pytest.mark.long
 def test_csv_variants(read_texts, tmp_path):
     frame = pandas.read_csv(io.StringIO(CSV))
     contents = {
@@ -52,6 +53,7 @@ def test_csv_variants(read_texts, tmp_path):
     assert read_texts(write(tmp_path, contents), KEY, VALUE) == EXPECTED * len(contents)
 
 
+@pytest.mark.long
 def test_json_variants(read_texts, tmp_path):
     frame = pandas.read_csv(io.StringIO(CSV))
     flat, array = frame.to_json(orient="records", lines=True), frame.to_json(orient="records")

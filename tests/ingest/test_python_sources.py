@@ -312,6 +312,7 @@ def test_all_input_kinds_produce_same_log(
     assert [rows[start : start + 120] == records for start in range(0, 720, 120)] == [True] * 6
 
 
+@pytest.mark.long
 def test_non_string_dict_keys_are_rejected(shared_lake: Lake) -> None:
     topic = shared_lake.create_topic("named", key="STRING", value="MAP<STRING, STRING>")
     for value, name in (({1: "x"}, "1"), ({"a": "x", None: "y"}, "None"), ({True: "z"}, "True")):
@@ -320,6 +321,7 @@ def test_non_string_dict_keys_are_rejected(shared_lake: Lake) -> None:
     assert topic.append([{"key": "a", "value": {"1": "x"}}]).records == 1
 
 
+@pytest.mark.long
 def test_non_string_map_keys_require_frame(shared_lake: Lake, tmp_path: Path) -> None:
     topic = shared_lake.create_topic("numbered", key="STRING", value="m MAP<INT, STRING>")
     file = tmp_path / "a.ndjson"

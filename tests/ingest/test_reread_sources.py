@@ -66,6 +66,7 @@ def test_file_that_lost_records_is_reported_and_recoverable(lake: Lake, tmp_path
     assert topic.verify().ok
 
 
+@pytest.mark.long
 def test_file_with_changed_partitions_is_rejected(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("moves", key="STRING", value="STRING", partitions=2)
 

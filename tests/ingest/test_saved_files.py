@@ -27,6 +27,7 @@ def read_rows(topic, result):
     return [(row.key.id, row.value.name) for row in topic.read(0, result.offsets[0][0]).collect()]
 
 
+@pytest.mark.long
 def test_each_csv_file_has_its_own_layout(topic, tmp_path):
     contents = {
         "a.csv": "Sales report;\n;\n" + CSV.replace(",", ";"),
@@ -69,12 +70,14 @@ def test_errors_name_the_file_and_position(topic, tmp_path):
         topic.append(write(tmp_path, {"c d.json": json.dumps(RECORDS)[:-1]}))
 
 
+@pytest.mark.long
 def test_numbers_in_file_names_compare_by_value(read_texts, tmp_path):
     paths = write(tmp_path, {f"day {day}.csv": f"id,name\n1,{day}\n" for day in (10, 9)})
     for source in (paths, str(tmp_path)):
         assert read_texts(source, "id BIGINT", "name STRING") == ["{1} {9}", "{1} {10}"]
 
 
+@pytest.mark.long
 def test_csv_that_spark_wrote_keeps_its_quotes(spark, read_texts, tmp_path):
     names = ['say "hi"', '5"', "C:\\new", "a,\\b", '\\"', "a,b\\"]
     frame = spark.createDataFrame(list(enumerate(names)), "id BIGINT, name STRING")

@@ -22,6 +22,7 @@ def read(spark, read_texts):
     return read_messages
 
 
+@pytest.mark.long
 def test_text_is_the_only_field_of_the_key(read):
     invalid = [("ord-3", {"order_id": "ord-4"}), ('{"order_id": "ord-5"}', {"total": 1})]
     *records, differs, encoded = read(MESSAGES + invalid)

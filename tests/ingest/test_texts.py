@@ -167,6 +167,7 @@ def test_lossy_or_ambiguous_values_are_rejected(lake: Lake, tmp_path: Path) -> N
     assert str(stored[: len(RIGHT)]) == str(stored[len(RIGHT) :]), "NDJSON and CSV agree"
 
 
+@pytest.mark.long
 def test_parquet_files_with_different_columns(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("files", key="STRING", value="STRING")
     tables = {
@@ -271,6 +272,7 @@ def test_kafka_messages_are_decoded_in_utc(lake: Lake, tmp_path: Path) -> None:
         assert [(row["k"], row["v"]) for row in rows] == [(MIDNIGHT, MIDNIGHT)], name
 
 
+@pytest.mark.long
 def test_invalid_utf8_is_rejected_at_any_depth(lake: Lake) -> None:
     """Spark casts bytes to STRING without validation, and other engines could then no longer read the table."""
     lake.create_topic(

@@ -14,6 +14,7 @@ from pyarrow import parquet
 from lakelog.errors import InvalidConfig, InvalidRecords, Refused
 from lakelog.log import append as append_module
 from tests.tables import read_versions, write_lines
+from tests.tiers import keep_in_default
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -30,7 +31,7 @@ SWAPPED: dict[str, dict[str, Any]] = {
 }
 
 
-@pytest.mark.parametrize("what", SWAPPED)
+@pytest.mark.parametrize("what", keep_in_default(SWAPPED, "a null key"))
 def test_file_replaced_after_validation_is_rejected(
     what: str, lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -12,6 +12,7 @@ from lakelog import Lake
 from lakelog.errors import Invalid, InvalidConfig, InvalidRecords, InvalidRequest, LakelogError, NotFound, TopicNotFound
 from tests.conftest import NOON
 from tests.tables import read_versions, write_lines
+from tests.tiers import keep_in_default
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -69,7 +70,7 @@ BAD_LINES = {
 }
 
 
-@pytest.mark.parametrize("bad", BAD_LINES)
+@pytest.mark.parametrize("bad", keep_in_default(BAD_LINES, "broken JSON", "too large", "out of the window"))
 def test_bad_line_is_reported_by_file_and_line(bad: str, text: Topic, tmp_path: Path) -> None:
     """Blank lines count, so the line number matches an editor's."""
     line, name, word = BAD_LINES[bad]

@@ -88,7 +88,6 @@ def test_unchanged_values_write_no_file(lake, vectors):
     assert read_published(customers) == [(1, "a2"), (3, "c"), (4, "d"), (5, "e")]
 
 
-@pytest.mark.long
 def test_follows_a_restore_and_a_rebuild(lake):
     customers = create_published(lake)
     bad = put(customers, k1="bad", k2=None, k5="bad")
@@ -127,7 +126,6 @@ def test_recovers_after_both_histories_have_expired(lake):
     assert summarize(customers.publish()) == ("compare", 0, 1, 0)
 
 
-@pytest.mark.long
 def test_follows_new_columns_and_wider_types(lake):
     customers = create_customers(lake, value="visits INT, tags MAP<STRING, INT>")
     Lake(lake.root).topic("customers").append(

@@ -218,7 +218,6 @@ def test_restore_recovers_from_manual_bronze_restore(lake: Lake) -> None:
     assert (read_live(orders), orders.verify().problems) == ({"a": "1", "b": "1"}, [])
 
 
-@pytest.mark.long
 def test_next_write_finishes_restore_and_fences_stale_merge(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     orders = create_topic(lake)
     append_records(orders, a="1")

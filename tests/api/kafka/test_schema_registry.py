@@ -243,6 +243,7 @@ def test_invalid_options(options, problem):
     assert "hunter22" not in str(error.value)
 
 
+@pytest.mark.long
 def test_schema_files_share_named_types(spark, tmp_path):
     (tmp_path / "money.avsc").write_text(record("Money", cents="long"))
     (tmp_path / "order.avsc").write_text(record("Order", total="Money"))

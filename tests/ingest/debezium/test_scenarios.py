@@ -25,6 +25,7 @@ from tests.ingest.debezium.captures import (
 )
 from tests.quality.folders import rows as row_rule
 from tests.quality.folders import write
+from tests.tiers import mark_long
 
 RULES = {
     "header": POSITION_ORDERING,
@@ -37,10 +38,6 @@ ANY_TIME = {"message.timestamp.after.max.ms": str(2**63 - 1)}
 TRUNCATE = OPTIONS["truncate"]
 # The captures are from many tables and servers, and share a topic only to save time.
 ALL_TABLES = {"table": "*", "snapshot.missing.keys": "keep"}
-
-
-def mark_long(*values):
-    return [pytest.param(value, marks=pytest.mark.long) for value in values]
 
 
 def rename_column(name, column):
@@ -202,6 +199,7 @@ def test_types_are_inferred_from_all_messages(spark):
     )
 
 
+@pytest.mark.long
 def test_json_column_becomes_a_variant(spark):
     records = build_records(spark, [json.loads(line) for line in SCENARIOS["type_jsonb"]["lines"]])
     types = Types(parse_declared_type("BIGINT", what="key"), parse_declared_type("val VARIANT", what="value"))

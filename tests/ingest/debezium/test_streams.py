@@ -127,6 +127,7 @@ def test_renamed_column_is_a_hazard_whose_advice_works(lake, tmp_path):
     assert (read_rows(topic, "id", "driver"), topic.types.value.names) == ([(1, "south"), (2, "north")], ["driver"])
 
 
+@pytest.mark.long
 def test_concurrent_capture_equals_postgresql(lake, tmp_path):
     topic = create_vans(lake, value="status STRING", **{"message.timestamp.after.max.ms": str(2**63 - 1)})
     names = ("shop.transaction", "shop.public.orders", "heartbeat", "shop.message")

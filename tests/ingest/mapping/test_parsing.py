@@ -50,18 +50,21 @@ def test_csv_is_filtered_renamed_and_typed(parse):
     assert [row.line for row in parse.rows] == [2, 4, 6]
 
 
+@pytest.mark.long
 def test_star_keeps_metadata_and_omits_condition_columns(parse, spark):
     frame = spark.sql("SELECT 1 id, 'a' item, 950 price, 'U' op, 0 junk, true _tombstone, 3 _partition")
     mapped = parse(frame, select="* EXCEPT (junk), price / 100 AS price", delete_when="op = 'D'")
     assert (mapped, parse.rows[0].partition) == ([((1,), ("a", PRICE), True)], 3)
 
 
+@pytest.mark.long
 def test_record_frames_keep_null_values_as_deletes(parse, spark):
     frame = spark.sql("SELECT *, 2 `partition` FROM VALUES ('k', named_struct('n', 1)), ('l', NULL) t(key, value)")
     mapped = parse(frame, key="STRING", value="INT", select="key, coalesce(n, 0) AS value")
     assert (mapped, parse.rows[0].partition) == ([("k", 1, False), ("l", None, True)], 2)
 
 
+@pytest.mark.long
 def test_nested_and_flat_json_are_mapped(parse):
     records = [
         {"key": {"no": 1}, "value": {"about": {"name": "a"}, "cost": "9.50", "junk": [1, "x"]}},
@@ -154,16 +157,19 @@ def test_dms_change_file_needs_a_valid_operation(parse):
     assert "has no Op" in missing and invalid.endswith("Op should be I, U or D but is X")
 
 
+@pytest.mark.long
 def test_dms_operation_may_be_lower_case(parse, spark):
     assert parse(spark.sql("SELECT 'D' op, 1 id"), preset="dms") == [((1,), None, True)]
 
 
+@pytest.mark.long
 def test_expressions_read_json_decimals_exactly(parse):
     amount = Decimal("12345678901234567.89")
     mapped = parse([{"id": 1, "amount": amount}], value="total DECIMAL(30,2)", select="id, amount * 2 AS total")
     assert mapped == [((1,), (amount * 2,), False)]
 
 
+@pytest.mark.long
 def test_nested_fields_match_by_name(parse, spark):
     line = "named_struct('price', 50, 'tax', 1, 'qty', 2)"
     frame = spark.sql(f"SELECT 1 id, array({line}, NULL) lines, map('k', {line}) named")
@@ -178,6 +184,7 @@ def test_nested_fields_match_by_name(parse, spark):
     assert old_rows.selectExpr(build_widening_sql("value", old, new)).first()[0] == widened
 
 
+@pytest.mark.long
 def test_ignore_never_drops_key_fields(parse):
     records = [{"key": {"id": 1}, "value": {"item": "a", "x": 1}}, {"key": {"id": 1, "shop": 2}, "value": {}}]
     valid, invalid = parse(records, policy="ignore")
