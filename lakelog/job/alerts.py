@@ -111,7 +111,9 @@ def _post(webhook: str, body: Mapping[str, Any]) -> None:
     request = urllib.request.Request(url, json.dumps(body).encode(), {"Content-Type": "application/json"})
     with opener.open(request, timeout=TIMEOUT_SECONDS) as response:
         if not 200 <= response.status < 300:
-            raise InvalidConfig(f"the webhook answered with HTTP status {response.status}. Check the URL in {webhook}.")
+            raise InvalidConfig(
+                f"the webhook answered with HTTP status {response.status}.", fix=f"Check the URL in {webhook}."
+            )
 
 
 def _describe_failure(failure: Exception) -> str:

@@ -131,7 +131,7 @@ def _run(args: Namespace, signals: Signals) -> Outcome:
 def _resolve_sources(args: Namespace, settings: Settings) -> list[Source]:
     """Return the sources to append from, or an empty list if files were given."""
     if args.files and args.sources:
-        raise InvalidRequest("--from cannot be combined with FILE. Give one or the other.")
+        raise InvalidRequest("--from cannot be combined with FILE.", fix="Give one or the other.")
     inputs = parse_inputs(vars(args))
     if args.files and (flags := inputs.keys() & KAFKA_OPTIONS):
         raise InvalidRequest(f"--{min(flags)} requires a Kafka source and cannot be combined with FILE.")
@@ -282,7 +282,9 @@ def _doctor(work: JobContext) -> Outcome:
     checks = list(run_self_test(work.lake, work.given.files_dir, debug=True))
     report = json.dumps(build_report(checks))
     if failed := list_failed(checks):
-        error = NotReady(f"The self-test failed for: {', '.join(failed)}. See its report.", name="SELF_TEST_FAILED")
+        error = NotReady(
+            f"The self-test failed for: {', '.join(failed)}.", fix="See its report.", name="SELF_TEST_FAILED"
+        )
         return build_failure(error, report=report)
     return Outcome(report)
 

@@ -80,8 +80,9 @@ def select_sources(
         )
     if needed and not named:
         raise InvalidRequest(
-            f"{topic}: nothing to append. Name files, a directory with --from, or sources in"
-            f' {settings.file or "a lakelog.toml"}: [topics.{topic}] sources = ["./in"].'
+            f"{topic}: nothing to append.",
+            fix=f"Name files, a directory with --from, or sources in {settings.file or 'a lakelog.toml'}:"
+            f' [topics.{topic}] sources = ["./in"].',
         )
     mapping = RowMapping(**{name: inputs[name] for name in MAPPING_OPTIONS if name in inputs})
     sources, used = [], set(MAPPING_OPTIONS)

@@ -75,7 +75,7 @@ def require_distinct(sources: Sequence[Source], where: str) -> None:
     known: set[str] = set()
     for source in sources:
         if source.identity in known:
-            raise InvalidConfig(f"{where}: {source.identity} is listed twice. Name each once.", setting=where)
+            raise InvalidConfig(f"{where}: {source.identity} is listed twice.", fix="Name each once.", setting=where)
         known.add(source.identity)
 
 

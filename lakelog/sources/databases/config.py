@@ -171,14 +171,16 @@ def parse_database(
             raise InvalidConfig(f"{where}.{setting} belongs in a table's section, such as [{path}.tables.orders].")
     if not re.fullmatch(r"([a-z][a-z0-9_]*)?", section.get("prefix", "")):
         raise InvalidConfig(
-            f"{where}.prefix: {section['prefix']!r} cannot start a topic name. Use lower-case letters, digits and _.",
+            f"{where}.prefix: {section['prefix']!r} cannot start a topic name.",
+            fix="Use lower-case letters, digits and _.",
             setting=f"{path}.prefix",
         )
     if "slot" in section and not section["jdbc"].startswith("jdbc:postgresql:"):
-        raise InvalidConfig(f"{where}.slot applies only to PostgreSQL. Remove it.", setting=f"{path}.slot")
+        raise InvalidConfig(f"{where}.slot applies only to PostgreSQL.", fix="Remove it.", setting=f"{path}.slot")
     if not re.fullmatch(r"[a-z0-9_]{1,63}", section.get("slot", "slot")):
         raise InvalidConfig(
-            f"{where}.slot: {section['slot']!r} cannot name a slot. Use up to 63 lower-case letters, digits and _.",
+            f"{where}.slot: {section['slot']!r} cannot name a slot.",
+            fix="Use up to 63 lower-case letters, digits and _.",
             setting=f"{path}.slot",
         )
     tables = {}
@@ -253,8 +255,8 @@ def _parse_stream(
         assert isinstance(stream.decode, Mapping)
         if not Decoding(stream.decode).value_format.has_changes or "table" in stream.decode:
             raise InvalidConfig(
-                f"{where}.decode must be a format of change events, such as debezium, without the option table. Choose"
-                " tables with include and exclude.",
+                f"{where}.decode must be a format of change events, such as debezium, without the option table.",
+                fix="Choose tables with include and exclude.",
                 setting=f"{where}.decode",
             )
     return stream

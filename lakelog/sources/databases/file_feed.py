@@ -96,8 +96,9 @@ class FileFeed(Feed[FileDemand]):
         chunk = Chunk(messages, known)
         if changed := [file.path for file in batch if not is_unchanged(file)]:
             raise Refused(
-                f"{changed[0]} changed while it was being read. The file was not loaded. Write files under a name that"
-                " starts with _ or ends in .tmp, rename them when complete, and run again.",
+                f"{changed[0]} changed while it was being read. The file was not loaded.",
+                fix="Write files under a name that starts with _ or ends in .tmp, rename them when complete, and run"
+                " again.",
                 name="SOURCE_CHANGED",
             )
         self._uris = {self._find_name(group["topic"]): group["topic"] for group in chunk.groups}

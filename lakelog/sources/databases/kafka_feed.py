@@ -199,7 +199,7 @@ class KafkaFeed(Feed[KafkaDemand]):
                     self._report_loss(str(self._source), partition, state["end"], floor)
                     state["end"] = floor
         if self._floors == before:
-            raise Conflict(f"{self._source} deleted messages while they were being read. Retry.")
+            raise Conflict(f"{self._source} deleted messages while they were being read.", fix="Retry.")
 
     def add_to_index(self, chunk: Chunk) -> None:
         """Record the ranges of each table in the part of the chunk that was not scanned before."""

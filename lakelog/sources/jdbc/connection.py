@@ -50,14 +50,15 @@ class JdbcConnection:
         url = settings["jdbc"]
         if INLINE_SECRET.search(url):
             raise InvalidConfig(
-                f"{where}: the JDBC URL has a password. Remove it, and give the password by reference: env:NAME for"
-                " an environment variable, file:/path for a file, or secret:SCOPE/KEY on Databricks.",
+                f"{where}: the JDBC URL has a password.",
+                fix="Remove it, and give the password by reference: env:NAME for an environment variable, file:/path"
+                " for a file, or secret:SCOPE/KEY on Databricks.",
                 setting=f"{where}.jdbc",
             )
         if not re.fullmatch(r"jdbc:\w+:\S.*", url):
             raise InvalidConfig(
-                f"{where}: {url} is not a JDBC URL. Write one like jdbc:postgresql://HOST:5432/DATABASE or"
-                " jdbc:mysql://HOST:3306/DATABASE.",
+                f"{where}: {url} is not a JDBC URL.",
+                fix="Write one like jdbc:postgresql://HOST:5432/DATABASE or jdbc:mysql://HOST:3306/DATABASE.",
                 setting=f"{where}.jdbc",
             )
         options = {
@@ -67,7 +68,8 @@ class JdbcConnection:
         for name in options:
             if name.lower() in RESERVED_OPTIONS:
                 raise InvalidConfig(
-                    f"{where}.options: {name} cannot be set here. Use the source's own settings.",
+                    f"{where}.options: {name} cannot be set here.",
+                    fix="Use the source's own settings.",
                     setting=f"{where}.options.{name}",
                 )
         connection = cls(url, settings.get("user"), settings.get("password"), settings.get("driver"), options)

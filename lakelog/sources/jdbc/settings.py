@@ -85,7 +85,8 @@ class JdbcSettings(Source):
         if self.mapping.partial or self.mapping.preset:
             raise InvalidConfig(
                 f"{self}: a JDBC source reads whole rows, so it cannot be combined with preset, partial or"
-                " ignore_nulls. Remove that setting."
+                " ignore_nulls.",
+                fix="Remove that setting.",
             )
 
     @property
