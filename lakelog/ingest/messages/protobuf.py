@@ -81,7 +81,10 @@ def build_registered_reader(texts: Sequence[str], imports: Sequence[str], *, tru
 
 
 def _build_reader(files: Iterable[Any], *, framed: bool, name: str | None, truncates: bool) -> ProtobufReader:
-    given = {file.name: file for file in files}
+    given: dict[str, Any] = {}
+    for file in files:
+        if given.setdefault(file.name, file) != file:
+            raise ValueError(f"it has two versions of {file.name}")
     ordered: dict[str, bytes] = {}
 
     def add(path: str, importers: tuple[str, ...]) -> None:

@@ -16,6 +16,7 @@ JSON_TYPES = frozenset(
     f"google.protobuf.{name}" for name in ("Timestamp", "Duration", "FieldMask", "Struct", "Value", "ListValue")
 )
 WRAPPERS = "google/protobuf/wrappers.proto"
+OTHER_TYPE = "; compile the producer's current .proto file, or quarantine other types with quality.on.failure"
 
 
 class ProtobufReader:
@@ -24,7 +25,8 @@ class ProtobufReader:
     Args:
         files: Serialized ``FileDescriptorProto``s, each after those that it imports.
         framed: Each message starts with the indexes by which a Schema Registry serializer names its type.
-        name: The full name of the message type. Without it, the indexes select a type of the last file.
+        name: The full name of the message type, which the indexes must select in its file. Without it, they select any
+            type of the last file.
         truncates: Cut timestamps to microseconds.
     """
 
@@ -36,31 +38,41 @@ class ProtobufReader:
         # Message classes cannot be pickled, so each task builds them when it first reads.
         self._classes: dict[tuple[int, ...], Any] = {}
 
-    def build_class(self, indexes: Sequence[int] = (0,)) -> Any:
-        """Return the class of the named message type, or else of the one at a path of indexes."""
+    def build_class(self, indexes: Sequence[int] = ()) -> Any:
+        """Return the class of the message type at a path of indexes. Without any, return the named or the first type.
+
+        Raises:
+            IndexError: There is no type at the path.
+            TypeError: The type at the path is not the named one.
+        """
         from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
         pool = descriptor_pool.DescriptorPool()
         for file in self._files:
             pool.AddSerializedFile(file)
-        name = self._name
-        if name is None:
-            last = descriptor_pb2.FileDescriptorProto.FromString(self._files[-1])
-            name, types = last.package, last.message_type
-            for index in indexes:
-                name, types = f"{name}.{types[index].name}", types[index].nested_type
-        return message_factory.GetMessageClass(pool.FindMessageTypeByName(name.lstrip(".")))
+        if self._name and not indexes:
+            return message_factory.GetMessageClass(pool.FindMessageTypeByName(self._name))
+        serialized = pool.FindMessageTypeByName(self._name).file.serialized_pb if self._name else self._files[-1]
+        file = descriptor_pb2.FileDescriptorProto.FromString(serialized)
+        name, types = file.package, file.message_type
+        for index in indexes or (0,):
+            name, types = f"{name}.{types[index].name}".lstrip("."), types[index].nested_type
+        if self._name and name != self._name:
+            raise TypeError(f"is a {name}, not a {self._name}")
+        return message_factory.GetMessageClass(pool.FindMessageTypeByName(name))
 
     def read(self, payload: bytes) -> tuple[str | None, str | None]:
         """Return the message as JSON and None, or None and the reason why it is invalid."""
         from google.protobuf.message import DecodeError
 
         try:
-            indexes, start = _read_indexes(payload) if self._framed else ((0,), 0)
+            indexes, start = _read_indexes(payload) if self._framed else ((), 0)
             if indexes not in self._classes:
                 self._classes[indexes] = self.build_class(indexes)
         except IndexError:
-            return None, "does not name a message type of its Protobuf schema"
+            return None, f"does not name a message type of its Protobuf schema{OTHER_TYPE if self._name else ''}"
+        except TypeError as error:
+            return None, f"{error}{OTHER_TYPE}"
         try:
             message = self._classes[indexes].FromString(bytes(payload[start:]))
             if self._truncates:
@@ -120,20 +132,40 @@ def _convert_message(message: Any) -> Any:
         return f"{message.year:04}-{message.month:02}-{message.day:02}"
     if name == "confluent.type.Decimal":
         return format(Decimal(f"{int.from_bytes(message.value, 'big', signed=True)}e{-message.scale}"), "f")
-    fields = {field.name: _convert_field(message, field) for field in message.DESCRIPTOR.fields}
+    fields = {field.name: _read_field(message, field) for field in message.DESCRIPTOR.fields}
     if message.DESCRIPTOR.file.name == WRAPPERS or name == "google.type.Decimal":
         return fields["value"]
+    if message.DESCRIPTOR.extension_ranges:
+        fields |= _convert_extensions(message)
     # The producer has a newer schema. Under these names, the topic's unknown.columns decides what happens.
     for unknown in unknown_fields.UnknownFieldSet(message):
-        data = unknown.data
+        data, declared = unknown.data, message.DESCRIPTOR.fields_by_number.get(unknown.field_number)
+        # proto2 also sets aside the number of an enum value that it does not know.
+        if declared is not None and not (declared.enum_type and type(data) is int):
+            raise ValueError(f"{declared.full_name} was written with another type")
         fields[f"undeclared_field_{unknown.field_number}"] = data.hex() if type(data) is bytes else str(data)
     return fields
 
 
-def _convert_field(message: Any, field: Any) -> Any:
-    value = getattr(message, field.name)
+def _convert_extensions(message: Any) -> dict[str, Any]:
+    """Convert the extensions that are set. One that shares its name with another field has its full name."""
+    declared = message.DESCRIPTOR
+    names = [field.name for field in (*declared.fields, *declared.file.pool.FindAllExtensions(declared))]
+    return {
+        field.name if names.count(field.name) == 1 else field.full_name.replace(".", "_"): _convert_field(field, value)
+        for field, value in message.ListFields()
+        if field.is_extension
+    }
+
+
+def _read_field(message: Any, field: Any) -> Any:
+    is_unset = field.has_presence and not message.HasField(field.name)
+    return None if is_unset else _convert_field(field, getattr(message, field.name))
+
+
+def _convert_field(field: Any, value: Any) -> Any:
     if field.has_presence:
-        return _convert_value(value, field) if message.HasField(field.name) else None
+        return _convert_value(value, field)
     if field.message_type is not None and field.message_type.GetOptions().map_entry:
         entry = field.message_type.fields_by_name["value"]
         return {key: _convert_value(value[key], entry) for key in sorted(value)}

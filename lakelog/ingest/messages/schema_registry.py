@@ -231,7 +231,8 @@ def _fetch_schema(client: Any, schema_id: str, subject: str | None, form: str | 
     if schema_type != "JSON" and schema.references:
         context = _find_context(client, int(schema_id), subject) if subject and schema_id.isdecimal() else ""
         try:
-            references = list(_fetch_references(client, schema, context, set(), form))
+            paths: set[str] | None = set() if schema_type == "PROTOBUF" else None
+            references = list(_fetch_references(client, schema, context, set(), form, paths))
         except MissingReference as error:
             return RegisteredSchema(schema_type, (), problem=str(error))
     return RegisteredSchema(
@@ -289,12 +290,19 @@ class MissingReference(Exception):
 
 
 def _fetch_references(
-    client: Any, schema: Any, context: str, seen: set[tuple[str, int]], form: str | None
+    client: Any, schema: Any, context: str, seen: set[tuple[str, int]], form: str | None, paths: set[str] | None
 ) -> Iterator[tuple[str, str]]:
-    """Yield the name and text of the schemas that a schema refers to, each once and after its own references."""
+    """Yield the name and text of the schemas that a schema refers to, each once and after its own references.
+
+    A Protobuf schema can have only one version of each file, so ``paths`` collects those that were chosen. The version
+    that a schema imports itself counts, not the one that its imports were registered with. Otherwise the first does.
+    """
     from confluent_kafka.schema_registry.error import SchemaRegistryError
 
-    for reference in schema.references or ():
+    references = [reference for reference in schema.references or () if reference.name not in (paths or ())]
+    if paths is not None:
+        paths.update(reference.name for reference in references)
+    for reference in references:
         qualified = CONTEXT.match(reference.subject)
         subject = reference.subject if qualified else context + reference.subject
         if (subject, reference.version) in seen:
@@ -308,7 +316,7 @@ def _fetch_references(
             raise MissingReference(
                 f"it refers to version {reference.version} of the subject {subject}, which the registry does not have"
             ) from None
-        yield from _fetch_references(client, referenced, qualified[0] if qualified else context, seen, form)
+        yield from _fetch_references(client, referenced, qualified[0] if qualified else context, seen, form, paths)
         yield reference.name, referenced.schema_str
 
 

@@ -104,8 +104,10 @@ class _Converter:
             return self._convert_struct(json, data_type, where, fields)
         if isinstance(data_type, ArrayType):
             return self._convert_collection(json, name, data_type.elementType, where)
-        if isinstance(data_type, MapType) and data_type.keyType.simpleString() == "string":
-            return self._convert_collection(json, name, data_type.valueType, where)
+        if isinstance(data_type, MapType):
+            entries = self._convert_collection(json, name, data_type.valueType, where)
+            has_text_keys = data_type.keyType.simpleString() == "string"
+            return entries if has_text_keys else self._convert_keys(json, entries, data_type.keyType, where)
         value = self._convert_scalar(json, data_type)
 
         def find_problem() -> Column:
@@ -147,8 +149,6 @@ class _Converter:
             return F.when(tag == "STRING", text.cast("binary")).when(is_hex, F.unhex(hexed))
         if name == "boolean":
             return F.when(F.lower(text).isin("true", "false"), text.try_cast(name))
-        if name.startswith("map"):
-            return F.try_variant_get(json, "$", format_ddl(data_type))
         parsed = parse_text(text, name, self.formats)
         if name in numbers.FLOATS:
             number = F.try_variant_get(json, "$", name)
@@ -179,6 +179,21 @@ class _Converter:
             return self._report_null(json, elements, name, where).otherwise(_pick_first(problems))
 
         return build_value, find_problem
+
+    def _convert_keys(self, json: Column, entries: Conversion, key_type: DataType, where: Column) -> Conversion:
+        """Convert the keys of a map, which JSON writes as strings."""
+        from pyspark.sql import functions as F
+
+        names, path = F.map_keys(F.try_variant_get(json, "$", OBJECT)), F.concat(where, F.lit("[]"))
+        keys = F.transform(names, lambda name: self.convert(name.cast("variant"), key_type, path)[0]())
+        is_valid = F.size(F.array_distinct(F.array_compact(keys))) == F.size(names)
+
+        def find_problem() -> Column:
+            problems = F.transform(names, lambda name: self.convert(name.cast("variant"), key_type, path)[1]())
+            collision = F.when(~is_valid, F.concat(where, F.lit(" has two keys that are spellings of the same value")))
+            return F.coalesce(entries[1](), _pick_first(problems), collision)
+
+        return lambda: F.when(is_valid, F.map_from_arrays(keys, F.map_values(entries[0]()))), find_problem
 
     def _convert_struct(self, json: Column, struct: StructType, where: Column, matched: Column | None) -> Conversion:
         """Convert an object, with one expression per field, or one per type that many fields share."""

@@ -1,5 +1,6 @@
 """Protobuf messages, written by the protobuf library and by Confluent's serializer."""
 
+import base64
 import json
 import subprocess
 import sys
@@ -23,7 +24,7 @@ from google.protobuf import (
 from google.type import date_pb2
 from pyspark import cloudpickle
 
-from lakelog import InvalidConfig
+from lakelog import InvalidConfig, InvalidRecords
 from lakelog.ingest.messages import protobuf, protobuf_reader, wire
 from lakelog.ingest.messages.decoding import Decoding, normalize_decode
 from lakelog.ingest.messages.schema_registry import URL, SchemaRegistry
@@ -219,3 +220,97 @@ def test_registry_is_asked_for_descriptors(registry):
     SchemaRegistry(registry.options, "decode").fetch([(schema_id, None)], serialized=True)
     assert [path.partition("?")[0].split("/")[1] for path in registry.requests] == ["schemas", "subjects"]
     assert all("format=serialized" in path for path in registry.requests), registry.requests
+
+
+def parse_file(text):
+    return text_format.Parse(text, descriptor_pb2.FileDescriptorProto())
+
+
+def write_descriptor(path, *texts):
+    path.write_bytes(descriptor_pb2.FileDescriptorSet(file=map(parse_file, texts)).SerializeToString())
+    return str(path)
+
+
+@pytest.mark.parametrize(
+    ("indexes", "problem"),
+    [
+        (b"\0", "is a shop.Key, not a shop.Order"),
+        (b"\x04\x02\x02", "is a shop.Order.Line, not a shop.Order"),
+        (b"\x02\x04", "does not name a message type"),
+    ],
+)
+def test_message_of_another_type_is_invalid(descriptor, indexes, problem):
+    reader = protobuf.load_reader(f"{descriptor}#shop.Order", "decode", framed=True)
+    assert json.loads(reader.read(b"\x02\x02\x08\x07")[0])["id"] == 7
+    assert problem in reader.read(indexes + b"\x08\x07")[1]
+
+
+def test_type_of_an_imported_file_has_the_indexes_of_that_file(descriptor):
+    reader = protobuf.load_reader(f"{descriptor}#shop.Address", "decode", framed=True)
+    assert reader.read(b"\0\n\x03Ulm") == ('{"city":"Ulm"}', None)
+
+
+def test_field_with_another_wire_type_is_invalid(reader):
+    assert "shop.Order.id was written with another type" in reader.read(Line(item="bolt").SerializeToString())[1]
+
+
+def test_extensions_are_read_as_fields(tmp_path):
+    file = write_descriptor(
+        tmp_path / "a.desc",
+        """name: "a.proto" package: "shop"
+        message_type {name: "A" field {name: "id" number: 1 type: TYPE_INT32} extension_range {start: 10 end: 20}}
+        extension {name: "note" number: 10 type: TYPE_STRING extendee: ".shop.A"}
+        extension {name: "id" number: 11 type: TYPE_INT32 label: LABEL_REPEATED extendee: ".shop.A"}""",
+    )
+    reader = protobuf.load_reader(file, "decode", framed=False)
+    assert json.loads(reader.read(b"\x08\x01")[0]) == {"id": 1}
+    assert json.loads(reader.read(b"\x08\x01\x52\x02hi\x58\x05")[0]) == {"id": 1, "note": "hi", "shop_id": [5]}
+
+
+def test_descriptor_with_two_versions_of_a_file_is_rejected(tmp_path):
+    file = write_descriptor(tmp_path / "a.desc", ADDRESS, ADDRESS.replace("city", "town"))
+    with pytest.raises(InvalidConfig, match=r"two versions of shop/address\.proto"):
+        protobuf.load_reader(file, "decode", framed=False)
+
+
+@pytest.mark.parametrize("imports", [[("status", 2), ("item", 1)], [("item", 1), ("status", 2)]])
+def test_version_that_a_schema_imports_itself_counts(registry, imports):
+    def register(path, text, *references):
+        registry.responses[path] = {
+            "schemaType": "PROTOBUF",
+            "schema": base64.b64encode(parse_file(f'syntax: "proto3" {text}').SerializeToString()).decode(),
+            "references": [{"name": name, "subject": name, "version": version} for name, version in references],
+        }
+
+    status = 'enum_type {name: "Status" value {name: "NEW" number: 0} %s}'
+    field = 'field {name: "status" number: 1 type: TYPE_ENUM type_name: ".Status"}'
+    register("/subjects/status/versions/1", status % "")
+    register("/subjects/status/versions/2", status % 'value {name: "SENT" number: 2}')
+    register("/subjects/item/versions/1", f'dependency: "status" message_type {{name: "Item" {field}}}', ("status", 1))
+    register("/schemas/ids/5", f'dependency: ["status", "item"] message_type {{name: "Order" {field}}}', *imports)
+    schema = SchemaRegistry(registry.options, "decode").fetch([("5", None)], serialized=True)["5"]
+    reader = protobuf.build_registered_reader(schema.texts, schema.imports, truncates=False)
+    assert reader.read(b"\0\x08\x02") == ('{"status":"SENT"}', None)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("options", [{}, {"partial": True}, {"where": "true"}])
+def test_maps_have_integer_and_boolean_keys(lake, spark, tmp_path, options):
+    maps = "".join(
+        f"""field {{name: "{name}" number: {number} label: LABEL_REPEATED type_name: ".A.{name.title()}Entry"}}
+        nested_type {{name: "{name.title()}Entry" options {{map_entry: true}}
+          field {{name: "key" number: 1 type: {key}}} field {{name: "value" number: 2 type: TYPE_STRING}}}}"""
+        for number, name, key in ((1, "seats", "TYPE_INT64"), (2, "flags", "TYPE_BOOL"))
+    )
+    file = write_descriptor(tmp_path / "a.desc", f'name: "a.proto" syntax: "proto3" message_type {{name: "A" {maps}}}')
+    message = protobuf.load_reader(file, "decode", framed=False).build_class()
+    topic = lake.create_topic("a", key="id INT", value="seats MAP<INT, STRING>, flags MAP<BOOLEAN, STRING>")
+
+    def append(**fields):
+        frame = spark.createDataFrame([(b"1", message(**fields).SerializeToString())], "key BINARY, value BINARY")
+        topic.append(frame, decode={"value": f"protobuf:{file}"}, **options)
+
+    append(seats={-1: "a", 10: "b", 2: "c"}, flags={True: "yes"})
+    assert [tuple(row.value) for row in topic.read().collect()] == [({-1: "a", 10: "b", 2: "c"}, {True: "yes"})]
+    with pytest.raises(InvalidRecords, match="seats"):
+        append(seats={2**40: "a"})
