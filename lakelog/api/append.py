@@ -16,6 +16,7 @@ from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_error
 from lakelog.ingest.inputs.opening import FileOptions, list_paths, mark_partial, open_input
 from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.limits import compute_record_limit
+from lakelog.ingest.messages.moved_keys import order_moved_keys
 from lakelog.ingest.request import RecordSource, Request
 from lakelog.latest import adopted_keys, redelivery
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
@@ -239,6 +240,7 @@ def parse_input(
         if mapping.transforms:
             mapped = apply_mapping(source, mapping, log.types, raw=raw, ignore_unknown=policy == "ignore")
         request, types = parse_with_drift(mapped, log.types, policy, raw=raw)
+        request = order_moved_keys(request, log.rule)
         if isinstance(gate, AppendGate) and gate.needs_columns:
             gate.columns = list_input_columns(source, mapped, mapping, types)
     wider = replace(log, types=types)

@@ -19,7 +19,7 @@ DataFrames are ordered by Spark partition.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -54,6 +54,7 @@ class Request:
         lines: All lines of the files (``src``, ``block``), from which an error computes line numbers.
         numbered: ``line`` is already the line number in the file.
         offsets: ``line`` is the record's offset in its source log, and ``src`` names the partition there.
+        combines_partitions: The records may come from several partitions of that log, and do not keep them.
         mirrored: Set if the records keep their source offsets.
         warnings: Warning sentence to the number of records affected, or 0 if that is unknown.
         events: The kinds of change event in the batch that have to be resolved against the log.
@@ -64,6 +65,7 @@ class Request:
         partial: Absent fields are completed later, so they are no hazard, and a key alone is no delete.
         files: The URIs of the files, if the plan of ``rows`` may not name them.
         large: The rows are the lines of JSON files that are large enough for Arrow to convert the usual ones.
+        require_unchanged: Raises SOURCE_CHANGED if a text file has changed since it was opened.
     """
 
     rows: DataFrame
@@ -72,6 +74,7 @@ class Request:
     lines: DataFrame | None = None
     numbered: bool = False
     offsets: bool = False
+    combines_partitions: bool = False
     mirrored: MirroredRanges | None = None
     warnings: Mapping[str, int] = field(default_factory=dict)
     events: frozenset[str] = frozenset()
@@ -82,6 +85,7 @@ class Request:
     partial: bool = False
     files: tuple[str, ...] = ()
     large: bool = False
+    require_unchanged: Callable[[], None] = lambda: None
 
 
 def list_warning_columns(rows: DataFrame) -> list[str]:

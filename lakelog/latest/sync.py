@@ -56,6 +56,7 @@ def compare_dump(log: TopicLog, dump: Request, current: DataFrame, now: int) -> 
     rows = frames.checkpoint_lazily(_classify_rows(log, dump, current, now).filter("outcome IS NOT NULL"))
     flags = [F.count_if(name).alias(name) for name in ("was_live", "lacks_fields", "tied")]
     groups = rows.groupBy("outcome").agg(F.count("*").alias("keys"), *flags).collect()
+    dump.require_unchanged()
     counts = Counter({group["outcome"]: group["keys"] for group in groups})
     # The order of a dump's files does not matter.
     dump = replace(dump, hazards=())

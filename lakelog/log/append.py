@@ -162,8 +162,8 @@ def stage_batch(
     require_mirror_source(log.name, end.tails, request.mirrored)
     token = options.parsed_token
     if token is not None and token.knows_input:
-        # Cache the rows, so that what is written matches the token even if the files change.
-        request = replace(request, repeatable=False)
+        # Cache the rows, so that what is written matches the token even if the files change. The token checks them.
+        request = replace(request, repeatable=False, require_unchanged=lambda: None)
 
     def stage(rules: RowRules | None, defer: bool) -> Batch:
         with tables.translate_errors(log.name), tables.translate_input_errors():

@@ -202,7 +202,7 @@ def ingest(topic: Topic, source: KafkaSettings, *, on_progress: ProgressCallback
         if resynced.deletes is not None:
             notice = {f"Deleted the keys that {source} no longer has.": resynced.deletes.records}
             done.append(replace(build_batch(["missing keys"], resynced.deletes), warnings=notice))
-        while (step := offsets.plan_next_step(source, at, position.ends)) is not None:
+        while (step := _plan_step(topic, source, position, at)) is not None:
             result = _append_step(topic, source, position, known, step)
             if result is None:
                 # Another process consumed part of the range, or the log was restored.
@@ -224,6 +224,20 @@ def ingest(topic: Topic, source: KafkaSettings, *, on_progress: ProgressCallback
     except LakelogError as error:
         error.details = {**error.details, "taken": _build_result(topic.name, source, done, at).to_dict()}
         raise
+
+
+def _plan_step(topic: Topic, source: KafkaSettings, position: KafkaPosition, at: offsets.Offsets) -> OffsetBatch | None:
+    """Plan the next append. If offsets order the topic, it leaves no message behind that is older than one it takes.
+
+    A key may have moved to another partition, and its older message would win by arriving in a later append.
+    """
+    step = offsets.plan_next_step(source, at, position.ends)
+    if step is None or source.mirror or topic.log.rule.versioned or len(step.read) < 2:
+        return step
+    unfinished = [index for index, (_, end) in step.read.items() if end < position.ends[index]]
+    if not unfinished:
+        return step
+    return step.stop_at(kafka.find_newer_messages(topic.spark, position.connection, step.read, unfinished))
 
 
 def _require_same_topic(topic: Topic, source: KafkaSettings, position: KafkaPosition) -> offsets.LastMessages:
@@ -287,7 +301,7 @@ def _append_step(
     try:
         with kafka.translate_errors(position.connection):
             frame = kafka.read_messages(topic.spark, position.connection, span)
-            records = KafkaRecords(frame, position.decoding, mirrored=mirrored)
+            records = KafkaRecords(frame, position.decoding, mirrored=mirrored, single_partition=len(span) == 1)
             return try_append(topic, records, token, position.epoch, **source.mapping.arguments())
     except ExpectedOffsetMismatch:
         if mirrored is None:

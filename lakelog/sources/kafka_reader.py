@@ -25,7 +25,7 @@ from lakelog.errors import (
 )
 from lakelog.model.spark_functions import F
 from lakelog.model.waiting import wait_in_steps
-from lakelog.storage import filesystem, scratch
+from lakelog.storage import filesystem, frames, scratch
 from lakelog.storage.errors import is_unsupported
 
 if TYPE_CHECKING:
@@ -220,19 +220,36 @@ def _collect_last(messages: DataFrame, *groups: str) -> list[Row]:
     return messages.groupBy(*groups, "partition").agg(*last).collect()
 
 
+def find_newer_messages(
+    spark: SparkSession, connection: Connection, spans: Mapping[int, tuple[int, int]], unfinished: Sequence[int]
+) -> dict[int, int]:
+    """Find each range's first message that is newer than the whole range of an ``unfinished`` partition.
+
+    Cost: reads the ranges once, in two Spark jobs.
+    """
+    with translate_errors(connection):
+        messages = read_remaining(spark, connection, {(connection.topic, index): spans[index] for index in spans})
+        times = frames.checkpoint_lazily(messages.selectExpr("partition", "offset", "unix_millis(timestamp) AS ms"))
+        newest = {row[0]: row[1] for row in times.groupBy("partition").max("ms").collect()}
+        # If compaction has emptied a range, the next messages of its partition can have any age.
+        horizon = min(newest.get(index, -1) for index in unfinished)
+        newer = times.filter(F.col("ms") > horizon).groupBy("partition").min("offset")
+        return {row[0]: row[1] for row in newer.collect()}
+
+
 def fetch_first_offsets(
     spark: SparkSession, connection: Connection, partitions: Sequence[int], until: Mapping[int, int]
 ) -> dict[int, int]:
     """Fetch the offset of each partition's first message, or its end offset if it is empty. Runs one Spark job."""
-    frames = [
+    firsts = [
         read_messages(spark, connection, {index: (EARLIEST, until[index])}).select("partition", "offset").limit(1)
         for index in partitions
         if until[index] > 0
     ]
     offsets: dict[int, int] = {}
-    if frames:
+    if firsts:
         with translate_errors(connection):
-            rows = reduce(lambda left, right: left.unionAll(right), frames).collect()
+            rows = reduce(lambda left, right: left.unionAll(right), firsts).collect()
         offsets = {row["partition"]: int(row["offset"]) for row in rows}
     return {index: offsets.get(index, until[index]) for index in partitions}
 

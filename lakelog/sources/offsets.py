@@ -28,6 +28,15 @@ class OffsetBatch:
         """Describe each range, with partitions named as in Kafka."""
         return [f"{topic}-{index} [{first}, {end})" for index, (first, end) in sorted(self.spans.items())]
 
+    def stop_at(self, stops: Offsets) -> OffsetBatch:
+        """Return the batch that ends at these earlier offsets in some partitions."""
+
+        def shorten(ranges: Mapping[int, tuple[int, int]]) -> dict[int, tuple[int, int]]:
+            shortened = {index: (first, stops.get(index, end)) for index, (first, end) in ranges.items()}
+            return {index: (first, end) for index, (first, end) in shortened.items() if first < end}
+
+        return OffsetBatch(shorten(self.spans), shorten(self.read), {**self.ends, **stops})
+
 
 def require_same_partitions(topic: str, source: KafkaSettings, partitions: int, ends: Offsets) -> None:
     """Require a mirror to have the same partitions as its source.

@@ -250,11 +250,10 @@ def test_large_append_with_small_driver(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_repeated_file_is_appended_again_or_rejected(shared_lake: Lake, tmp_path: Path) -> None:
-    """The outcome depends on how Spark packs the files into tasks."""
+def test_repeated_file_is_appended_once(shared_lake: Lake, tmp_path: Path) -> None:
     topic = shared_lake.create_topic("repeated", key="STRING", value="STRING")
     x, y = (write_lines(tmp_path / f"{key}.ndjson", json.dumps({"key": key, "value": "1"})) for key in "xy")
-    assert topic.append([x, x]).records == 2
+    assert topic.append([x, x]).records == 1
     packed = parse_request(shared_lake.spark, [x, y], None, topic.types)
     # One task reads x, y and x.
     rows = packed.rows.unionAll(parse_request(shared_lake.spark, [x], None, topic.types).rows).coalesce(1)

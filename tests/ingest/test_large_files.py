@@ -115,6 +115,32 @@ def test_file_that_is_replaced_while_its_parts_are_read_is_refused(topic, tmp_pa
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(("name", "operation"), [("a.jsonl", "append"), ("a.jsonl", "sync"), ("a.csv.gz", "append")])
+def test_any_text_file_that_is_replaced_is_refused(topic, tmp_path, monkeypatch, name, operation):
+    path, checkpoint = write(tmp_path / name, FILES[name]), frames.checkpoint_lazily
+    os.utime(path, (0, 0))
+
+    def replace_file(rows):
+        write(tmp_path / name, FILES[name].replace("note\r", "text\r").replace("note\\r", "text\\r"))
+        return checkpoint(rows)
+
+    monkeypatch.setattr(frames, "checkpoint_lazily", replace_file)
+    with pytest.raises(Refused, match=f"{name} changed while it was being read"):
+        getattr(topic, operation)(path)
+    assert topic.read().isEmpty()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("extension", ["csv", "jsonl"])
+def test_file_that_is_named_twice_is_read_once(topic, tmp_path, extension):
+    (tmp_path / "in").mkdir()
+    large = write(tmp_path / f"in/large 1%.{extension}", FILES[f"a.{extension}"])
+    small = write(tmp_path / f"in/small.{extension}", "id,note\n1,a\n" if extension == "csv" else '{"id": 1}\n')
+    for paths in ([small, large, small, large], [f"{tmp_path}/in", small], [f"{tmp_path}/in/*.{extension}", large]):
+        assert parse_request(topic.spark, paths, None, topic.types).rows.count() == ROWS + 1
+
+
+@pytest.mark.long
 def test_types_are_inferred_without_a_place_for_the_pieces(spark, tmp_path, monkeypatch):
     treat_as_large(monkeypatch)
     path = write(tmp_path / "a.csv", CSV)

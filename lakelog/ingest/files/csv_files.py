@@ -7,14 +7,14 @@ import functools
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
-from urllib.parse import unquote
 
-from lakelog.errors import InvalidRequest, NotReady, Refused
+from lakelog.errors import InvalidRequest, NotReady
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.files import csv, csv_pieces, tasks
 from lakelog.ingest.files.csv_pieces import PieceKey, Survey, cut_pieces
 from lakelog.ingest.files.detection import CsvLayout, CsvSettings, HeaderError, detect_csv_layout
 from lakelog.ingest.files.file_order import format_file_path
+from lakelog.ingest.files.file_set import require_unchanged, to_paths
 from lakelog.ingest.files.lines import has_long_line
 from lakelog.ingest.files.tasks import SAMPLE_BYTES, FileState, SampledStream, describe_read_error
 from lakelog.ingest.values import canonical
@@ -36,11 +36,11 @@ SAMPLE_COLUMNS = "sample BINARY, complete BOOLEAN, failure STRING"
 
 
 class CsvFiles(NamedTuple):
-    """The rows of CSV files, the layout of one file, whose columns all must have, and the URIs of all files."""
+    """The rows of CSV files, the layout of one file, whose columns all must have, and each file's state by URI."""
 
     rows: DataFrame
     layout: CsvLayout
-    uris: list[str]
+    states: dict[str, FileState]
 
 
 def read_csv(
@@ -80,7 +80,7 @@ def read_csv(
         with contextlib.suppress(NotReady):
             split = _split_files(spark, sorted(large), layout, settings)
     if split is not None:
-        _require_unchanged({uri: states[uri] for uri in large}, tasks.read_states(spark, paths, uris))
+        require_unchanged(spark, paths, states)
         pieces, read_pieces, unsplit = split
         convert = functools.partial(convert_columns, read=read_pieces, types=type_names)
         parts.append(pieces.mapInArrow(convert, f"{columns}, block BIGINT{values}"))
@@ -88,23 +88,9 @@ def read_csv(
     if whole:
         read = functools.partial(csv.read_batches, names=layout.names, of=path, settings=settings)
         convert = functools.partial(convert_columns, read=read, types=type_names)
-        rows = tasks.map_files(spark, _to_paths(sorted(whole)) if parts else paths, convert, columns + values)
+        rows = tasks.map_files(spark, to_paths(sorted(whole)) if parts else paths, convert, columns + values)
         parts.append(tasks.spread_rows(rows.selectExpr("*", "0L AS block"), [sizes.get(uri, 0) for uri in whole]))
-    return CsvFiles(functools.reduce(lambda left, right: left.unionByName(right), parts), layout, uris)
-
-
-def _to_paths(uris: Iterable[str]) -> list[str]:
-    return [tasks.escape_glob(unquote(uri)) for uri in uris]
-
-
-def _require_unchanged(before: Mapping[str, FileState], after: Mapping[str, FileState]) -> None:
-    """Reject a file whose pieces may come from different versions, because each task opens it again."""
-    if changed := sorted(format_file_path(uri) for uri in before if after.get(uri) != before[uri]):
-        raise Refused(
-            f"{changed[0]} changed while it was being read. Nothing was written. Retry when the file is complete.",
-            name="SOURCE_CHANGED",
-            file=changed[0],
-        )
+    return CsvFiles(functools.reduce(lambda left, right: left.unionByName(right), parts), layout, states)
 
 
 def _has_plain_lines(spark: SparkSession, uri: str, settings: CsvSettings) -> bool:
@@ -120,7 +106,7 @@ def _has_plain_lines(spark: SparkSession, uri: str, settings: CsvSettings) -> bo
 
 def _read_lines(spark: SparkSession, uris: Sequence[str]) -> DataFrame:
     """Read the lines of files as bytes, with any carriage returns."""
-    lines = tasks.create_text_reader(spark, uris).option("lineSep", "\n").text(_to_paths(uris))
+    lines = tasks.create_text_reader(spark, uris).option("lineSep", "\n").text(to_paths(uris))
     return lines.selectExpr(
         "_metadata.file_path AS src", "_metadata.file_block_start AS block", "binary(value) AS text"
     )
@@ -154,7 +140,7 @@ def _read_sample(spark: SparkSession, uri: str, *, is_large: bool) -> list[Any]:
             raise InvalidRequest(f"{format_file_path(uri)} {reason}. Nothing was written.") from error
     if is_large:
         return _read_lines(spark, [uri]).filter("block = 0").mapInArrow(sample_lines, SAMPLE_COLUMNS).take(1)
-    return tasks.map_files(spark, _to_paths([uri]), read_sample, SAMPLE_COLUMNS).collect()
+    return tasks.map_files(spark, to_paths([uri]), read_sample, SAMPLE_COLUMNS).collect()
 
 
 def _split_files(

@@ -22,7 +22,7 @@ from lakelog.storage.errors import SOURCE_CHANGED
 if TYPE_CHECKING:
     from pyspark.sql import Column, SparkSession
 
-RANK_PREFIX = r"^\d{9} "
+RANK_FORMAT, RANK_PREFIX = "%09d ", r"^\d{9} "
 NUMBER = re.compile("0*([0-9]+)")
 # The order of earlier releases, with day10 before day9. A bulk load that they started has to continue in it.
 BY_CHARACTER = "character"
@@ -83,7 +83,7 @@ def rank_sources(uris: Sequence[str], src: Column) -> Column:
     """Prefix a column of file URIs with each file's position in ``uris``."""
     from pyspark.sql import functions as F
 
-    rank = look_up_file({uri: f"{rank:09} " for rank, uri in enumerate(uris)}, src, "string")
+    rank = look_up_file({uri: RANK_FORMAT % rank for rank, uri in enumerate(uris)}, src, "string")
     return F.concat(F.coalesce(rank, F.raise_error(F.lit(SOURCE_CHANGED)).cast("string")), src)
 
 

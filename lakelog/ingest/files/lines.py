@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, TextIO
 
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.files.detection import choose_codec, detect_encoding, detect_json_layout
+from lakelog.ingest.files.file_set import require_unchanged
 from lakelog.ingest.files.tasks import (
     LARGE_INPUT_BYTES,
     MAX_BATCH_CHARACTERS,
@@ -29,7 +30,7 @@ from lakelog.ingest.files.tasks import (
     list_input_files,
     map_files,
     open_stream,
-    read_sizes,
+    read_states,
     resolve_local_files,
     spread_rows,
 )
@@ -58,8 +59,9 @@ def read_lines(spark: SparkSession, paths: Sequence[str], limit: int = MAX_RECOR
     text = spark.read.text(list(paths))
     uris = list_input_files(text)
     local = resolve_local_files(spark, uris)
+    states = read_states(spark, paths, uris)
     kinds = {_inspect_remote(spark, paths, uris)} if local is None else {_inspect_local(path, limit) for path in local}
-    sizes = read_sizes(spark, paths, uris)
+    sizes = {uri: state.size for uri, state in states.items()}
     rows: DataFrame
     if kinds <= {"plain"}:
         text = create_text_reader(spark, uris).text(list(paths)) if local else text
@@ -69,7 +71,12 @@ def read_lines(spark: SparkSession, paths: Sequence[str], limit: int = MAX_RECOR
         rows = map_files(spark, paths, functools.partial(read_batches, limit=limit), "src STRING, text BINARY")
         rows = spread_rows(rows.selectExpr("src", "0L AS block", "string(text) AS text"), list(sizes.values()))
     is_large = sum(sizes.values()) >= LARGE_INPUT_BYTES
-    return Request(rows, lines=rows if kinds <= {"plain", "lines"} else None, large=is_large)
+    return Request(
+        rows,
+        lines=rows if kinds <= {"plain", "lines"} else None,
+        large=is_large,
+        require_unchanged=functools.partial(require_unchanged, spark, paths, states),
+    )
 
 
 def _inspect_local(path: str, limit: int) -> str:

@@ -73,11 +73,6 @@ def _read_local_state(path: str) -> FileState:
     return FileState(status.st_size, status.st_mtime_ns // 1000)
 
 
-def read_sizes(spark: SparkSession, paths: Sequence[str], uris: Sequence[str]) -> dict[str, int]:
-    """Return the sizes from `read_states`."""
-    return {uri: state.size for uri, state in read_states(spark, paths, uris).items()}
-
-
 def create_text_reader(spark: SparkSession, uris: Sequence[str]) -> DataFrameReader:
     """Create a reader that ignores the hidden checksums of local files, as Python does.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -12,6 +13,7 @@ from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.files import arrow, csv, csv_files, delta, parquet, partitions
 from lakelog.ingest.files.detection import CsvSettings
 from lakelog.ingest.files.file_order import BY_CHARACTER, describe_reordering, list_as_given, rank_sources, sort_paths
+from lakelog.ingest.files.file_set import name_each_file_once, require_unchanged
 from lakelog.ingest.files.lines import read_lines
 from lakelog.ingest.files.ndjson import serialize_records
 from lakelog.ingest.files.tasks import escape_glob, get_codec, list_input_files
@@ -203,7 +205,8 @@ def open_files(
         raise InvalidRequest("Date and number formats apply only to CSV and JSON records, not to Parquet or messages.")
     if form == "parquet" and len(paths) == 1 and delta.is_table(spark, paths[0]):
         return _open_frame(tables.read(spark, TableRef(path=paths[0])), repeatable=False)
-    exact = [escape_path(path) for path in paths]
+    named = [escape_path(path) for path in paths]
+    exact = name_each_file_once(spark, named)
     opened: TabularInput | JsonLines
     if form == "csv":
         opened = _open_csv(spark, exact, build_csv_settings(options, known_names, keys, limit), options, types or {})
@@ -221,7 +224,7 @@ def open_files(
     if options.order != BY_CHARACTER:
         uris = sort_paths(uris)
     if is_given:
-        uris = sorted(list_as_given(spark, exact), key=lambda uri: not options.mapping.is_full_load(uri))
+        uris = sorted(list_as_given(spark, named), key=lambda uri: not options.mapping.is_full_load(uri))
     elif is_dms:
         uris.sort(key=options.mapping.rank_file)
     elif options.order is None:
@@ -346,7 +349,7 @@ def _open_csv(
     targets = {
         source: name for source, name in fed.items() if has_usual_spelling(types[name].simpleString(), options.formats)
     }
-    frame, layout, uris = csv_files.read_csv(
+    frame, layout, states = csv_files.read_csv(
         spark, paths, settings, {source: types[targets[source]] for source in targets}
     )
     names, columns = layout.names, set(frame.columns)
@@ -384,7 +387,12 @@ def _open_csv(
         )
     return TabularInput(
         Request(
-            rows, numbered=True, warnings=dict.fromkeys(layout.notes, 0), hazards=tuple(hazards), files=tuple(uris)
+            rows,
+            numbered=True,
+            warnings=dict.fromkeys(layout.notes, 0),
+            hazards=tuple(hazards),
+            files=tuple(states),
+            require_unchanged=functools.partial(require_unchanged, spark, paths, states),
         ),
         flat="key" not in names,
         text=frozenset(names),

@@ -50,6 +50,7 @@ class KafkaRecords(RecordSource):
         frame: The messages, with the columns of Spark's Kafka source. Only ``value`` is required.
         decoding: How to decode keys and values.
         partitioned: Keep each message's partition instead of hashing its key.
+        single_partition: All messages are known to come from one partition.
         mirrored: Set if messages keep their partition, offset and timestamp.
         files: The file input whose lines are the values of ``frame``. Set by `from_lines`.
         partial: The messages are partial updates, so the fields that each one lacks have to be listed.
@@ -65,6 +66,7 @@ class KafkaRecords(RecordSource):
     partial: bool = False
     mapped: bool = False
     choose_tables: Callable[[Collection[TableName], Collection[str]], Collection[TableName]] | None = None
+    single_partition: bool = False
 
     @classmethod
     def from_lines(cls, files: Request, decoding: Decoding) -> KafkaRecords:
@@ -100,7 +102,12 @@ class KafkaRecords(RecordSource):
         else:
             request = Request(self._decode_in_spark(types, raw, ignore_unknown))
         if self.files:
-            request = replace(request, lines=self.files.lines, hazards=self.files.hazards)
+            files = self.files
+            request = replace(
+                request, lines=files.lines, hazards=files.hazards, require_unchanged=files.require_unchanged
+            )
+        elif not (self.single_partition or self.partitioned) and self.mirrored is None:
+            request = replace(request, combines_partitions="partition" in self._list_columns())
         return replace(request, offsets=not self.files, mirrored=self.mirrored, partial=self.partial)
 
     def infer_types(self, declared: Types | None = None) -> Types:

@@ -94,7 +94,7 @@ def list_problems(
             "reason": row["problem"].split("\t", 1)[1],
         }
         if offsets:
-            entry |= {"file": row["src"], "offset": row["line"]}
+            entry |= {"file": format_file_path(row["src"]), "offset": row["line"]}
         elif row["src"]:
             entry["file"] = format_file_path(row["src"])
             before, min_line = lines.get((entry["file"], row["block"]), (0, 0))

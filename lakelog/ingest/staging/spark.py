@@ -220,6 +220,7 @@ def stage_request(
     if not request.repeatable:
         rows = frames.checkpoint_lazily(rows)
     groups = collect_groups(rows, now, rules)
+    request.require_unchanged()
     conditional = sum(row["conditional"] for row in groups)
     if request.repeatable and not request.held and conditional and checked:
         rows = frames.checkpoint_lazily(rows)

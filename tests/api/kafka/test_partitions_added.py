@@ -11,7 +11,8 @@ from lakelog import Lake, Refused
 from lakelog.sources.kafka_source import KafkaSource
 from tests.api.kafka.broker import Broker, running
 from tests.api.kafka.logs import log, messages, take
-from tests.api.kafka.topics import create, produce, truncate, widen
+from tests.api.kafka.topics import Message, create, produce, truncate, widen
+from tests.conftest import NOON
 
 pytestmark = pytest.mark.long
 
@@ -36,3 +37,17 @@ def test_data_loss_in_added_partition_is_reported(lake: Lake, broker: Broker) ->
     assert (rejected.value.name, rejected.value.actual, len(log(topic))) == ("SOURCE_TRUNCATED", {1: 4}, 2)
     accepted = take(topic, dataclasses.replace(source, starting_offsets={1: 4}))
     assert (accepted.records, accepted.ends) == (2, {0: 3, 1: 6, 2: 0})
+
+
+@pytest.mark.parametrize("max_offsets", [4, 100])
+def test_newer_message_of_a_moved_key_wins(lake: Lake, broker: Broker, max_offsets: int) -> None:
+    name = f"moved_{max_offsets}"
+    create(broker, name, 2)
+    produce(broker, name, [Message(1, key.encode(), b"old", NOON + number) for number, key in enumerate("abcde")])
+    widen(broker, name, 3)
+    produce(broker, name, [Message(0, b"e", b"new", NOON + 10), Message(0, b"d", None, NOON + 11)])
+    topic = lake.create_topic(name, key="STRING", value="STRING")
+    taken = take(topic, KafkaSource(name, broker.address, max_offsets=max_offsets))
+    topic.merge()
+    assert (taken.records, taken.ends) == (7, {0: 2, 1: 5, 2: 0})
+    assert dict(topic.latest().select("key", "value").collect()) == {"a": "old", "b": "old", "c": "old", "e": "new"}

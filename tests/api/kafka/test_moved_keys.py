@@ -1,0 +1,52 @@
+"""A key whose messages are in several Kafka partitions."""
+
+import json
+
+import pytest
+
+from lakelog import InvalidRecords
+from tests.conftest import NOON
+
+# Partition, key, value, and milliseconds after noon.
+MESSAGES = [
+    (0, 7, "new", 60),
+    (0, 8, "first", 90),
+    (0, 8, "second", 30),
+    (0, 9, "left", 5),
+    (2, 7, "old", 0),
+    (2, 8, "old", 20),
+    (2, 9, "right", 5),
+    (10, 7, "between", 30),
+    (10, 6, "alone", 0),
+]
+
+
+def build_frame(spark, messages):
+    rows = [
+        ("orders", partition, offset, str(key).encode(), json.dumps({"note": note}).encode(), NOON + ms)
+        for offset, (partition, key, note, ms) in enumerate(messages)
+    ]
+    frame = spark.createDataFrame(rows, "topic STRING, partition INT, offset LONG, key BINARY, value BINARY, ms LONG")
+    return frame.selectExpr("* EXCEPT (ms)", "timestamp_millis(ms) AS timestamp").coalesce(1)
+
+
+@pytest.mark.parametrize(
+    "mapping", [{}, *(pytest.param(item, marks=pytest.mark.long) for item in ({"where": "true"}, {"partial": True}))]
+)
+def test_timestamps_order_the_partitions_and_offsets_order_each(lake, spark, mapping):
+    topic = lake.create_topic("orders", key="id INT", value="note STRING")
+    result = topic.append(build_frame(spark, MESSAGES), decode={"value": "json"}, **mapping)
+    notes = {}
+    for _, key, note in sorted(topic.read().select("offset", "key.id", "value.note").collect()):
+        notes.setdefault(key, []).append(note)
+    assert notes == {6: ["alone"], 7: ["old", "between", "new"], 8: ["old", "first", "second"], 9: ["left", "right"]}
+    (warning,) = result.warnings
+    assert "for 1 key, and their timestamps do not say" in warning
+    assert "compaction.strategy" in warning
+
+
+@pytest.mark.long
+def test_invalid_message_keeps_its_partition_and_offset(lake, spark):
+    topic = lake.create_topic("orders", key="id INT", value="note STRING")
+    with pytest.raises(InvalidRecords, match=r"^orders-10, offset 9: "):
+        topic.append(build_frame(spark, [*MESSAGES, (10, 5, [], 0)]), decode={"value": "json"})
