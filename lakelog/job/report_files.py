@@ -8,25 +8,29 @@ from __future__ import annotations
 import contextlib
 import os
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import InvalidRequest
-from lakelog.model.results import DONE, Run, still_overdue_ms
+from lakelog.job.cycles import SHOWN_COUNTS
+from lakelog.model.results import DONE, FAILED, Run, still_overdue_ms
 
 if TYPE_CHECKING:
     from prometheus_client.samples import Sample
 
 LAST_SUCCESS = "lakelog_run_last_success_timestamp_seconds"
 MAX_STALENESS = "lakelog_max_staleness_seconds"
+LAST_END = "lakelog_run_end_timestamp_seconds"
+LAST_COUNT = "lakelog_run_count"
 # The help text of each gauge. Users' alerts depend on the names and labels, so never change them.
 GAUGES = {
-    LAST_SUCCESS: "End time of the last successful run.",
-    "lakelog_run_end_timestamp_seconds": "End time of the last run.",
+    LAST_SUCCESS: "End time of the last successful run, or 0 if none is known.",
+    LAST_END: "End time of the last run.",
     "lakelog_run_exit_code": "Exit code of the last run.",
     "lakelog_run_seconds": "Duration of the last run, by step.",
-    "lakelog_run_count": "Files, records and keys processed by the last run, by kind.",
+    LAST_COUNT: "Files, records and keys processed by the last run, by kind.",
     "lakelog_run_retries": "Retries after commit conflicts in the last run.",
     "lakelog_compaction_overdue_seconds": "Time by which compaction exceeds max.compaction.lag.ms after the last run.",
     "lakelog_publish_lag_records": "Records merged but not yet in the published table after the last run.",
@@ -35,6 +39,12 @@ GAUGES = {
     "lakelog_source_retained_bytes": "Log that a replication slot kept on its server in the last run.",
     MAX_STALENESS: "The topic's max.staleness.ms, a limit for the age of the last successful run.",
 }
+# A scrape sees only some of the runs, so these add up all that have written the file.
+COUNTERS = {
+    "lakelog_runs_total": "Runs, by outcome.",
+    "lakelog_processed_total": "Files, records and keys processed, by kind.",
+}
+Samples = dict[str, list[tuple[dict[str, str], float]]]
 
 
 def require_writable(option: str, file: str | os.PathLike[str] | None) -> None:
@@ -67,21 +77,23 @@ def write(file: str | os.PathLike[str], text: str) -> None:
 
 def format_metrics(runs: Run | Sequence[Run], previous: str = "") -> str:
     """Format the metrics of one run per topic in the Prometheus text format, given the file's old content."""
-    from prometheus_client import CollectorRegistry, Gauge, generate_latest
+    from prometheus_client import Metric, generate_latest
 
     old_samples = list(_parse_samples(previous))
     by_run = [_collect_samples(run, old_samples) for run in (runs if isinstance(runs, Sequence) else [runs])]
-    registry = CollectorRegistry()
-    for name, description in GAUGES.items():
-        samples = [sample for collected in by_run for sample in collected[name]]
-        gauge = Gauge(name, description, list(samples[0][0]) if samples else ["topic"], registry=registry)
-        for labels, value in samples:
-            gauge.labels(**labels).set(value)
-    return generate_latest(registry).decode()
+    # Prometheus reserves the suffix _count for histograms, and promtool rejects a gauge that has it.
+    kinds = dict.fromkeys(COUNTERS, "counter") | {LAST_COUNT: "unknown"}
+    families = []
+    for name, description in (GAUGES | COUNTERS).items():
+        family = Metric(name.removesuffix("_total"), description, kinds.get(name, "gauge"))
+        for labels, value in (sample for collected in by_run for sample in collected[name]):
+            family.add_sample(name, labels, value)
+        families.append(family)
+    return generate_latest(cast(Any, SimpleNamespace(collect=lambda: families))).decode()
 
 
-def _collect_samples(run: Run, previous: Sequence[Sample]) -> dict[str, list[tuple[dict[str, str], float]]]:
-    """Return the labels and values of each gauge for a run.
+def _collect_samples(run: Run, previous: Sequence[Sample]) -> Samples:
+    """Return the labels and values of each metric for a run.
 
     A failed run carries over the time of the last success from ``previous``, the file's old content. If it does not
     know its root or its limit, it carries those over too, because alerts would lose track of the series.
@@ -95,12 +107,17 @@ def _collect_samples(run: Run, previous: Sequence[Sample]) -> dict[str, list[tup
     if not run.steps:
         limits = [sample.value for sample in earlier if (sample.name, sample.labels) == (MAX_STALENESS, labels)]
     lags = [run.published] if run.published and run.published["state"] != "unknown" else []
-    samples: dict[str, list[tuple[dict[str, str], float]]] = {
-        LAST_SUCCESS: [({}, time) for time in ([end] if run.outcome == DONE else successes)],
-        "lakelog_run_end_timestamp_seconds": [({}, end)],
+    own = [sample for sample in earlier if sample.labels.get("root") == root]
+    # A continuous run writes a report again while its topic waits for a retry.
+    is_counted = any((sample.name, sample.value) == (LAST_END, end) for sample in own)
+    outcomes = {DONE: 0, FAILED: 0, run.outcome: 0 if is_counted else 1}
+    counts = dict.fromkeys(("files", *SHOWN_COUNTS), 0) | ({} if is_counted else dict(run.counts))
+    samples: Samples = {
+        LAST_SUCCESS: [({}, time) for time in ([end] if run.outcome == DONE else successes or [0.0])],
+        LAST_END: [({}, end)],
         "lakelog_run_exit_code": [({}, run.exit_code)],
         "lakelog_run_seconds": [({"step": step.step}, step.seconds) for step in run.steps],
-        "lakelog_run_count": [({"kind": kind}, number) for kind, number in sorted(run.counts.items())],
+        LAST_COUNT: [({"kind": kind}, number) for kind, number in sorted(run.counts.items())],
         "lakelog_run_retries": [({}, len(run.retries))],
         "lakelog_compaction_overdue_seconds": [({}, ms / 1000) for ms in _get_overdue_ms(run)],
         "lakelog_publish_lag_records": [({}, lag["unpublished_records"]) for lag in lags],
@@ -112,8 +129,18 @@ def _collect_samples(run: Run, previous: Sequence[Sample]) -> dict[str, list[tup
             ({"source": entry["source"]}, entry["retained_bytes"]) for entry in run.backlog if "retained_bytes" in entry
         ],
         MAX_STALENESS: [({}, seconds) for seconds in limits],
+        "lakelog_runs_total": _add_to_counter(own, "lakelog_runs_total", "outcome", outcomes),
+        "lakelog_processed_total": _add_to_counter(own, "lakelog_processed_total", "kind", counts),
     }
     return {name: [(labels | extra, value) for extra, value in values] for name, values in samples.items()}
+
+
+def _add_to_counter(
+    previous: Sequence[Sample], name: str, label: str, increases: Mapping[str, int]
+) -> list[tuple[dict[str, str], float]]:
+    """Add to a counter's previous samples. Increases of 0 start a series, without which Prometheus misses its rise."""
+    totals = {item.labels[label]: item.value for item in previous if item.name == name and label in item.labels}
+    return [({label: key}, totals.get(key, 0) + increases.get(key, 0)) for key in sorted({*totals, *increases})]
 
 
 def _parse_samples(text: str) -> Iterator[Sample]:
@@ -123,7 +150,7 @@ def _parse_samples(text: str) -> Iterator[Sample]:
     for line in text.split("\n"):
         with contextlib.suppress(ValueError, IndexError):
             for family in text_string_to_metric_families(line):
-                if family.name in GAUGES:
+                if family.name in GAUGES or family.name in COUNTERS:
                     yield from family.samples
 
 

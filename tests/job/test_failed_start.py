@@ -173,7 +173,7 @@ def test_invalid_configuration_keeps_metrics(
     samples = [line for line in figures.read_text().splitlines(keepends=True) if not line.startswith("#")]
     assert samples[0] == success.replace(" 1790000000", " 1.79e+09")
     assert f"lakelog_run_exit_code{labels} 2.0\n" in samples
-    assert all(labels[:-1] in line for line in samples)
+    assert all(labels[1:-1] in line for line in samples)
 
 
 def test_job_without_lake_reports(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import datetime
+import json
+import shutil
+import subprocess
 import sys
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -54,7 +58,63 @@ def test_metric_names_and_labels() -> None:
         'lakelog_run_seconds{root="/lake",step="merge",topic="t"} 1.5',
         'lakelog_run_count{kind="files",root="/lake",topic="t"} 2.0',
         'lakelog_run_retries{root="/lake",topic="t"} 0.0',
+        'lakelog_runs_total{outcome="done",root="/lake",topic="t"} 1.0',
+        'lakelog_runs_total{outcome="failed",root="/lake",topic="t"} 0.0',
+        'lakelog_processed_total{kind="appended",root="/lake",topic="t"} 0.0',
+        'lakelog_processed_total{kind="files",root="/lake",topic="t"} 2.0',
+        'lakelog_processed_total{kind="merged",root="/lake",topic="t"} 0.0',
+        'lakelog_processed_total{kind="published",root="/lake",topic="t"} 0.0',
+        'lakelog_processed_total{kind="quarantined",root="/lake",topic="t"} 0.0',
     ]
+
+
+def test_counters_add_up_each_run_once() -> None:
+    runs = [
+        replace(RUN, ended_at=NOON + datetime.timedelta(milliseconds=ms), counts=counts)
+        for ms, counts in enumerate([{"files": 2, "removed": 1}, {}, {"files": 3}, {}])
+    ]
+    text = ""
+    for run in runs:
+        text = format_metrics(run, format_metrics(run, text))
+    assert 'lakelog_processed_total{kind="files",root="/lake",topic="t"} 5.0' in text
+    assert 'lakelog_processed_total{kind="removed",root="/lake",topic="t"} 1.0' in text
+    assert 'lakelog_runs_total{outcome="done",root="/lake",topic="t"} 4.0' in text
+
+
+def test_topic_that_never_succeeded_has_a_last_success() -> None:
+    text = format_metrics(replace(RUN, outcome="failed", exit_code=5))
+    assert 'lakelog_run_last_success_timestamp_seconds{root="/lake",topic="t"} 0.0' in text
+
+
+@pytest.mark.skipif(not shutil.which("promtool"), reason="needs promtool, from Debian's package prometheus")
+def test_promtool_accepts_the_file_and_fires_the_alerts_of_the_guide(tmp_path) -> None:
+    def promtool(*arguments: str, text: str = "") -> None:
+        result = subprocess.run(["promtool", *arguments], input=text, cwd=tmp_path, capture_output=True, text=True)
+        assert result.returncode == 0, result.stdout + result.stderr
+
+    failed = replace(RUN, outcome="failed", exit_code=5)
+    runs = [replace(RUN, max_staleness_ms=60_000), replace(failed, topic="late", max_staleness_ms=60_000)]
+    text = format_metrics([*runs, replace(failed, topic="unstarted", steps=[])])
+    promtool("check", "metrics", text=text)
+    guide = (Path(__file__).parents[2] / "docs/guides/monitoring.md").read_text()
+    (tmp_path / "rules.yml").write_text(guide.partition("```yaml\n")[2].partition("```")[0])
+    promtool("check", "rules", "rules.yml")
+    samples = [line.rsplit(" ", 1) for line in text.splitlines() if not line.startswith("#")]
+    firing = {"LakelogStale": ["late"], "LakelogFailing": ["late", "unstarted"]}
+    case = {
+        "interval": "1m",
+        "input_series": [{"series": series, "values": f"{float(value):f}+0x30"} for series, value in samples],
+        "alert_rule_test": [
+            {
+                "eval_time": "20m",
+                "alertname": name,
+                "exp_alerts": [{"exp_labels": {"root": "/lake", "topic": topic}} for topic in topics],
+            }
+            for name, topics in firing.items()
+        ],
+    }
+    (tmp_path / "test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": [case]}))
+    promtool("test", "rules", "test.yml")
 
 
 @pytest.mark.parametrize("root", ["/lake", '/a "b", {c}=\\n\n# é\\'])
