@@ -44,6 +44,10 @@ SYSTEM_TABLES = ("runs", "snapshots", "verdicts", "positions", "erased", "export
 MIN_FILES_TO_COMPACT = 32
 # Each run commits twice to the runs table. Every commit that Delta keeps makes the table slower to open.
 BUSY_RUNS_VERSION, BUSY_RUNS_RETENTION = 1000, "interval 1 hour"
+# From this version on, the log and the published table keep commits no longer than Delta keeps their data files.
+BUSY_LOG_VERSION, DATA_RETENTION_MS = 10_000, 7 * retention.DAY_MS
+# The log's property for the retention that was chosen this way. Any other on those tables is the user's.
+CHOSEN_RETENTION = f"{table_properties.PREFIX}topic.chosen.retention"
 # The path of a file in a segment of records. Some catalogs use random paths, and their files never match.
 RECORD_FILE = re.compile(r"/partition(=|%3D)\d+/segment(=|%3D)\d+/[^/]+$")
 # Grace period for an unregistered copy on storage without locks.
@@ -64,6 +68,8 @@ def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int) ->
             compacted["published"] = history.optimize(log.spark, published)
     promoted = promote(log, now=now)
     retention.apply_retention(log, log.config, now=now)
+    with skip_if_restricted(skipped), contextlib.suppress(Conflict):
+        _shorten_busy_history(log, end, published)
     dropped = drop_unused_copies(log)
     topic_tables, vacuumed = [log.table, log.silver], []
     if (table_properties.read(log.spark, log.quarantine) or {}).get(IDENTITY) == log.uuid:
@@ -132,6 +138,26 @@ def _vacuum_runs(log: TopicLog) -> None:
         if exists and tables.read_latest_version(log.spark, table) >= MIN_FILES_TO_COMPACT:
             with contextlib.suppress(Conflict):
                 history.vacuum(log.spark, table)
+
+
+def _shorten_busy_history(log: TopicLog, end: LogEnd, published: TableRef | None) -> None:
+    """Keep a week of a busy log's and published table's versions, or ``snapshot.retention.ms`` if that is shorter.
+
+    Snapshots and time travel read versions of the latest table, whose retention this leaves alone.
+    """
+    if end.version < BUSY_LOG_VERSION:
+        return
+    # Files must outlive the queries that read them, however briefly snapshots are kept.
+    days = max(1, -(-min(silver.compute_retention(log.config), DATA_RETENTION_MS) // retention.DAY_MS))
+    interval = f"interval {days} days"
+    chosen = (table_properties.read(log.spark, log.table) or {}).get(CHOSEN_RETENTION)
+    for table in filter(None, (published, log.table)):
+        stored = table_properties.read(log.spark, table) or {}
+        wanted = {CHOSEN_RETENTION: interval} if table == log.table else {}
+        if all(stored.get(name) in (None, chosen) for name in silver.RETENTION_PROPERTIES):
+            wanted |= dict.fromkeys(silver.RETENTION_PROPERTIES, interval)
+        if not wanted.items() <= stored.items():
+            table_properties.change(log.spark, table, wanted)
 
 
 def _shorten_runs_history(log: TopicLog) -> None:

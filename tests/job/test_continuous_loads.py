@@ -19,6 +19,7 @@ from lakelog.job import steps
 from lakelog.job.freshness import read_freshness
 from lakelog.job.runs import get_runs_table
 from lakelog.maintenance import maintain, small_files
+from lakelog.model.durations import parse_delta_interval_ms
 from lakelog.sources import directory_watch, kafka_reader
 from lakelog.sources.kafka_watch import WatchedKafkaSource
 from lakelog.storage import tables
@@ -371,4 +372,31 @@ def test_process_follows_the_changes_of_another_and_stops_during_a_merge(spark, 
     assert not read_freshness(lake, [topic], {})["files"].running
     lake.run(config)
     assert sorted(read_published(tmp_path, "files")) == ["b", "d", "e"]
+    assert topic.verify().problems == []
+
+
+def test_busy_topic_keeps_a_shorter_history_except_where_snapshots_or_the_user_need_it(spark, tmp_path, monkeypatch):
+    monkeypatch.setattr(maintain, "BUSY_LOG_VERSION", 1)
+    config = tmp_path / "lakelog.toml"
+    config.write_text(FILES % "")
+    write(tmp_path / "in", "1.ndjson", "a")
+    lake = Lake(spark, str(tmp_path / "lake"))
+    lake.apply(config)
+    lake.run(config)
+    topic = lake.topic("files")
+
+    def maintain_and_read_days():
+        topic.maintain()
+        tables = [DeltaTable(tmp_path / "lake/files" / name) for name in ("bronze", "published", "silver")]
+        intervals = [table.metadata().configuration["delta.logRetentionDuration"] for table in tables]
+        return [parse_delta_interval_ms(interval) / 86_400_000 for interval in intervals]
+
+    assert maintain_and_read_days() == [7, 7, 30]
+    published = f"delta.`{tmp_path}/lake/files/published`"
+    spark.sql(f"ALTER TABLE {published} SET TBLPROPERTIES ('delta.logRetentionDuration' = 'interval 9 days')")
+    topic.configure({"snapshot.retention.ms": 2 * 86_400_000})
+    assert maintain_and_read_days() == [2, 9, 2]
+    write(tmp_path / "in", "2.ndjson", "b")
+    lake.run(config)
+    assert read_published(tmp_path, "files") == {"a": "x", "b": "x"}
     assert topic.verify().problems == []
