@@ -21,6 +21,7 @@ from lakelog.job.engines import Engines
 from lakelog.job.held_leases import HeldLeases
 from lakelog.job.interrupt import Interrupted
 from lakelog.job.preparation import Caller, PreparedRun, RunOptions, add_databases, prepare_run
+from lakelog.job.recovery import FailureWatch
 from lakelog.job.run import QUIET, RunRequest, build_unstarted, write_files
 from lakelog.job.run_all import RunSummary, run_all, summarize
 from lakelog.job.settings import Settings
@@ -38,6 +39,16 @@ MAX_BACKOFF_SECONDS = 120.0
 AUDIT_INTERVAL_SECONDS = 3600.0
 # Delta lists a local log for each commit. With this many files, about a week of cycles, that takes seconds per cycle.
 MAX_LOG_FILES, LOG_CHECK_SECONDS = 250_000, 86_400.0
+# Defaults for a local session that stays up. Spark remembers its last 1,000 queries, jobs and stages even without a
+# UI, and frees cached rows and shuffle files only after a full garbage collection, which it forces every 30 minutes.
+LASTING_SESSION = {
+    "spark.sql.ui.retainedExecutions": "20",
+    "spark.sql.streaming.ui.retainedQueries": "20",
+    "spark.ui.retainedJobs": "100",
+    "spark.ui.retainedStages": "100",
+    "spark.cleaner.periodicGC.interval": "2min",
+    "spark.sql.streaming.forceDeleteTempCheckpointLocation": "true",
+}
 
 
 @dataclass
@@ -72,6 +83,7 @@ class ContinuousRun:
         self._interval = parse_interval_ms(options.every) / 1000
         self._leases = HeldLeases(round(self._interval * 1000))
         self._alerts = Alerts(caller.warn)
+        self._failures = FailureWatch()
         self._settings: Settings | None = None
         self._connectors: set[str] = set()
         self._engines: Engines | None = None
@@ -105,7 +117,7 @@ class ContinuousRun:
         return self._finish(None)
 
     def run_cycle(self) -> LakelogError | None:
-        """Run the topics that are due and report them. Return an error if Spark has stopped for good."""
+        """Run the topics that are due and report them. Return an error if only a new process can continue."""
         signals = self._caller.signals
         started = time.monotonic()
         self._earlier_warnings = self._warnings
@@ -125,11 +137,11 @@ class ContinuousRun:
             raise KeyboardInterrupt
         crash = None if summary.error is None else self._check_spark()
         self._report(summary, started)
-        return crash
+        return crash or self._check_failures(summary)
 
     def _prepare(self) -> PreparedRun:
         settings = self._reload()
-        watched = _watch_databases(settings)
+        watched = _watch_databases(replace(settings, spark={**LASTING_SESSION, **settings.spark}))
         prepared = prepare_run(watched, self._options, self._caller, self._warn_once, self._engines, lake=self._lake)
         self._settings = settings
         self._engines = prepared.engines
@@ -196,10 +208,10 @@ class ContinuousRun:
     def _check_log_size(self, name: str) -> None:
         folder = None if self._settings is None else self._settings.get_local_directory()
         with contextlib.suppress(OSError):
-            if folder is not None and (count := len(os.listdir(folder / name / "bronze/_delta_log"))) > MAX_LOG_FILES:
+            if folder is not None and (count := len(os.listdir(folder / name / "silver/_delta_log"))) > MAX_LOG_FILES:
                 self._caller.warn(
-                    f"{name}: the Delta log of {folder / name / 'bronze'} has {count:,} files, which slows down each"
-                    " cycle. Lower delta.logRetentionDuration on that table and on the published table, and run"
+                    f"{name}: the Delta log of {folder / name / 'silver'} has {count:,} files, which slows down each"
+                    " cycle. To keep two days of time travel and unnamed snapshots, run"
                     f" {configure_hint(name, 'snapshot.retention.ms', '172800000')}."
                 )
 
@@ -238,6 +250,14 @@ class ContinuousRun:
             error.retryable = True
             return error
         return None
+
+    def _check_failures(self, summary: RunSummary) -> LakelogError | None:
+        """Return an error if a topic, or the part of a cycle that belongs to none, keeps failing."""
+        now = time.monotonic()
+        errors = [self._failures.add(run.topic, run.error, run.exit_code, now) for run in summary.runs]
+        if not any(run.error for run in summary.runs):
+            errors.append(self._failures.add("The cycle", summary.error, summary.exit_code, now))
+        return next(filter(None, errors), None)
 
     def _remember(self, summary: RunSummary, started: float) -> None:
         """Keep each topic's newest report, and schedule the retries."""
@@ -303,8 +323,10 @@ class ContinuousRun:
         return wait_in_steps(sleep, deadline - time.monotonic())
 
     def _release(self) -> None:
+        """Release the leases. If the lake is unreachable they expire, and the exit code must not depend on that."""
         if self._engines is not None:
-            self._leases.release(self._engines, self._caller.signals)
+            with contextlib.suppress(Exception):
+                self._leases.release(self._engines, self._caller.signals)
 
     def _finish(self, crash: LakelogError | None) -> RunSummary:
         self._release()

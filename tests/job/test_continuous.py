@@ -10,8 +10,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from lakelog import InvalidRequest, Lake
-from lakelog.job import continuous, held_leases, runs
+from lakelog import Damaged, GateFailed, InvalidRecords, InvalidRequest, Lake, NotReady
+from lakelog.job import continuous, held_leases, recovery, runs, steps
 from lakelog.job.continuous import ContinuousRun
 from lakelog.job.cycles import parse_interval_ms
 from lakelog.job.freshness import read_freshness
@@ -212,7 +212,7 @@ def test_long_delta_log_is_reported_once_a_day(loop, monkeypatch):
     monkeypatch.setattr(continuous, "MAX_LOG_FILES", 1)
     loop.now += continuous.LOG_CHECK_SECONDS
     loop.advance(2)
-    assert sum("Lower delta.logRetentionDuration" in text for text in loop.messages) == 1
+    assert sum("snapshot.retention.ms" in text for text in loop.messages) == 1
 
 
 def test_removed_topic_is_released(loop):
@@ -248,6 +248,53 @@ def test_lease_stays_ours_after_a_report_was_not_recorded(loop, monkeypatch):
     (loop.folder / "in").mkdir()
     loop.advance()
     assert loop.cycles[-1].recovered == ["prices"]
+
+
+def fail_with(monkeypatch, error):
+    def fail(work, progress):
+        raise error
+
+    for table in (steps.STEPS, steps.IDLE_STEPS):
+        monkeypatch.setitem(table, "append", fail)
+
+
+def attempt(loop, seconds=continuous.MAX_BACKOFF_SECONDS):
+    loop.now += seconds
+    return loop.process.run_cycle()
+
+
+@pytest.mark.parametrize("error", [OSError("gone"), Damaged("expired", name="OUTCOME_UNKNOWN"), NotReady("denied")])
+def test_process_that_has_worked_ends_and_its_successor_waits_an_hour(loop, monkeypatch, error):
+    fail_with(monkeypatch, error)
+    *earlier, last = (attempt(loop) for _ in range(recovery.SUSPECT_ATTEMPTS))
+    assert not any(earlier)
+    assert (last.name, last.exit_code) == ("RESTART_NEEDED", 75)
+    successor = Loop(loop.folder, monkeypatch)
+    assert not any(attempt(successor) for _ in range(2 * recovery.SUSPECT_ATTEMPTS))
+    assert attempt(successor, recovery.MAX_FAILING_SECONDS).name == "RESTART_NEEDED"
+
+
+def test_failure_with_an_outside_cause_ends_the_process_after_an_hour_in_a_row(loop):
+    (loop.folder / "in").rmdir()
+    assert not any(attempt(loop) for _ in range(2 * recovery.SUSPECT_ATTEMPTS))
+    (loop.folder / "in").mkdir()
+    assert attempt(loop) is None
+    (loop.folder / "in").rmdir()
+    assert attempt(loop, recovery.MAX_FAILING_SECONDS) is None
+    assert "prices has failed 2 times" in str(attempt(loop, recovery.MAX_FAILING_SECONDS))
+
+
+@pytest.mark.parametrize("error", [GateFailed("breaks a rule"), InvalidRecords("not JSON", problems=[], count=1)])
+def test_bad_data_never_ends_the_process(loop, monkeypatch, error):
+    fail_with(monkeypatch, error)
+    assert not any(attempt(loop, recovery.MAX_FAILING_SECONDS) for _ in range(2 * recovery.SUSPECT_ATTEMPTS))
+    assert loop.read_report()["error"]["error"] == error.name
+
+
+def test_failure_of_a_topic_that_waits_for_its_retry_is_counted_once(loop):
+    (loop.folder / "in").rmdir()
+    loop.advance(16)
+    assert f'outcome="failed",root="{loop.folder}/lake",topic="prices"}} 5.0' in (loop.folder / "run.prom").read_text()
 
 
 def start_process(folder, entry, *arguments):
