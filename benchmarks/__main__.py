@@ -80,7 +80,7 @@ def main() -> None:
     loops = parser.add_argument_group("continuous (not part of all; also takes --rows and --work)")
     loops.add_argument("--measures", default=",".join(continuous.PARTS), help="default %(default)s")
     loops.add_argument("--seconds", type=int, default=120, help="of warm-up, and then of traffic (default 120)")
-    loops.add_argument("--cycles", type=int, default=1000, help="small cycles of the measure age (default 1000)")
+    loops.add_argument("--cycles", type=int, default=2000, help="small cycles of the measure age (default 2000)")
     sizes = parser.add_argument_group("scale (not part of all)")
     sizes.add_argument("--million", type=float, default=100, help="million keys (default 100)")
     loads = parser.add_argument_group("first")

@@ -40,7 +40,17 @@ PARTS = ("latency", "cycle", "age", "idle")
 RATE, PARTITIONS, SMALL_CHANGES, BURSTS = 200, 3, 100, 5
 # The measure age reports ten times. Small files are combined every 40 cycles, so each figure is the mean of as many.
 REPORTS, WINDOW = 10, 40
-AGE_FIGURES = ("CPU seconds per cycle", "Seconds per cycle", "Megabytes of memory", "Live files")
+# No figure should grow beyond this ratio to its value at a tenth of the way: at cycle 200 of 2,000.
+MAX_GROWTH = 1.2
+AGE_FIGURES = (
+    "CPU seconds per cycle",
+    "Seconds per cycle",
+    "Megabytes of memory",
+    "Threads",
+    "Open files and sockets",
+    "Temporary files",
+    "Live files",
+)
 IDLE_SECONDS, TIMEOUT_SECONDS = 60, 600
 
 
@@ -64,6 +74,9 @@ class Sample(NamedTuple):
     cpu_seconds: float
     seconds: float
     megabytes: float
+    threads: int
+    open_files: int
+    temporary_files: int
     files: int
 
 
@@ -139,6 +152,15 @@ class Contender:
         """Return the CPU time that the processes have used."""
         return sum(sum(process.cpu_times()[:4]) for process in self.list_processes())
 
+    def read_resources(self) -> tuple[float, int, int]:
+        """Return the megabytes of memory, the threads and the file descriptors of the processes."""
+        usages = []
+        for process in self.list_processes():
+            with contextlib.suppress(psutil.NoSuchProcess):
+                usages.append((process.memory_info().rss, process.num_threads(), process.num_fds()))
+        memory, threads, descriptors = map(sum, zip(*usages, strict=True))
+        return memory / 1e6, threads, descriptors
+
     def list_loads(self) -> list[float]:
         """Return the seconds of each of lakelog's cycles that appended something."""
         return [float(seconds) for seconds in re.findall(r" appended.*\(([\d.]+) s\)", self.log.read_text())]
@@ -162,11 +184,15 @@ class Contender:
 @contextlib.contextmanager
 def start(folder: Path, *arguments: object) -> Iterator[Contender]:
     """Run a Python module for the length of a block."""
-    log = folder / "output.log"
+    log, temporary = folder / "output.log", folder / "tmp"
+    shutil.rmtree(temporary, ignore_errors=True)
+    temporary.mkdir()
+    java_options = f"{os.environ.get('JDK_JAVA_OPTIONS', '')} -Djava.io.tmpdir={temporary}"
+    environment = {**os.environ, "TMPDIR": str(temporary), "JDK_JAVA_OPTIONS": java_options}
     with log.open("w") as output:
         command = [sys.executable, "-m", *map(str, arguments)]
         process = subprocess.Popen(
-            command, stdout=output, stderr=output, cwd=scheduled.REPOSITORY, start_new_session=True
+            command, stdout=output, stderr=output, cwd=scheduled.REPOSITORY, env=environment, start_new_session=True
         )
     try:
         yield Contender(process, log)
@@ -239,13 +265,17 @@ def measure_age(contender: Contender, feed: Feed, folder: Path, cycles: int) -> 
     for cycle in range(1, cycles + 1):
         cpu, seconds = measure_cycle(contender, feed, SMALL_CHANGES)
         if -cycle % step < WINDOW:
-            megabytes = sum(process.memory_info().rss for process in contender.list_processes()) / 1e6
-            samples.append(Sample(cpu, seconds, megabytes, sum(map(count_live_files, tables))))
+            temporary_files = sum(len(names) for _, _, names in os.walk(folder / "tmp"))
+            live_files = sum(map(count_live_files, tables))
+            samples.append(Sample(cpu, seconds, *contender.read_resources(), temporary_files, live_files))
         if cycle % step == 0:
             means.append([statistics.mean(values) for values in zip(*samples, strict=True)])
             samples.clear()
             for name, figure, first in zip(AGE_FIGURES, means[-1], means[0], strict=True):
                 report(f"{name} at cycle {cycle}, and at cycle {step}", figure, first)
+    figures = zip(AGE_FIGURES, means[-1], means[0], strict=True)
+    grown = [name.lower() for name, last, first in figures if last > MAX_GROWTH * first]
+    sys.stdout.write(f"  More than {MAX_GROWTH} times the value at cycle {step}: {', '.join(grown) or 'nothing'}\n")
 
 
 def count_live_files(table: DeltaTable) -> int:
@@ -267,7 +297,7 @@ def measure_idle(folder: Path, feed: Feed, seconds: int) -> None:
 
 def report(what: str, figure: float, base: float | None = None) -> None:
     """Print a figure, with its baseline and their ratio."""
-    comparison = "" if base is None else f" {base:9.2f} {figure / base:7.2f}"
+    comparison = "" if not base else f" {base:9.2f} {figure / base:7.2f}"
     sys.stdout.write(f"  {what:64} {figure:9.2f}{comparison}\n")
     sys.stdout.flush()
 
