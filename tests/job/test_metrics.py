@@ -86,6 +86,7 @@ def test_topic_that_never_succeeded_has_a_last_success() -> None:
     assert 'lakelog_run_last_success_timestamp_seconds{root="/lake",topic="t"} 0.0' in text
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not shutil.which("promtool"), reason="needs promtool, from Debian's package prometheus")
 def test_promtool_accepts_the_file_and_fires_the_alerts_of_the_guide(tmp_path) -> None:
     def promtool(*arguments: str, text: str = "") -> None:
