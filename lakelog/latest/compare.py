@@ -82,15 +82,17 @@ def compare(log: TopicLog, ranked: RankedRange, at: int | None) -> ChangeSet:
             if at is not None
             else add_null_stored_columns(ranked)
         )
-        change = ranked.is_winner() & (F.col("old_rank").isNull() | (F.col("rank") > F.col("old_rank")))
-        metrics = collect_metrics(log, ranked, rows, change)
-        require_unique_keys(log, metrics)
-        counts = {row["partition"]: {name: int(row[name] or 0) for name in COUNTS} for row in metrics}
-        late = (
-            collect_late_after_delete(log, rows)
-            if any(partition_counts["late_after_delete"] for partition_counts in counts.values())
-            else []
-        )
+        return summarize_changes(log, ranked, rows)
+
+
+def summarize_changes(log: TopicLog, ranked: RankedRange, rows: DataFrame) -> ChangeSet:
+    """Find the changes among ranked records that have the ``old_*`` columns of their stored rows. See `compare`."""
+    change = ranked.is_winner() & F.expr("old_rank IS NULL OR rank > old_rank")
+    metrics = collect_metrics(log, ranked, rows, change)
+    require_unique_keys(log, metrics)
+    counts = {row["partition"]: {name: int(row[name] or 0) for name in COUNTS} for row in metrics}
+    has_late = any(partition_counts["late_after_delete"] for partition_counts in counts.values())
+    late = collect_late_after_delete(log, rows) if has_late else []
     list_offsets = ranked.size <= MAX_LISTED_OFFSETS
     min_offsets = [row["least"] for row in metrics if row["least"] is not None]
     bounds = [
@@ -143,11 +145,15 @@ def add_null_stored_columns(ranked: RankedRange) -> DataFrame:
     return ranked.rows.select("*", *nulls, rank, F.lit(None).cast(FILE_INFO_TYPE).alias("old_file"))
 
 
+def read_stored(log: TopicLog, at: int) -> DataFrame:
+    """Read every row of a version of the latest table, as plain Parquet if it has few files."""
+    stored = scan_files(log.spark, log.silver, at)
+    return history.read_pinned(log.spark, log.silver, at) if stored is None else stored
+
+
 def _join_stored_rows(log: TopicLog, ranked: RankedRange, at: int) -> DataFrame:
     """Left-join each record with the stored row for its key, adding the ``old_*`` columns."""
-    stored = scan_files(log.spark, log.silver, at)
-    old = history.read_pinned(log.spark, log.silver, at) if stored is None else stored
-    old = old.filter(ranked.build_scan_filter())
+    old = read_stored(log, at).filter(ranked.build_scan_filter())
     winners = ranked.rows.filter(ranked.is_winner())
     file_columns = [F.col("_metadata.file_path").alias("file_path"), F.col("_metadata.file_size").alias("file_size")]
     file = F.struct(F.xxhash64("file_path").alias("id"), F.col("file_size").alias("size"))

@@ -13,6 +13,7 @@ from lakelog.model.names import quote_identifier
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
+    from pyspark.sql.types import DataType
 
 ROW_GROUP_ROWS = 32_768
 # A file holds this many times the square root of the table's rows. That balances the rows that a small merge rewrites
@@ -49,11 +50,14 @@ def count_files(config: TopicConfig, rows: int, size: int = 0, *, table_rows: in
     return max(1, math.ceil(rows / compute_file_rows(config, max(rows, table_rows))), math.ceil(size / MAX_FILE_BYTES))
 
 
+def list_key_order(key: DataType) -> list[str]:
+    """List the columns that sort rows by key. Spark sorts by a binary prefix of the first, which a STRUCT lacks."""
+    return [f"key.{quote_identifier(name)}" for name in getattr(key, "names", [])] or ["key"]
+
+
 def sort_into_files(config: TopicConfig, rows: DataFrame, files: int) -> DataFrame:
     """Sort rows by key into one Spark partition per file. For several files, Spark first samples the rows."""
-    # Spark sorts by a binary prefix of the first column, which a STRUCT does not have.
-    fields = getattr(rows.schema["key"].dataType, "names", [])
-    order = [f"key.{quote_identifier(name)}" for name in fields] or ["key"]
+    order = list_key_order(rows.schema["key"].dataType)
     if config.number("silver.buckets") > 1:
         order.insert(0, "bucket")
     return rows.repartitionByRange(files, *order).sortWithinPartitions(*order)

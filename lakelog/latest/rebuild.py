@@ -11,9 +11,10 @@ from lakelog.latest import layout, silver
 from lakelog.latest.compare import compare
 from lakelog.latest.fold import rank_range
 from lakelog.latest.initial_load import compute_initial_changes, count_initial_files, is_large_range
-from lakelog.latest.upsert import PROGRESS_MOVED, MergeStep, PendingChanges, PendingCommit, guard_control_rows
+from lakelog.latest.upsert import MergeStep, PendingChanges, PendingCommit, guard_control_rows
 from lakelog.metadata.control_rows import (
     CONTROL_BUCKET,
+    PROGRESS_MOVED,
     compute_fingerprint,
     has_control_columns,
     parse_control,

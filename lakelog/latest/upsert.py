@@ -3,24 +3,26 @@
 The expensive part of an upsert is matching keys against a large table, which a plain MERGE does three times. Here a
 single narrow scan of keys and ranks finds the matches and drops the losers. The commit then identifies each replaced
 row by its offset. If every record loses, no data file is touched. `Upsert.commit` chooses among three statements.
+A small table has a plan of its own, in `small_merge`.
 """
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Conflict
-from lakelog.latest import layout, silver
+from lakelog.latest import layout, silver, small_merge
 from lakelog.latest.compare import CHANGE_COUNTS, ChangeSet, build_duplicate_keys_error, compare
 from lakelog.latest.fold import RankedRange, rank_range
 from lakelog.latest.initial_load import compute_initial_changes, count_initial_files, is_large_range
-from lakelog.metadata.control_rows import CONTROL_BUCKET, select_fingerprint
+from lakelog.latest.offset_filters import build_bitmap_filter, build_offset_filter
+from lakelog.metadata.control_rows import CONTROL_BUCKET, PROGRESS_MOVED, select_fingerprint
 from lakelog.metadata.progress import LogPosition, Progress, build_row_digest_sql
-from lakelog.model.limits import INTERPRETED_MAX_BYTES, INTERPRETED_MAX_ROWS, SINGLE_TASK_MAX_RECORDS
+from lakelog.model import limits
+from lakelog.model.limits import SINGLE_TASK_MAX_RECORDS
 from lakelog.model.names import TableRef
 from lakelog.model.records import round_offset_down
 from lakelog.model.retry import raise_if_locked
@@ -34,12 +36,10 @@ from lakelog.storage.statement import plan_once, small_statement
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-# Error marker that aborts the MERGE if a control row has changed since it was read. The check needs no extra read.
-PROGRESS_MOVED = "LAKELOG_PROGRESS_MOVED"
 # A merge may sort the affected buckets again if it has to rewrite at least this fraction of their bytes anyway.
 OVERWRITE_THRESHOLD = 0.5
-# It always does so in a table of up to this many bytes, and otherwise whenever about this fraction of rows has changed.
-SMALL_TABLE_BYTES, SORT_FRACTION = 1 << 20, 0.1
+# It does so whenever about this fraction of rows has changed.
+SORT_FRACTION = 0.1
 # The most offsets that a commit's predicate lists. Delta stores the predicate in the commit file.
 MAX_PREDICATE_OFFSETS = 100_000
 # A merge that replaces more rows than that overwrites their key range, if this has at most so many rows per change.
@@ -116,26 +116,30 @@ def prepare_upsert(
     files with replaced rows, or writes deletion vectors. A first merge reads no stored rows, but reads a large log
     three times and sorts it.
     """
-    table, ends = log.silver, {index: position.end for index, position in positions.items()}
-    initial_load = state.empty and is_large_range(state.next, ends)
-    ranked = None if initial_load else rank_range(log, state.next, ends, bronze_version)
-    silver_version = None if state.empty else state.version
+    table = log.silver
+    ends = {index: position.end for index, position in positions.items()}
+    records = sum(ends.values()) - sum(state.next.values())
     reader = open_table(log.spark, table)
-    rows = None if ranked is None else _estimate_rows(ranked, state, reader)
-    with small_statement(log.spark, rows):
-        compared = (
-            compute_initial_changes(log, state.next, ends, bronze_version)
-            if ranked is None
-            else compare(log, ranked, silver_version)
-        )
+    is_small = small_merge.is_small(reader, records)
+    rows = limits.estimate_rows(records, reader.size()) if is_small else None
+    ranked = None
+    if is_small:
+        with small_statement(log.spark, rows):
+            compared = small_merge.compare(log, state, ends, bronze_version)
+    elif state.empty and is_large_range(state.next, ends):
+        compared = compute_initial_changes(log, state.next, ends, bronze_version)
+    else:
+        ranked = rank_range(log, state.next, ends, bronze_version)
+        compared = compare(log, ranked, None if state.empty else state.version)
     winners = PendingChanges(compared.changes, MergeStep(state.next, ends, compared.counts), state.version, positions)
     after = state.after(positions, compared.counts)
     upsert = Upsert(log, table, reader, ranked, compared, state, after, now)
+    write = partial(small_merge.commit, log, compared, state, after, now) if is_small else upsert.commit
 
     def commit() -> int | None:
         try:
             with tables.translate_errors(table), small_statement(log.spark, rows):
-                return upsert.commit()
+                return write()
         except Exception as error:
             if get_condition(error).startswith("DELTA_MULTIPLE_SOURCE_ROW"):
                 raise build_duplicate_keys_error(log, "two identical rows") from error
@@ -145,15 +149,6 @@ def prepare_upsert(
 
     step = MergeStep(state.next, ends, compared.counts, compared.late_after_delete)
     return PendingCommit(winners, step, commit, upsert.suggest_deletion_vectors())
-
-
-def _estimate_rows(ranked: RankedRange, state: Progress, reader: TableReader) -> int | None:
-    """Return the rows on the larger side of a merge, or None if the table has too many bytes for `small_statement`."""
-    rows = max(ranked.size, state.totals()["inserted"])
-    # In a catalog, reading the size takes a Spark job.
-    if rows <= INTERPRETED_MAX_ROWS and reader.size() > INTERPRETED_MAX_BYTES:
-        return None
-    return rows
 
 
 def write_progress(log: TopicLog, before: Progress, after: Progress, *, now: int) -> bool:
@@ -198,7 +193,7 @@ class Upsert:
         if self.before.empty:
             return self.commit_by_overwrite(count_initial_files(self.log, compared))
         if self._is_sort_due():
-            small = self._table_bytes <= SMALL_TABLE_BYTES
+            small = self._table_bytes <= limits.SMALL_TABLE_BYTES
             return self.commit_by_overwrite(self._count_files(0 if small else self._count_stored_rows("TRUE")))
         # Only MERGE reports an update as such to the change data feed.
         if self._is_enabled("delta.enableChangeDataFeed"):
@@ -217,7 +212,7 @@ class Upsert:
     def suggest_deletion_vectors(self) -> str | None:
         """Return advice if the commit rewrites far more rows than it changes, unless that is cheap anyway."""
         rewritten, changes = sum(self.compared.touched), self.compared.size
-        if rewritten <= SMALL_TABLE_BYTES or self._touched_rows <= ADVICE_ROWS_PER_CHANGE * changes:
+        if rewritten <= limits.SMALL_TABLE_BYTES or self._touched_rows <= ADVICE_ROWS_PER_CHANGE * changes:
             return None
         return (
             f"The merge rewrote {rewritten / 1e6:,.0f} MB, about {self._touched_rows // changes:,} times what changed."
@@ -264,7 +259,7 @@ class Upsert:
         # A power of two, so that the interval stays the same from one merge to the next.
         interval = 1 << int(self._table_rows * SORT_FRACTION).bit_length()
         earlier = sum(self.before.totals()[name] for name in CHANGE_COUNTS)
-        return self._table_bytes <= SMALL_TABLE_BYTES or earlier % interval + self.compared.size >= interval
+        return self._table_bytes <= limits.SMALL_TABLE_BYTES or earlier % interval + self.compared.size >= interval
 
     def _count_stored_rows(self, key_filter: str) -> int:
         return self._current.filter(f"{self._bucket_filter} AND {key_filter}").count()
@@ -354,21 +349,6 @@ class Upsert:
             )
 
 
-def build_offset_filter(offsets: Mapping[int, Collection[int]], partitions: int) -> str:
-    """Build a SQL predicate that matches exactly the given offsets of each partition.
-
-    It looks them up in a hash table that is a single literal. There are at least as many slots as partitions, so equal
-    offsets of different partitions never share one.
-    """
-    size = (1 << max(partitions, sum(map(len, offsets.values())) // 2).bit_length()) - 1
-    slots: list[list[int]] = [[] for _ in range(size)]
-    for index, partition_offsets in offsets.items():
-        for offset in partition_offsets:
-            slots[(offset + index) % size].append(offset)
-    table = f"from_json('{json.dumps(slots, separators=(',', ':'))}', 'ARRAY<ARRAY<BIGINT>>')"
-    return f"array_contains({table}[CAST(pmod(offset + partition, {size}) AS INT)], offset)"
-
-
 def guard_control_rows(control: DataFrame, current: DataFrame, expected: str) -> DataFrame:
     """Make writing ``control`` fail unless the control rows of ``current`` have the expected fingerprint."""
     stop = F.raise_error(F.lit(PROGRESS_MOVED)).cast("int")
@@ -387,17 +367,3 @@ def _build_target_filter(log: TopicLog, compared: ChangeSet, progress: list[int]
         return f" AND {build_bitmap_filter('t.offset', set(progress).union(*compared.replaced.values()))}"
     floor = round_offset_down(min([*([compared.least] if compared.least is not None else []), *progress]))
     return f" AND t.offset >= {floor}" if floor else ""
-
-
-def build_bitmap_filter(column: str, offsets: Collection[int]) -> str:
-    """Build a SQL predicate that matches the given offsets, with few false positives, using their low bits.
-
-    The bitmap is a single literal. An ``IN`` list with thousands of literals takes longer to plan than to run.
-    """
-    bits = min(max(64, 1 << (64 * len(offsets) - 1).bit_length()), 1 << 21)
-    words = [0] * (bits // 64)
-    for offset in offsets:
-        words[(offset & (bits - 1)) >> 6] |= 1 << (offset & 63)
-    signed = ",".join(str(word - (1 << 64) if word >> 63 else word) for word in words)
-    word = f"CAST(split('{signed}', ',') AS ARRAY<BIGINT>)[CAST(shiftright({column} & {bits - 1}, 6) AS INT)]"
-    return f"getbit({word}, CAST({column} & 63 AS INT)) = 1"

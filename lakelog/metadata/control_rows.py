@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row, SparkSession
 
 CONTROL_BUCKET = -1
+# Error marker that aborts a statement if a control row has changed since it was read.
+PROGRESS_MOVED = "LAKELOG_PROGRESS_MOVED"
 # A table without these columns cannot have control rows.
 CONTROL_COLUMNS = frozenset({"bucket", "partition", "offset", "epoch", "control"})
 
@@ -68,6 +70,11 @@ def hash_rows(rows: Iterable[tuple[Any, ...]]) -> str:
 
 def select_fingerprint(silver: DataFrame) -> DataFrame:
     """Compute the control rows' hash inside a query, as a single row with the column ``fingerprint``."""
-    text = F.concat_ws(" ", "partition", "offset", "epoch", "control")
-    texts = F.concat_ws("\n", F.sort_array(F.collect_list(text)))
-    return silver.filter(F.col("bucket") == CONTROL_BUCKET).agg(F.sha2(texts, 256).alias("fingerprint"))
+    return silver.filter(F.col("bucket") == CONTROL_BUCKET).selectExpr(f"{build_fingerprint_sql()} AS fingerprint")
+
+
+def build_fingerprint_sql(condition: str = "true", window: str = "") -> str:
+    """Build the aggregate that hashes the control rows which meet a condition, optionally over a window."""
+    texts = f"collect_list(if({condition}, concat_ws(' ', `partition`, `offset`, epoch, control), NULL))"
+    over = f" OVER ({window})" if window else ""
+    return f"sha2(concat_ws(chr(10), sort_array({texts}{over})), 256)"

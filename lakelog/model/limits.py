@@ -2,8 +2,13 @@
 
 # Statements over at most this many records run without code generation.
 INTERPRETED_MAX_ROWS = 10_000
-# A merge does so only if the latest table also has at most this many bytes.
+# A merge or a publish does so only if its table also has at most this many bytes.
 INTERPRETED_MAX_BYTES = 256 << 10
+
+# A table of up to this many bytes is small. Up to so many records are merged and published with the plans that read
+# and write it whole, in one task.
+SMALL_TABLE_BYTES = 1 << 20
+SMALL_MERGE_RECORDS = 10_000
 
 # Up to this many records are written or ranked by a single task, without a shuffle.
 SINGLE_TASK_MAX_RECORDS = 100_000
@@ -21,3 +26,8 @@ BROADCAST_MAX_BYTES = 64 << 20
 # A run tunes Java for a brief process up to this much work, in bytes of latest tables; see job/workload.py.
 # The optimizing compiler pays for itself from about 1.5 million new rows of seven columns.
 BRIEF_MAX_BYTES = 64 << 20
+
+
+def estimate_rows(records: int, table_bytes: int) -> int | None:
+    """Return the ``rows`` of `small_statement` for applying records to a table. None keeps code generation."""
+    return records if table_bytes <= INTERPRETED_MAX_BYTES else None

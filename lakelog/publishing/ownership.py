@@ -19,6 +19,7 @@ from lakelog.publishing import columns
 from lakelog.publishing.state import TableState, describe_commit, read_state
 from lakelog.publishing.target import SETTING, locate
 from lakelog.storage import table_properties, tables
+from lakelog.storage.statement import small_statement
 from lakelog.storage.table_properties import PREFIX
 
 OWNED_TABLE = f"{PREFIX}topic.published"
@@ -82,7 +83,8 @@ def find_owned(log: TopicLog) -> TableRef | None:
 def record(log: TopicLog, table_id: str) -> None:
     """Record a table as this topic's. A change is one metadata commit on the log, which running appends retry."""
     if (table_properties.read(log.spark, log.table) or {}).get(OWNED_TABLE) != table_id:
-        retry_on_conflict(log.name, lambda: table_properties.change(log.spark, log.table, {OWNED_TABLE: table_id}))
+        with small_statement(log.spark):
+            retry_on_conflict(log.name, lambda: table_properties.change(log.spark, log.table, {OWNED_TABLE: table_id}))
 
 
 def format_overwrite_hint(topic: str) -> str:

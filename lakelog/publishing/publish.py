@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from lakelog.errors import Conflict, Damaged, NotFound, Refused
 from lakelog.latest import erased
 from lakelog.latest.erased import Erasure
+from lakelog.model import limits
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.results import Published
 from lakelog.model.retry import Attempts, raise_if_locked, retry_on_conflict
@@ -33,15 +34,16 @@ from lakelog.publishing.state import Pending, TableState, find_pending, read_sta
 from lakelog.storage import tables
 from lakelog.storage.catalog import DELETION_VECTORS
 from lakelog.storage.commits import create_commit_tag
+from lakelog.storage.local_tables import scan_files
 from lakelog.storage.lock import table_lock
 from lakelog.storage.reader import open_table
-from lakelog.storage.statement import lock_for_commit, small_statement
+from lakelog.storage.statement import lock_for_commit, plan_once, small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 # The table of a topic with up to this many records is small enough to sort in a MERGE.
-SMALL_TOPIC_RECORDS = 500_000
+SORTABLE_RECORDS = 500_000
 # Delta's errors for a write that a rule of the table forbids.
 REJECTED = re.compile(
     r"\[DELTA_(?:VIOLATE_CONSTRAINT|NOT_NULL_CONSTRAINT|EXCEED_CHAR|CANNOT_MODIFY_APPEND_ONLY|IDENTITY_COLUMNS"
@@ -141,7 +143,7 @@ def require_publishable(
 
 def _create(log: TopicLog, table: TableRef) -> TableState:
     # A concurrent creator makes the same table.
-    with contextlib.suppress(Conflict):
+    with contextlib.suppress(Conflict), small_statement(log.spark):
         columns.create(log, table)
     state = read_state(log, table)
     if state is None:
@@ -209,7 +211,7 @@ class _Write:
     @cached_property
     def _is_empty(self) -> bool:
         with tables.translate_errors(self.table), small_statement(self.log.spark):
-            return self._stored.isEmpty()
+            return self.state.is_new or self._stored.isEmpty()
 
     @cached_property
     def _live(self) -> DataFrame:
@@ -245,7 +247,9 @@ class _Write:
             return replace(self, state=renamed).commit(predecessor, force=force)
         if self.pending.since is None:
             ownership.record(log, definition.detail["id"])
-        method = self._write(plan)
+        estimate = limits.estimate_rows(self._records, self._table_bytes) if self._is_small else None
+        with small_statement(log.spark, estimate):
+            method = self._write(plan)
         after = read_state(log, self.table)
         if after is None or after.commit is None or after.commit["version"] <= self.state.version:
             self._commit_cursor()
@@ -283,14 +287,33 @@ class _Write:
 
     def _read_merged(self) -> Changes | None:
         """Read the rows of the unpublished merges, or return None if all rows have to be compared."""
-        if self.pending.since is None or self._is_untimed:
+        log = self.log
+        since = self.pending.since
+        version = self.pending.read_version
+        if since is None or self._is_untimed:
             return None
         try:
-            with tables.translate_errors(self.log.silver):
-                return rows.read_merged(self.log, self.pending.read_version, self.pending.since, self.erasures)
+            with tables.translate_errors(log.silver):
+                merged = rows.read_merged(log, version, since, self.erasures)
+                if self._is_small and log.partitions == 1:
+                    return self._drop_applied_in_one_task(merged)
+                changes = Changes.compute(log, merged)
+                if rows.has_shared_keys(log, version, since, changes):
+                    return None
         except (Damaged, NotFound):
             # That version has been vacuumed. The comparison reports any real damage.
             return None
+        if changes.is_empty or self._has_vectors:
+            return changes
+        candidates = self._stored.filter(changes.build_filter(self._conversion.list_key_sql()))
+        return rows.drop_applied(log, self._conversion, changes.rows, candidates)
+
+    def _drop_applied_in_one_task(self, merged: DataFrame) -> Changes:
+        """Join the merged rows with all of a small table. Two single partitions need no shuffle or broadcast."""
+        stored = scan_files(self.log.spark, self.table, self.state.version)
+        stored = self._stored if stored is None else stored
+        with plan_once(self.log.spark):
+            return rows.drop_applied(self.log, self._conversion, merged.coalesce(1), stored.coalesce(1).hint("merge"))
 
     def _write(self, plan: Alteration) -> str:
         """Write the columns and the rows, and return the method that was used."""
@@ -298,9 +321,7 @@ class _Write:
         if plan.rewrite:
             rewrite.rewrite(log, self._definition, plan, self._live, self._metadata)
             return "rewrite"
-        if (merged := self._read_merged()) is not None:
-            is_cheap = merged.is_empty or self._has_vectors
-            changes = merged if is_cheap else rows.drop_applied(log, self._conversion, merged, self._stored)
+        if (changes := self._read_merged()) is not None:
             self._merge(changes, self._alter(plan))
             return "incremental"
         live = self._live
@@ -312,10 +333,23 @@ class _Write:
         self._merge(changes, self._alter(plan))
         return "compare"
 
-    @property
+    @cached_property
+    def _records(self) -> int:
+        """An upper bound on the number of changes."""
+        return sum(self.pending.cursor.offsets) - sum(self.pending.since or ())
+
+    @cached_property
+    def _table_bytes(self) -> int:
+        """The size of the published table, or before its first publish that of the latest table."""
+        return open_table(self.log.spark, self.log.silver if self.state.is_new else self.table).size()
+
+    @cached_property
     def _is_small(self) -> bool:
-        """Whether the table has so few rows that adaptive execution would only add jobs."""
-        return sum(self.pending.cursor.offsets) <= SMALL_TOPIC_RECORDS
+        """Whether few records change a small table. A comparison of all rows never counts as small."""
+        is_bounded = self.pending.since is not None or self.state.is_new
+        return (
+            is_bounded and self._records <= limits.SMALL_MERGE_RECORDS and self._table_bytes <= limits.SMALL_TABLE_BYTES
+        )
 
     @cached_property
     def _has_vectors(self) -> bool:
@@ -367,7 +401,8 @@ class _Write:
         same_value = "FALSE" if self._is_untimed else rows.build_same_value_sql(conversion)
         update = f" WHEN MATCHED AND NOT ({same_value}) THEN UPDATE SET {assignments}"
         # With deletion vectors, only the rows that pass the filter are joined.
-        joins_few_rows = self._is_small or (changes.hashes is not None and self._has_vectors)
+        is_sortable = self._is_small or sum(self.pending.cursor.offsets) <= SORTABLE_RECORDS
+        joins_few_rows = is_sortable or (changes.hashes is not None and self._has_vectors)
         tables.merge(
             changes.rows if changes.hashes is None else F.broadcast(changes.rows),
             self.table,

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from lakelog.errors import Refused
 from lakelog.latest import erased, silver
 from lakelog.latest.erased import Erasure
-from lakelog.latest.upsert import build_bitmap_filter
+from lakelog.latest.offset_filters import build_bitmap_filter
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import format_json_key, quote_identifier
@@ -26,7 +26,7 @@ from lakelog.storage.deltars.table import Table
 from lakelog.storage.local_tables import scan_files
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame
+    from pyspark.sql import Column, DataFrame
 
 DELETED = "_lakelog_deleted"
 # Up to this many changes are broadcast, and narrow the scan of the published table to their keys.
@@ -80,19 +80,16 @@ def build_same_value_sql(conversion: Conversion) -> str:
     return " <=> ".join(f"struct({side})" for side in sides)
 
 
-def _read_stored(log: TopicLog, version: int | None) -> DataFrame:
-    return silver.drop_control_rows(log, history.read_pinned(log.spark, log.silver, version))
-
-
-def _read_from(log: TopicLog, version: int, offset: int) -> DataFrame:
-    """Read at least the stored rows from an offset on."""
+def _read_stored(log: TopicLog, version: int | None, offset: int = 0) -> DataFrame:
+    """Read the stored rows, or at least those from an offset on."""
 
     def choose_files(table: Table) -> Iterator[bool]:
         for bucket, last in table.list_file_fields("partition.bucket", "max.offset"):
             yield bucket != CONTROL_BUCKET and (last is None or last >= offset)
 
-    stored = scan_files(log.spark, log.silver, version, choose_files)
-    return _read_stored(log, version) if stored is None else silver.drop_control_rows(log, stored)
+    stored = None if version is None else scan_files(log.spark, log.silver, version, choose_files)
+    stored = history.read_pinned(log.spark, log.silver, version) if stored is None else stored
+    return silver.drop_control_rows(log, stored)
 
 
 def read_live(log: TopicLog, version: int | None, erasures: Sequence[Erasure]) -> DataFrame:
@@ -116,29 +113,31 @@ def require_unique_keys(log: TopicLog, version: int) -> None:
         )
 
 
-def read_merged(log: TopicLog, version: int, since: Sequence[int], erasures: Sequence[Erasure]) -> Changes | None:
-    """Read the rows that merges wrote from the given offsets on. File statistics skip the others.
+def read_merged(log: TopicLog, version: int, since: Sequence[int], erasures: Sequence[Erasure]) -> DataFrame:
+    """Read the rows that merges wrote from the given offsets on, as changes. File statistics skip the others."""
+    rows = _read_stored(log, version, min(since)).filter(_is_merged_since(since))
+    rows = erased.mark_erased(rows, log.uuid, erasures)
+    return rows.selectExpr(*columns.build_select_list(log.types), f"tombstone OR erased AS {DELETED}")
 
-    Returns:
-        None if a changed key is in several partitions, so that its row alone does not say what to publish.
-    """
+
+def _is_merged_since(since: Sequence[int]) -> Column:
     offset = F.col("offset")
-    is_new = (offset >= min(since)) & (offset >= build_lookup(since, F.col("partition")))
-    rows = erased.mark_erased(_read_from(log, version, min(since)).filter(is_new), log.uuid, erasures)
-    flat = columns.build_select_list(log.types)
-    changes = Changes.compute(log, rows.selectExpr(*flat, f"tombstone OR erased AS {DELETED}"))
+    return (offset >= min(since)) & (offset >= build_lookup(since, F.col("partition")))
+
+
+def has_shared_keys(log: TopicLog, version: int, since: Sequence[int], changes: Changes) -> bool:
+    """Return whether a changed key is in several partitions, so that its row alone does not say what to publish."""
     if log.partitions == 1 or changes.is_empty:
-        return changes
-    keys = _read_stored(log, version).filter(is_new | ~F.col("tombstone")).selectExpr(*flat[: len(changes.keys)])
-    candidates = keys.filter(changes.build_filter(changes.keys)).select(F.struct(*changes.keys).alias("key"))
-    return changes if candidates.groupBy("key").count().filter("count > 1").isEmpty() else None
+        return False
+    keys = _read_stored(log, version).filter(_is_merged_since(since) | ~F.col("tombstone"))
+    keys = keys.selectExpr(*columns.build_select_list(log.types)[: len(changes.keys)])
+    return not find_duplicate_keys(keys.filter(changes.build_filter(changes.keys)), changes.keys).isEmpty()
 
 
-def drop_applied(log: TopicLog, conversion: Conversion, changes: Changes, published: DataFrame) -> Changes:
+def drop_applied(log: TopicLog, conversion: Conversion, changes: DataFrame, published: DataFrame) -> Changes:
     """Drop the changes that the published table already reflects, so that the MERGE rewrites no file for them."""
-    stored = published.filter(changes.build_filter(conversion.list_key_sql()))
     same_value = build_same_value_sql(conversion)
-    return Changes.compute(log, _join_differences(conversion, changes.rows, stored, "left", same_value))
+    return Changes.compute(log, _join_differences(conversion, changes, published, "left", same_value))
 
 
 def compare(conversion: Conversion, live: DataFrame, published: DataFrame, *, every_row: bool = False) -> DataFrame:

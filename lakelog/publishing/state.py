@@ -117,6 +117,7 @@ class TableState:
         foreign: The commits by other writers that changed rows and that no publish has overwritten, newest first.
         diverged: Whether an erasure or a concurrent publish may have made the rows differ from ``cursor``.
         never_published: Whether the history goes back to the table's creation and has no publish.
+        is_new: Whether its only commit created it without rows.
     """
 
     version: int
@@ -125,6 +126,7 @@ class TableState:
     foreign: Sequence[Any] = ()
     diverged: bool = False
     never_published: bool = False
+    is_new: bool = False
 
 
 def read_state(log: TopicLog, table: TableRef) -> TableState | None:
@@ -158,7 +160,13 @@ def read_state(log: TopicLog, table: TableRef) -> TableState | None:
         foreign,
         diverged=len(foreign) < len(others),
         never_published=last is None and commits[-1]["version"] == 0,
+        is_new=commits[0]["version"] == 0 and _is_empty_creation(commits[0]),
     )
+
+
+def _is_empty_creation(commit: Any) -> bool:
+    # Other engines give the same name to a creation with rows.
+    return commit["operation"] == "CREATE TABLE" and "Apache-Spark" in (commit["engineInfo"] or "")
 
 
 @dataclass(frozen=True)

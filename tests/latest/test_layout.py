@@ -12,8 +12,9 @@ from deltalake import DeltaTable
 
 from lakelog import Lake
 from lakelog.latest import layout, upsert
-from lakelog.latest.upsert import build_offset_filter
+from lakelog.latest.offset_filters import build_offset_filter
 from lakelog.maintenance.clustering import BucketLayout
+from lakelog.model import limits
 from lakelog.model.config import TopicConfig
 from lakelog.storage import table_properties, tables
 
@@ -27,7 +28,7 @@ def small_files(monkeypatch):
     monkeypatch.setattr(layout, "compute_file_rows", lambda config, table_rows: 100)
     monkeypatch.setattr(layout, "ROW_GROUP_ROWS", 50)
     monkeypatch.setitem(layout.LAYOUT_PROPERTIES, "parquet.block.row.count.limit", "50")
-    monkeypatch.setattr(upsert, "SMALL_TABLE_BYTES", 0)
+    monkeypatch.setattr(limits, "SMALL_TABLE_BYTES", 0)
 
 
 def merge_numbers(topic, numbers, value, key="STRING"):

@@ -11,7 +11,7 @@ import pytest
 from lakelog import Lake
 from lakelog.latest import fold, upsert
 from lakelog.latest.merge import get_end_positions
-from lakelog.latest.upsert import build_bitmap_filter
+from lakelog.latest.offset_filters import build_bitmap_filter
 from lakelog.metadata.progress import read_progress, read_stored_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.records import round_offset_down

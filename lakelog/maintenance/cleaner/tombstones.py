@@ -9,8 +9,7 @@ from dataclasses import dataclass
 from lakelog.errors import Conflict
 from lakelog.latest.layout import build_rewrite_conf
 from lakelog.latest.silver import REMEMBERED
-from lakelog.latest.upsert import PROGRESS_MOVED
-from lakelog.metadata.control_rows import CONTROL_BUCKET
+from lakelog.metadata.control_rows import CONTROL_BUCKET, PROGRESS_MOVED
 from lakelog.metadata.progress import Progress, build_row_digest_sql
 from lakelog.model.derived import REMEMBERED_HEADERS
 from lakelog.model.names import format_sql_list, quote_literal

@@ -11,12 +11,13 @@ from lakelog.errors import Conflict, Damaged, NotFound
 from lakelog.latest import erased, layout, silver, upsert
 from lakelog.latest.fold import RankedRange, add_ranks, build_bucket
 from lakelog.latest.fresh import TopicState, read_fresh_rows
+from lakelog.latest.offset_filters import build_offset_filter
 from lakelog.latest.ordering_sql import build_from_offsets_sql
 from lakelog.maintenance.revert import evidence as finder
 from lakelog.maintenance.revert.evidence import Evidence
 from lakelog.maintenance.revert.places import LoadOrder
 from lakelog.maintenance.revert.target import Target
-from lakelog.metadata.control_rows import CONTROL_BUCKET
+from lakelog.metadata.control_rows import CONTROL_BUCKET, PROGRESS_MOVED
 from lakelog.metadata.progress import Progress, build_row_digest_sql
 from lakelog.model.derived import INHERITED, PARTIAL, VERSION, read_header
 from lakelog.model.json_values import to_json_value
@@ -272,7 +273,7 @@ def commit(log: TopicLog, changes: Changes, after: Progress, *, now: int) -> boo
         raise_if_locked(error)
         return False
     except Exception as error:
-        if not has_error_marker(error, upsert.PROGRESS_MOVED):
+        if not has_error_marker(error, PROGRESS_MOVED):
             raise
         return False
     return True
@@ -305,7 +306,7 @@ def _commit_by_offsets(
             ).unionAll(control),
             log.silver,
             f"bucket >= {CONTROL_BUCKET} AND (bucket = {CONTROL_BUCKET} OR"
-            f" {upsert.build_offset_filter(offsets, log.partitions)})",
+            f" {build_offset_filter(offsets, log.partitions)})",
             user_metadata=metadata,
             # Delta would check each new row against the predicate, and parse its list of offsets every time.
             conf={**conf, "spark.databricks.delta.replaceWhere.constraintCheck.enabled": "false"},
@@ -322,7 +323,7 @@ def _commit_by_merge(log: TopicLog, changes: Changes, after: Progress, metadata:
         f" AND (s.match_digest IS NULL OR s.match_digest = {build_row_digest_sql('t')})",
         clauses="WHEN MATCHED AND s.offset IS NULL THEN DELETE WHEN MATCHED THEN UPDATE SET *"  # noqa: S608
         f" WHEN NOT MATCHED AND s.bucket = {CONTROL_BUCKET}"
-        f" THEN INSERT (bucket) VALUES (CAST(raise_error('{upsert.PROGRESS_MOVED}') AS INT))"
+        f" THEN INSERT (bucket) VALUES (CAST(raise_error('{PROGRESS_MOVED}') AS INT))"
         " WHEN NOT MATCHED AND s.offset IS NOT NULL THEN INSERT *",
         scatter=log.config.number("silver.buckets") > 1,
         adaptive=True,

@@ -9,13 +9,17 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
+from lakelog.model import limits
 from tests.properties.stateful.checks import CHECKS
 from tests.properties.stateful.episode import STEP_MS, Episode
 from tests.properties.stateful.operations import OPERATIONS
 
 # Checks at longer intervals use Spark.
 MAX_NATIVE_INTERVAL = 4
+# The tables count as small and as large in turn, so that each plan continues what the other has written.
+STEPS_OF_ONE_SIZE = 7
 HERE = Path(__file__).parent
 # The number of calls to each operation and check in this process, and the seconds that they took.
 CALLS: Counter[str] = Counter()
@@ -57,7 +61,9 @@ def run_episode(
         weights = [item.weight * (cheap if item.cheap else 1) for item in possible.values()]
         (name,) = episode.random.choices(list(possible), weights)
         try:
-            _run_timed(name, possible[name].run, episode)
+            is_small = episode.step // STEPS_OF_ONE_SIZE % 2 == 0
+            with mock.patch.object(limits, "SMALL_TABLE_BYTES", limits.SMALL_TABLE_BYTES if is_small else 0):
+                _run_timed(name, possible[name].run, episode)
             state, is_last = episode.random.getstate(), episode.step == steps or time.monotonic() > deadline
             for check, every in CHECKS:
                 interval = every * cheap if every > MAX_NATIVE_INTERVAL else every
