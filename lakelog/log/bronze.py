@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Conflict, Damaged, FencedEpoch, TopicNotFound
 from lakelog.ingest.staging.spark import Batch
-from lakelog.log import guard, ledger
+from lakelog.log import direct_insert, guard, ledger
 from lakelog.log.append_conditions import AppendConditions as AppendConditions
 from lakelog.log.append_conditions import require_same_settings
 from lakelog.log.conditions import check_expected_offsets
@@ -192,6 +192,12 @@ def append(
         assignments, metadata = plan.assignments, plan.metadata
         rows, count = _build_rows(log, batch, plan, epoch, batch_id, now, conditions)
         tails = {index: current.tails[index] for index in touched}
+        if conditions.token is not None and direct_insert.is_suitable(batch, conditions.token):
+            version = direct_insert.try_insert(
+                log, rows, current, conditions.token, now=now, count=count, user_metadata=metadata
+            )
+            if version is not None:
+                return version, assignments, _compute_log_end(log, version, batch_id, current, plan, now)
         try:
             version = guard.insert(log, rows, tails, conditions.token, now=now, count=count, user_metadata=metadata)
         except (Damaged, TopicNotFound):

@@ -2,25 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any, cast
+from collections.abc import Sequence
+from typing import Any
 
 from lakelog.ingest.staging.native import NativeBatch
 from lakelog.ingest.values.native_records import Record, to_python
 from lakelog.log.append_conditions import AppendConditions
 from lakelog.log.bronze import AppendPlan
 from lakelog.log.conditions import build_key_error, build_offset_error
+from lakelog.log.direct_insert import build_file
 from lakelog.log.native_scan import IS_RECORD
 from lakelog.log.native_view import LogView
-from lakelog.model.delta_types import DeltaType
 from lakelog.model.expected_offsets import UNCONDITIONAL, ExpectedEnd
 from lakelog.model.names import format_sql_list
-from lakelog.model.records import as_datetime
 from lakelog.storage.deltars import writing
-from lakelog.storage.deltars.arrow_types import to_arrow_type
 from lakelog.storage.deltars.table import Table
 
-PARTITION_COLUMNS = ("partition", "segment")
 CONTROL_COLUMNS = ("offset", "tombstone", "epoch", "batch", "control")
 CONTENT_COLUMNS = ("key", "value", "headers", "tombstone", "timestamp")
 
@@ -109,23 +106,9 @@ def commit(view: LogView, batch: NativeBatch, plan: AppendPlan, *, batch_id: str
         ]
     for partition, segment, *values in plan.control_rows:
         files.setdefault((partition, segment), []).append(common | dict(zip(CONTROL_COLUMNS, values, strict=True)))
-    data = [_build_file(view.table.schema, location, rows) for location, rows in files.items()]
+    schema = view.table.schema
+    data = [
+        build_file(schema, location, {name: [row.get(name) for row in rows] for name in schema.names})
+        for location, rows in files.items()
+    ]
     return writing.commit_files(view.log.table, view.end.version + 1, data, plan.metadata)
-
-
-def _build_file(schema: DeltaType, location: tuple[int, int], rows: Sequence[Mapping[str, Any]]) -> writing.DataFile:
-    """Build one segment's file, with the statistics that Spark collects for the log."""
-    import pyarrow
-
-    types = [(field.name, field.dataType) for field in schema.fields if field.name not in PARTITION_COLUMNS]
-    columns = {name: [row.get(name) for row in rows] for name, _ in types}
-    times = [micros // 1000 for micros in columns["timestamp"] if micros is not None]
-    statistics: dict[str, Any] = {"numRecords": len(rows)}
-    for side, pick in (("minValues", min), ("maxValues", max)):
-        statistics[side] = {"offset": pick(cast("list[int]", columns["offset"]))}
-        if times:
-            text = as_datetime(pick(times)).isoformat(timespec="milliseconds")
-            statistics[side]["timestamp"] = text.replace("+00:00", "Z")
-    statistics["nullCount"] = {"offset": 0, "timestamp": len(rows) - len(times)}
-    table = pyarrow.table({name: pyarrow.array(columns[name], to_arrow_type(data_type)) for name, data_type in types})
-    return writing.DataFile(dict(zip(PARTITION_COLUMNS, location, strict=True)), table, statistics)

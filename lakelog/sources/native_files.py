@@ -1,4 +1,7 @@
-"""Append a small Parquet file without a Spark job, whose planning would cost more than the data."""
+"""Append a small Parquet file, or a few rows of a database, without the Spark jobs that stage a batch.
+
+Planning those would cost more than the data. Whatever this writer cannot append is left to Spark, which reports why.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +14,7 @@ from lakelog.api.native_writer import NativeWriter
 from lakelog.errors import LakelogError
 from lakelog.ingest.columns import list_names
 from lakelog.ingest.inputs.opening import list_paths
+from lakelog.ingest.inputs.tabular import CORRUPT
 from lakelog.ingest.staging.native import MAX_BYTES, MAX_RECORDS
 from lakelog.log.append import AppendOptions
 from lakelog.log.ledger import SourceToken
@@ -18,13 +22,14 @@ from lakelog.model.records import Types
 from lakelog.model.results import Appended
 from lakelog.model.retry import raise_if_locked
 from lakelog.storage.deltars.stores import connect, describe_store_error, get_key, is_object_store
-from lakelog.storage.deltars.table import read_properties
 from lakelog.storage.local_tables import can_skip_spark
 from lakelog.storage.location import resolve_local_path
+from lakelog.storage.reader import read_properties_without_spark
 from lakelog.storage.session import get_conf
+from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
-    from pyspark.sql import SparkSession
+    from pyspark.sql import DataFrame, SparkSession
 
     from lakelog.api.topic import Topic
 
@@ -40,6 +45,9 @@ PLAIN_TYPES = (
     "date32",
     "decimal128",
     "timestamp",
+)
+PLAIN_SPARK_TYPES = frozenset(
+    "boolean byte short integer long float double decimal string binary date timestamp timestamp_ntz void".split()
 )
 # Spark marks a file whose dates are in the Julian calendar, or is old enough to have written them without a mark.
 LEGACY_CALENDAR, SPARK_VERSION = b"org.apache.spark.legacyDateTime", b"org.apache.spark.version"
@@ -71,16 +79,45 @@ def append_parquet(topic: Topic, records: Any, token: SourceToken, epoch: int) -
             if not _is_plain(file, topic.types):
                 return None
             rows = file.read(use_threads=False)
+        return _append_table(topic, rows, token, epoch, file=path)
+    except (OSError, pyarrow.ArrowException) as error:
+        return _pass_to_spark(topic, error)
+
+
+def append_few_rows(topic: Topic, rows: DataFrame, token: SourceToken, epoch: int) -> Appended | None:
+    """Append rows that Spark converts and the driver can hold, in one job. Return None if Spark has to append them."""
+    if not can_skip_spark(topic.spark, topic.bronze) or not PLAIN_SPARK_TYPES.issuperset(
+        field.dataType.typeName() for field in rows.schema
+    ):
+        return None
+    try:
+        with small_statement(topic.spark):
+            table = rows.toArrow()
+    except Exception as error:
+        return _pass_to_spark(topic, error)
+    if table[CORRUPT].null_count < table.num_rows:
+        return None
+    return _append_table(topic, table.drop_columns(CORRUPT), token, epoch)
+
+
+def _append_table(topic: Topic, rows: Any, token: SourceToken, epoch: int, *, file: str = "") -> Appended | None:
+    import pyarrow
+
+    try:
         rows.validate(full=True)
         token.require_unchanged()
-        defaults = LakeTable(None, topic.root, read_properties).defaults
+        defaults = LakeTable(None, topic.root, read_properties_without_spark).defaults
         writer = NativeWriter(TopicContext(None, topic.root, topic.name, topic.clock, defaults))
-        return writer.append(rows, AppendOptions(token=token, epoch=epoch), file=path)
+        return writer.append(rows, AppendOptions(token=token, epoch=epoch), file=file)
     except (LakelogError, OSError, pyarrow.ArrowException) as error:
         raise_if_locked(error)
-        # The token makes a second attempt safe, even if the outcome of this one is unknown.
-        logging.getLogger("lakelog").debug("%s: appending %s through Spark: %s", topic.name, location, error)
-        return None
+        return _pass_to_spark(topic, error)
+
+
+def _pass_to_spark(topic: Topic, error: Exception) -> Appended | None:
+    # The token makes a second attempt safe, even if the outcome of this one is unknown.
+    logging.getLogger("lakelog").debug("%s: appending through Spark: %s", topic.name, error)
+    return None
 
 
 def _locate_object(spark: SparkSession | None, location: str) -> str | None:
