@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import hashlib
 import importlib.metadata
 import json
@@ -63,13 +64,19 @@ def hash_configuration(topic: Topic, sources: Sequence[Source]) -> str:
 
 def get_versions(lake: BaseLake | None) -> dict[str, str]:
     """Return the versions of lakelog, Python, Spark and Delta. Spark's comes from the session, if there is one."""
+    installed = dict(_read_installed_versions())
+    if lake is not None:
+        with contextlib.suppress(Exception):
+            installed["spark"] = lake.spark.version
+    return installed
+
+
+@functools.lru_cache(maxsize=1)
+def _read_installed_versions() -> dict[str, str]:
     from lakelog import __version__
 
     installed = {"lakelog": __version__, "python": platform.python_version()}
     for name, package in (("spark", "pyspark"), ("delta", "delta-spark")):
         with contextlib.suppress(importlib.metadata.PackageNotFoundError):
             installed[name] = importlib.metadata.version(package)
-    if lake is not None:
-        with contextlib.suppress(Exception):
-            installed["spark"] = lake.spark.version
     return installed

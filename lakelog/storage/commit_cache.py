@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 from lakelog.model.names import TableRef
 from lakelog.storage import commit_file
 from lakelog.storage.commit_file import CommitFile
-from lakelog.storage.location import resolve_local_path
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -98,7 +97,7 @@ def watch(spark: SparkSession | None, *tables: TableRef) -> None:
     """Let the current run look for each table's newest commit only once. Local tables are always checked."""
     run = _current_run.get()
     if run is not None:
-        run.local |= {table for table in tables if _is_local(spark, table)}
+        run.local |= {table for table in tables if commit_file.is_local(spark, table)}
         run.watched += [table for table in tables if table not in run.watched and table not in run.local]
 
 
@@ -133,7 +132,7 @@ def find_newest(spark: SparkSession | None, table: TableRef) -> CachedCommit | N
         return trusted
     known = _commits.get(table)
     # On a local disk, checking a known commit is cheaper than a listing.
-    if known is not None and isinstance(known.identity, CommitFile) and _is_local(spark, table):
+    if known is not None and isinstance(known.identity, CommitFile) and commit_file.is_local(spark, table):
         if commit_file.is_current(spark, table, known.identity):
             return known
     file = commit_file.find_latest(spark, table)
@@ -143,6 +142,13 @@ def find_newest(spark: SparkSession | None, table: TableRef) -> CachedCommit | N
 def find_version_in_run(spark: SparkSession | None, table: TableRef) -> int | None:
     """Return the newest version of a watched table, unless only a Spark job could tell. Otherwise return None."""
     newest = find_newest(spark, table) if _is_watched(table) else None
+    return None if newest is None else newest.version
+
+
+def find_local_version_in_run(table: TableRef) -> int | None:
+    """Return the newest version of one of the current run's tables on a local disk. Otherwise return None."""
+    run = _current_run.get()
+    newest = find_newest(None, table) if run is not None and table in run.local else None
     return None if newest is None else newest.version
 
 
@@ -226,7 +232,7 @@ def add_own_commit(spark: SparkSession, table: TableRef, version: int, row: Any 
     # A cached commit that nothing has confirmed may belong to an earlier table of that name.
     is_trusted = get_trusted(table) is parent
     if not is_trusted and not (
-        _is_local(spark, table) and parent.identity == commit_file.find_commit(spark, table, parent.version)
+        commit_file.is_local(spark, table) and parent.identity == commit_file.find_commit(spark, table, parent.version)
     ):
         return
     identity = commit_file.get_if_latest(spark, table, version) or (None if row is None else _identify(row))
@@ -277,7 +283,3 @@ def _identify(row: Any) -> Hashable:
 def _is_watched(table: TableRef) -> bool:
     run = _current_run.get()
     return run is not None and table in run.watched
-
-
-def _is_local(spark: SparkSession | None, table: TableRef) -> bool:
-    return table.path is not None and resolve_local_path(spark, table.path) is not None

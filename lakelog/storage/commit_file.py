@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.model.names import TableRef
+from lakelog.storage.catalog_files import locate
 from lakelog.storage.deltars import mirror
 from lakelog.storage.deltars.stores import READER_VARIABLE
 from lakelog.storage.location import resolve_local_path
@@ -160,7 +161,9 @@ def read_latest_commit(spark: SparkSession | None, table: TableRef) -> Row | Non
 
 def is_absent(spark: SparkSession | None, table: TableRef) -> bool:
     """Return whether a table certainly does not exist. An unreadable path does not count."""
-    path = None if table.path is None else resolve_local_path(spark, table.path)
+    if table.path is None:
+        return False
+    path = resolve_local_path(spark, table.path)
     if path is None:
         listed = _find_mirror(spark, table, mirror.ANY_VERSION)
         return listed is not None and listed.is_empty
@@ -181,7 +184,7 @@ def _find_mirror(spark: SparkSession | None, table: TableRef, version: int | Non
     if spark is not None and os.environ.get(READER_VARIABLE) == "spark":
         return None
     try:
-        return mirror.find(spark, table, version)
+        return mirror.find(spark, locate(spark, table), version)
     except Exception as error:
         # The caller asks Delta, which reports what is wrong with the store.
         logging.getLogger("lakelog").debug("%s: cannot list its Delta log: %s", table, error)
@@ -227,6 +230,12 @@ def get_operation_parameters(info: Mapping[str, Any]) -> dict[str, str | None]:
     return {name: value if value is None or isinstance(value, str) else json.dumps(value) for name, value in items}
 
 
+def is_local(spark: SparkSession | None, table: TableRef) -> bool:
+    """Return whether a table's commit files are read from a local disk."""
+    return _get_log_directory(spark, table) is not None
+
+
 def _get_log_directory(spark: SparkSession | None, table: TableRef) -> str | None:
-    path = None if table.path is None else resolve_local_path(spark, table.path)
-    return None if path is None else os.path.join(path, "_delta_log")
+    location = locate(spark, table).path
+    path = None if location is None else resolve_local_path(spark, location)
+    return None if path is None else f"{path}/_delta_log"

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, TypeVar
 
 from lakelog.model.names import TableRef, to_local_path
+from lakelog.storage.catalog_files import locate
 from lakelog.storage.deltars.mirror import Mirror
 from lakelog.storage.deltars.stores import READER_VARIABLE as READER_VARIABLE
 from lakelog.storage.deltars.stores import connect, explain_unreadable, is_object_store
@@ -46,10 +47,11 @@ def can_skip_spark(spark: SparkSession | None, table: TableRef) -> bool:
 
 def try_read(spark: SparkSession, table: TableRef, read: Callable[[Table], T], version: int | None = None) -> T | None:
     """Read a table with delta-rs. Return None if Spark has to read it, or to report what is wrong with it."""
-    if not can_skip_spark(spark, table):
+    files = locate(spark, table)
+    if not can_skip_spark(spark, files):
         return None
     try:
-        return read(Table(table, version))
+        return read(Table(files, version))
     except BaseException as error:
         pass_to_spark(table, error)
         return None

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from lakelog.errors import NotFound
 from lakelog.model.names import TableRef, quote_literal
 from lakelog.storage import commit_cache, commit_file, history, table_properties, tables
+from lakelog.storage.catalog_files import locate
 from lakelog.storage.commit_file import is_absent
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.local_tables import can_skip_spark, pass_to_spark
@@ -135,7 +136,7 @@ class FallbackReader:
     def _read(self, read: Callable[[TableReader], T]) -> T:
         if not self._failed:
             try:
-                self._native = self._native or Table(self.ref, self._version)
+                self._native = self._native or Table(locate(self._fallback.spark, self.ref), self._version)
                 return read(self._native)
             except BaseException as error:
                 pass_to_spark(self.ref, error)
@@ -182,8 +183,10 @@ def open_table(
     spark: SparkSession | None, table: TableRef, version: int | None = None, *, reuse: bool = False
 ) -> TableReader:
     """Open a table with the cheapest reader that can reach it. `NotFound` is raised here or by the first read."""
-    if spark is not None and not can_skip_spark(spark, table):
+    if spark is not None and not can_skip_spark(spark, locate(spark, table)):
         return SparkReader(spark, table, reuse, version)
+    if spark is None and version is None and (newest := commit_cache.find_local_version_in_run(table)) is not None:
+        return Table(table, newest=newest)
     at = commit_cache.find_version_in_run(spark, table) if version is None else version
     return Table(table, at) if spark is None else FallbackReader(SparkReader(spark, table, reuse, version), at)
 
@@ -191,7 +194,9 @@ def open_table(
 def read_properties_without_spark(table: TableRef) -> dict[str, str] | None:
     """Return a table's properties, or None if the table does not exist."""
     try:
-        return open_table(None, table).properties
+        if not commit_file.is_local(None, table):
+            return open_table(None, table).properties
+        return dict(commit_cache.recall(None, table, "properties", lambda: Table(table).properties, lasting=True))
     except NotFound:
         return None
 

@@ -441,6 +441,16 @@ def clone_session(spark: SparkSession) -> SparkSession:
     return spark
 
 
+def count_cores(spark: SparkSession | None) -> int:
+    """Return the cores of a session, or of the local one that would start. Spark Connect does not tell, and has 1."""
+    if spark is None:
+        return os.cpu_count() or 1
+    try:
+        return int(spark._sc.defaultParallelism)
+    except Exception:
+        return 1
+
+
 def get_conf(spark: SparkSession, name: str) -> str | None:
     """Return a session setting, or None if it is unset or hidden. Serverless sessions hide most settings."""
     try:

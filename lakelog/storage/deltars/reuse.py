@@ -1,7 +1,6 @@
-"""Open each version of a local table with a long Delta log only once.
+"""Open each version of a local table only once.
 
-delta-rs lists ``_delta_log`` and reads the checkpoint whenever it opens a table, and a run opens its tables about 35
-times. With the commits of a few days of continuous runs, that would cost more than the run's work.
+delta-rs lists ``_delta_log`` and replays it whenever it opens a table, which costs more than most reads of metadata.
 """
 
 from __future__ import annotations
@@ -16,7 +15,8 @@ from lakelog.storage.deltars.opening import open_table
 if TYPE_CHECKING:
     from deltalake import DeltaTable
 
-MAX_TABLES = 256
+# A topic has three tables.
+MAX_TABLES = 3000
 # The newest version that was opened of each table. Its commit file tells it from that of a recreated table.
 _opened: dict[TableRef, tuple[CommitFile, DeltaTable]] = {}
 
@@ -31,8 +31,7 @@ def open_or_reuse(ref: TableRef, at: int | None) -> DeltaTable:
         if at in (None, commit.version) and find(None, ref, commit.version) == commit:
             return table
     table = open_table(ref, at)
-    version = int(table.version())
-    if version >= commit_file.LONG_LOG_VERSIONS and (latest := commit_file.get_if_latest(None, ref, version)):
+    if latest := commit_file.get_if_latest(None, ref, int(table.version())):
         if len(_opened) >= MAX_TABLES:
             _opened.clear()
         _opened[ref] = latest, table

@@ -92,7 +92,8 @@ def explain_unreadable(root: str) -> str:
 def find_path_problem(path: str) -> str:
     """Return why delta-rs would misinterpret a local path, or "" if it would not."""
     # delta-rs resolves symlinks before it parses the path as a URL.
-    special = next((character for character in URL_CHARACTERS if character in f"{path} {os.path.realpath(path)}"), None)
+    spellings = f"{path} {os.path.realpath(path)}"
+    special = next((character for character in URL_CHARACTERS if character in spellings), None)
     return f"delta-rs interprets {special} in a directory name as URL syntax" if special else ""
 
 

@@ -47,14 +47,22 @@ TINY_FILE_BYTES = 256 << 10
 class Table:
     """A Delta table pinned to version ``at``, or to the version that was current when it was opened.
 
+    A caller that has just found the ``newest`` commit of a local table passes its version. The Delta log is then
+    replayed only when more than the history is read, and the errors below are raised then.
+
     Raises:
         NotFound: The table or the version (SNAPSHOT_NOT_FOUND) does not exist.
         Damaged: The Delta log cannot be read.
     """
 
-    def __init__(self, ref: TableRef, at: int | None = None) -> None:
+    def __init__(self, ref: TableRef, at: int | None = None, *, newest: int | None = None) -> None:
         self.ref = ref
         self.at = at
+        self._mirror: mirror.Mirror | None = None
+        self._is_copy = False
+        if newest is not None:
+            self.version = newest
+            return
         with translate_deltars_errors(ref):
             self._mirror = mirror.find(None, ref, at)
             copy = None if self._mirror is None else open_mirror(ref, self._mirror, at)
@@ -62,6 +70,10 @@ class Table:
         self._opened = open_or_reuse(ref, at) if copy is None else copy
         self.version = int(self._opened.version())
         commits.require_contiguous_commits(ref, self.version, at)
+
+    @cached_property
+    def _opened(self) -> DeltaTable:
+        return Table(self.ref).at_version(self.version)._opened
 
     @cached_property
     def _original(self) -> DeltaTable:

@@ -112,7 +112,7 @@ def test_in_commit_timestamps_override_file_times(table: TableRef, begun: int | 
         Table(table).find_version_at(datetime.datetime.fromtimestamp((times[0] - 2) / 1000, tz=datetime.timezone.utc))
     set_property(path, "delta.enableInCommitTimestamps", "false")
     for file in list_commits(path):
-        os.utime(file, (now / 1000 + 60, now / 1000 + 60))
+        os.utime(file, (now / 1000 + 90, now / 1000 + 90))
     with pytest.raises(NotFound, match="its versions go back to"):
         Table(table).find_version_at(datetime.datetime.fromtimestamp(times[2] / 1000, tz=datetime.timezone.utc))
 
