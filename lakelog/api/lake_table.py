@@ -104,9 +104,12 @@ class LakeTable:
 
     def register_topic(self, name: str, identity: str | None) -> None:
         """Register a topic, or unregister it if ``identity`` is None. Retries on commit conflicts."""
-        retry_on_conflict(
-            self.root, lambda: table_properties.change(self.spark, self.table, {TOPIC_PROPERTY_PREFIX + name: identity})
-        )
+        self.register_topics({name: identity})
+
+    def register_topics(self, identities: Mapping[str, str | None]) -> None:
+        """Do what `register_topic` does for several topics, in one commit."""
+        changes = {TOPIC_PROPERTY_PREFIX + name: identity for name, identity in identities.items()}
+        retry_on_conflict(self.root, lambda: table_properties.change(self.spark, self.table, changes))
 
     def wait_for_topic(self, name: str, identity: str) -> bool:
         """Wait a few seconds for another process to register a topic, and return whether it did."""

@@ -40,11 +40,16 @@ def create_topic(
     value: str | None,
     partitions: int,
     config: Mapping[str, Any] | None,
-    like: Any,
-    key_columns: Sequence[str],
-    decode: str | Mapping[str, Any] | None,
+    like: Any = None,
+    key_columns: Sequence[str] = (),
+    decode: str | Mapping[str, Any] | None = None,
+    unregistered: dict[str, str] | None = None,
 ) -> Topic:
-    """Create a topic with its log, latest table and views."""
+    """Create a topic with its log, latest table and views.
+
+    With ``unregistered``, the topic's id is added there, for a caller that registers several topics in one commit. A
+    topic that was left in that state with the same definition is completed without an error.
+    """
     check_topic_name(name)
     validate_partitions(partitions)
     stored, is_lake = parse(validate_settings(config or {})), context.is_lake()
@@ -92,6 +97,11 @@ def create_topic(
     if not created and _finish_deletion(context, topic):
         created = create_log(now=context.clock())
         topic = context.open_topic(name)
+    is_same = (topic.types, topic.partitions, topic._context.settings) == (types, partitions, stored)
+    if unregistered is not None and (created or (is_same and context.get_registered_uuid(name) is None)):
+        create.complete(topic.log, now=context.clock())
+        unregistered[name] = topic.uuid
+        return topic
     # If another process created the log, give it time to complete the topic.
     if created or not context.table.wait_for_topic(name, topic.uuid):
         _complete_topic(context, topic)

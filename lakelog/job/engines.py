@@ -2,22 +2,32 @@
 
 from __future__ import annotations
 
+import contextvars
 import threading
-from collections.abc import Callable, Collection
+import time
+from collections import deque
+from collections.abc import Callable, Collection, Sequence
+from typing import TypeVar
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.lake_table import LakeTable
 from lakelog.errors import LakelogError
 from lakelog.job import lease, runs
 from lakelog.job.holder import LeaseHolder
+from lakelog.job.interrupt import SHUTDOWN_TIMEOUT_SECONDS
+from lakelog.model.waiting import wait_in_steps
 from lakelog.storage.deltars.stores import explain_uncoordinated, is_object_store
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.deltars.writing import find_unsupported_feature, supports_commits
 from lakelog.storage.local_tables import can_skip_spark
 from lakelog.storage.lock import is_locked, table_lock
 from lakelog.storage.reader import open_table
-from lakelog.storage.session import clone_session
+from lakelog.storage.session import clone_session, count_cores
 from lakelog.storage.table_properties import FORMAT
+
+# The driver plans every statement, so more topics at a time would gain little even on a large cluster.
+MAX_DEFAULT_THREADS = 8
+T = TypeVar("T")
 
 
 class Engines:
@@ -27,24 +37,86 @@ class Engines:
         native: The lake without a session, or None if only Spark may read and write it.
         started: The lake on Spark, or None if nothing has needed it yet.
         starting: Held while Spark starts, which redirects the output of the whole process. Hold it to print.
+        parallel: How many topics are worked on at a time, or None for one on each core.
     """
 
     def __init__(self, native: BaseLake | None, open_lake: Callable[[], BaseLake]) -> None:
         self.native = native
         self.started: BaseLake | None = None
         self.starting = threading.RLock()
+        self.parallel: int | None = 1
         self._open_lake = open_lake
+        self._threads: list[Engines] = []
         self._failure: LakelogError | None = None
 
     @classmethod
     def of(cls, lake: BaseLake) -> Engines:
         """Use a lake that is already open."""
-        is_reached = can_skip_spark(lake.spark if lake.has_session else None, LakeTable(None, lake.root).table)
-        engines = cls(open_native(lake.root, lake.clock) if is_reached else None, lambda: lake)
-        engines.start_spark()
+        engines = cls(None, lambda: lake)
+        engines.find_native()
         return engines
 
-    def isolate(self) -> Engines:
+    def find_native(self) -> None:
+        """Open the lake without a session too, if delta-rs reaches it. That takes a lake which already exists."""
+        lake = self.start_spark()
+        if can_skip_spark(lease.get_session(lake), LakeTable(None, lake.root).table):
+            self.native = open_native(lake.root, lake.clock)
+
+    def for_each(self, items: Sequence[T], work: Callable[[Engines, T], object]) -> None:
+        """Call ``work`` for each item, starting in order. Several run in threads, with a session for each.
+
+        The first error keeps the remaining items from starting, and is raised. This thread receives the signals.
+        """
+        count = min(len(items), self._count_threads()) if len(items) > 1 else 1
+        if count == 1:
+            for item in items:
+                work(self, item)
+            return
+        self._threads += [self._isolate() for _ in range(count - len(self._threads))]
+        queue = deque(items)
+        finished = [threading.Event() for _ in range(count)]
+        failures: list[BaseException] = []
+
+        def work_through(own: Engines, done: threading.Event) -> None:
+            try:
+                while True:
+                    try:
+                        item = queue.popleft()
+                    except IndexError:
+                        return
+                    work(own, item)
+            except BaseException as error:
+                failures.append(error)
+                queue.clear()
+            finally:
+                done.set()
+
+        try:
+            for own, done in zip(self._threads, finished, strict=False):
+                own.native = self.native
+                own.allow_restart()
+                context = contextvars.copy_context()
+                threading.Thread(target=context.run, args=(work_through, own, done), daemon=True).start()
+            for done in finished:
+                wait_in_steps(done.wait)
+        finally:
+            # After a signal, the running steps fail with the session, and their runs still report what they did.
+            queue.clear()
+            deadline = time.monotonic() + SHUTDOWN_TIMEOUT_SECONDS
+            for done in finished:
+                done.wait(max(0.0, deadline - time.monotonic()))
+        if failures:
+            raise failures[0]
+
+    def _count_threads(self) -> int:
+        session = None if self.started is None else lease.get_session(self.started)
+        return self.parallel or min(count_cores(session), MAX_DEFAULT_THREADS)
+
+    def forget_clones(self) -> None:
+        """Give the threads new sessions when they next need one, which then have this session's current settings."""
+        self._threads = []
+
+    def _isolate(self) -> Engines:
         """Return engines with a session of their own, for a thread. lakelog changes settings around statements."""
 
         def open_clone() -> BaseLake:

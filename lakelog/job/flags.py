@@ -84,7 +84,9 @@ class RunFlags(Flags):
     wait: str | None = flag(
         None, "How long to wait for another run to finish, such as '10 minutes'. Default: exit with 75.", metavar="TIME"
     )
-    parallel: int = flag(1, "With --all: run up to N topics at a time.", metavar="N")
+    parallel: int | None = flag(
+        None, "With --all: run up to N topics at a time. Default: the cores, at most 8.", metavar="N"
+    )
     snapshot: str | None = flag(
         None, "With --all: then snapshot every topic that has no snapshot of this name.", metavar="NAME"
     )

@@ -76,7 +76,7 @@ class Lake(BaseLake):
         config: str | os.PathLike[str] | None = None,
         *,
         topic: str | None = None,
-        parallel: int = 1,
+        parallel: int | None = None,
         every: str | datetime.timedelta | None = None,
         stop: threading.Event | None = None,
     ) -> list[Run]:
@@ -85,7 +85,7 @@ class Lake(BaseLake):
         Args:
             config: The configuration file, as in `apply`.
             topic: The topic to run. Defaults to every topic in the file.
-            parallel: How many topics run at a time.
+            parallel: How many topics run at a time. By default, one for each core of the session, and at most 8.
             every: Keep running, and repeat the run this often, such as ``"10 seconds"``. A topic that fails is logged
                 and retried. The call returns after an interrupt, or once ``stop`` is set.
             stop: An event with which another thread ends a run that has ``every``, after its current cycle.

@@ -55,7 +55,7 @@ def run(
     lake: BaseLake,
     config: str | os.PathLike[str] | None,
     topic: str | None,
-    parallel: int,
+    parallel: int | None,
     *,
     every: str | timedelta | None,
     stop: threading.Event | None,

@@ -27,6 +27,7 @@ from lakelog.model.durations import parse_duration_ms
 from lakelog.model.snapshot_id import check_name
 from lakelog.model.text import choose_hint
 from lakelog.sources.protocol import Source
+from lakelog.storage import catalog_files
 from lakelog.storage.log_store import LOCAL_LOG_STORE
 from lakelog.storage.session import has_launcher, is_running
 
@@ -44,7 +45,7 @@ class RunOptions:
         report: A file for the JSON report.
         metrics: A file for Prometheus metrics.
         wait: How long each topic waits for another run, such as ``10 minutes``.
-        parallel: How many topics run at a time.
+        parallel: How many topics run at a time. By default, one for each core of the session, and at most 8.
         snapshot: A name under which every topic gets a snapshot after the last run, unless it already has one.
         keep: How long to keep those snapshots.
         root: The lake root to report if the settings cannot be read.
@@ -57,7 +58,7 @@ class RunOptions:
     report: str | PathLike[str] | None = None
     metrics: str | PathLike[str] | None = None
     wait: str | None = None
-    parallel: int = 1
+    parallel: int | None = None
     snapshot: str | None = None
     keep: str | None = None
     root: str = ""
@@ -128,9 +129,13 @@ def prepare_run(
     if engines is None and lake is not None:
         engines = Engines.of(lake)
     engines = engines or _open_engines(settings, sources, caller, is_repeated=options.every is not None)
+    engines.parallel = options.parallel
+    # Tables and the session's settings may have changed since the last cycle.
+    engines.forget_clones()
+    catalog_files.forget()
     plans: list[DatabasePlan] = []
     if settings.databases:
-        settings, plans, engines = _prepare_databases(settings, engines, options.topic, caller, warn)
+        settings, plans = _prepare_databases(settings, engines, options.topic, caller, warn)
         sources |= {name: listed for name, listed in settings.sources.items() if name not in settings.topics}
     for warning in settings.check_configured_topics(engines.cheapest) if options.topic else ():
         warn(warning)
@@ -165,7 +170,7 @@ def _validate(settings: Settings, options: RunOptions) -> tuple[dict[str, Sequen
         sources = {options.topic: select_sources(settings, options.topic, options.directories, {}, needed=False)}
     report_files.require_writable(choose_hint("The report file", "--report"), options.report)
     report_files.require_writable(choose_hint("The metrics file", "--metrics-file"), options.metrics)
-    if not is_int(options.parallel) or options.parallel < 1:
+    if options.parallel is not None and (not is_int(options.parallel) or options.parallel < 1):
         raise InvalidRequest(f"{choose_hint('parallel=', '--parallel ')}{options.parallel!r}: must be 1 or more.")
     if options.every is not None and options.snapshot is not None:
         raise InvalidRequest(
@@ -188,7 +193,7 @@ def _validate(settings: Settings, options: RunOptions) -> tuple[dict[str, Sequen
 
 def _prepare_databases(
     settings: Settings, engines: Engines, topic: str | None, caller: Caller, warn: Callable[[str], None]
-) -> tuple[Settings, list[DatabasePlan], Engines]:
+) -> tuple[Settings, list[DatabasePlan]]:
     """Create the topics of new tables, and add the sources of the databases' topics to the settings."""
     from lakelog.job.databases import prepare_databases
 
@@ -196,8 +201,10 @@ def _prepare_databases(
     for plan in plans:
         for warning in plan.build_report().list_warnings():
             warn(warning)
-    # The lake may have just been created.
-    return settings, plans, engines if engines.native is not None else Engines.of(engines.start_spark())
+    if engines.native is None:
+        # The lake may have just been created.
+        engines.find_native()
+    return settings, plans
 
 
 def add_databases(summary: RunSummary, plans: Sequence[DatabasePlan], caller: Caller) -> RunSummary:

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-import contextvars
 import threading
 import time
-from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -14,11 +12,10 @@ from typing import Any
 from lakelog.errors import Conflict, LakelogError
 from lakelog.job import lease
 from lakelog.job.engines import Engines
-from lakelog.job.interrupt import SHUTDOWN_TIMEOUT_SECONDS, Interrupted, Signals
+from lakelog.job.interrupt import Interrupted, Signals
 from lakelog.job.run import RunRequest, build_unstarted, execute, record
 from lakelog.model.databases import DatabaseReport
 from lakelog.model.results import INTERRUPTED, Result, Run, Snapshot
-from lakelog.model.waiting import wait_in_steps
 
 # Finished runs are recorded, which releases their leases, once this many seconds have passed since the last record.
 RECORD_INTERVAL_SECONDS = 300.0
@@ -67,7 +64,7 @@ def run_all(
     requests: Sequence[RunRequest],
     signals: Signals,
     *,
-    parallel: int = 1,
+    parallel: int | None = 1,
     bookkeeper: Bookkeeper | None = None,
 ) -> RunSummary:
     """Run topics in order, up to ``parallel`` at a time. A failed topic does not stop the others, but a signal does.
@@ -77,21 +74,18 @@ def run_all(
     """
     if not requests:
         return RunSummary(0, None, [])
+    engines.parallel = parallel
     bookkeeper = bookkeeper or Bookkeeper()
     journal = _Journal(engines, signals, bookkeeper)
     error = None
     try:
         leases = bookkeeper.acquire(engines, requests)
         held = [replace(request, lease=leases[request.name]) for request in requests if request.name in leases]
-        if parallel > 1:
-            _run_in_threads(engines, held, signals, journal, parallel)
-        else:
-            for request in held:
-                _run_in_this_thread(engines, request, signals, journal)
+        engines.for_each(held, lambda own, request: _run_topic(own, request, signals, journal))
         for request in requests:
             if request.name not in leases:
                 journal.flush()
-                _run_in_this_thread(engines, request, signals, journal)
+                _run_topic(engines, request, signals, journal)
         signals.defer()
     except BaseException as caught:
         signals.defer()
@@ -104,7 +98,8 @@ class _Journal:
     """The finished runs, and which of them are still to be recorded. Threads may share it."""
 
     def __init__(self, engines: Engines, signals: Signals, bookkeeper: Bookkeeper) -> None:
-        self._engines, self._signals = engines, signals
+        self.engines = engines
+        self._signals = signals
         self._bookkeeper = bookkeeper
         self._results: dict[str, Run] = {}
         self._pending: list[Run] = []
@@ -123,14 +118,14 @@ class _Journal:
     def flush(self) -> None:
         with self._lock:
             if self._pending:
-                recorded = self._bookkeeper.record(self._engines, self._pending, self._signals)
+                recorded = self._bookkeeper.record(self.engines, self._pending, self._signals)
                 self._results |= {run.topic: run for run in recorded}
             self._pending, self._flushed = [], time.monotonic()
 
     def close(self, requests: Sequence[RunRequest], error: LakelogError | None) -> list[Run]:
         """Record what is left, including the topics that ``error`` kept from finishing, and return all reports."""
         with self._lock:
-            lake, self._is_closed = self._engines.cheapest, True
+            lake, self._is_closed = self.engines.cheapest, True
             if error is not None:
                 missing = [request for request in requests if request.name not in self._results]
                 self._pending += [
@@ -140,50 +135,17 @@ class _Journal:
             return [self._results[request.name] for request in requests]
 
 
-def _run_in_this_thread(engines: Engines, request: RunRequest, signals: Signals, journal: _Journal) -> None:
+def _run_topic(engines: Engines, request: RunRequest, signals: Signals, journal: _Journal) -> None:
+    """Run a topic in the thread that receives the signals, or in one beside it."""
+    if engines is not journal.engines:
+        if signals.received is None:
+            journal.add(execute(engines, request, signals, defers=False))
+        return
     signals.resume()
     result = execute(engines, request, signals)
     journal.add(result)
     if result.outcome == INTERRUPTED:
         raise Interrupted(result.exit_code - 128)
-
-
-def _run_in_threads(
-    engines: Engines, requests: Sequence[RunRequest], signals: Signals, journal: _Journal, count: int
-) -> None:
-    """Run topics in threads that each have their own session settings. This thread receives the signals."""
-    queue, finished = deque(requests), [threading.Event() for _ in requests[:count]]
-
-    failures: list[BaseException] = []
-
-    def take_next() -> RunRequest | None:
-        with contextlib.suppress(IndexError):
-            return queue.popleft()
-        return None
-
-    def work(done: threading.Event) -> None:
-        own = engines.isolate()
-        try:
-            while signals.received is None and (request := take_next()) is not None:
-                journal.add(execute(own, request, signals, defers=False))
-        except BaseException as error:
-            failures.append(error)
-        finally:
-            done.set()
-
-    try:
-        for done in finished:
-            threading.Thread(target=contextvars.copy_context().run, args=(work, done), daemon=True).start()
-        for done in finished:
-            wait_in_steps(done.wait)
-    finally:
-        # After a signal, the running steps fail with the session, and their runs still report what they did.
-        queue.clear()
-        deadline = time.monotonic() + SHUTDOWN_TIMEOUT_SECONDS
-        for done in finished:
-            done.wait(max(0.0, deadline - time.monotonic()))
-    if failures:
-        raise failures[0]
 
 
 def summarize(runs: list[Run]) -> RunSummary:

@@ -18,8 +18,10 @@ from lakelog.job.run import build_unstarted, execute, record, write_files
 from lakelog.job.run_all import RunSummary, run_all
 from lakelog.job.settings import Settings
 from lakelog.model.results import Run
+from lakelog.storage import catalog_files
 
 
+@catalog_files.reading_files()
 def start_run(
     load_settings: Callable[[], Settings],
     options: RunOptions,

@@ -29,6 +29,7 @@ from lakelog.storage import history, table_properties, tables
 from lakelog.storage.filesystem import contains_files
 from lakelog.storage.lock import table_lock
 from lakelog.storage.reader import open_table
+from lakelog.storage.statement import small_statement
 from lakelog.storage.table_properties import COMMENTS, FORMAT, FORMAT_VERSION, IDENTITY, PARTITIONS, PREFIX, TYPES
 
 if TYPE_CHECKING:
@@ -72,7 +73,8 @@ def create_log(
         **{PREFIX + setting: text for setting, text in settings.items()},
     }
     try:
-        bronze.create(spark, table, types, partitions=partitions, now=now, properties=properties)
+        with small_statement(spark):
+            bronze.create(spark, table, types, partitions=partitions, now=now, properties=properties)
     except Conflict:
         # Delta treats a path as taken once it has a data file, even before the first commit.
         table_properties.wait_for(spark, table, IDENTITY)
@@ -102,7 +104,9 @@ def complete(log: TopicLog, *, now: int, unmerged: bool = False) -> None:
         if not unmerged:
             _require_empty(log, end)
         places = {index: LogPosition(tail.state.origin, tail.epoch, None) for index, tail in end.tails.items()}
-        if not rebuild.create(log, places, known, replace=properties is not None, now=now):
+        with small_statement(log.spark):
+            is_created = rebuild.create(log, places, known, replace=properties is not None, now=now)
+        if not is_created:
             # A concurrent creator builds the same table from the same log.
             table_properties.wait_for(log.spark, log.silver, IDENTITY, log.uuid)
     views.create(log.spark, log.name, log.root, log.silver, log.table, log.types)

@@ -7,10 +7,12 @@ rows. A table that cannot be replicated is reported and tried again in each run.
 from __future__ import annotations
 
 import contextlib
+import threading
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from lakelog.api import lifecycle
 from lakelog.api.declarations import apply_declarations
 from lakelog.errors import (
     Invalid,
@@ -18,6 +20,7 @@ from lakelog.errors import (
     InvalidRequest,
     LakelogError,
     NotFound,
+    extend_message,
     join_sentences,
 )
 from lakelog.ingest.columns import fold_name, list_names
@@ -149,10 +152,7 @@ class DatabasePlan:
         try:
             for _ in self._reader.discover(self.topics, writes=writes):
                 self._assign_topics(only)
-                for table, name in self.topics.items():
-                    if name not in self._owners:
-                        self._create(table, name)
-                        on_created(table, name)
+                self._create_missing(on_created)
         except LakelogError as error:
             self._error = error
             return {name: FailedSource(error, self.database.name) for name in self._list_own_topics(only)}
@@ -309,16 +309,45 @@ class DatabasePlan:
         self._reader.warnings |= {f"{table}: {warning}": None for warning in derived.warnings}
         return declaration
 
-    def _create(self, table: TableName, name: str) -> None:
-        lake, declared, label = self._lakes.start_spark(), self.declarations[name], self.database.label(table)
+    def _create_missing(self, on_created: Callable[[TableName, str], None]) -> None:
+        """Create the tables of the new topics concurrently, and then register them in one commit."""
+        missing = {name: table for table, name in self.topics.items() if name not in self._owners}
+        if not missing:
+            return
+        lake_table = self._lakes.start_spark()._context.table
+        if lake_table.properties() is None:
+            lake_table.create()
+        unregistered: dict[str, str] = {}
+        announcing = threading.Lock()
+
+        def create(lakes: Lakes, name: str) -> None:
+            self._create(lakes.start_spark(), name, self.database.label(missing[name]), unregistered)
+            with announcing:
+                on_created(missing[name], name)
+
+        # After an error or a signal, the next run completes and registers them.
+        self._lakes.for_each(list(missing), create)
+        lake_table.register_topics(unregistered)
+        self._owners |= {name: self.database.label(table) for name, table in missing.items()}
+        self._created += missing
+
+    def _create(self, lake: BaseLake, name: str, label: str, unregistered: dict[str, str]) -> None:
+        declared = self.declarations[name]
         try:
-            apply_declarations(lake, {name: declared}, dry_run=False)
-        except InvalidRequest as error:
+            lifecycle.create_topic(
+                lake._context,
+                name,
+                key=declared.key,
+                value=declared.value,
+                partitions=declared.partitions or 1,
+                config=declared.settings,
+                unregistered=unregistered,
+            )
+        except LakelogError as error:
             # Another run has created it, or this call has completed an interrupted creation.
             if error.name != "TOPIC_ALREADY_EXISTS" or lake.topic(name).config.text(REPLICA_OF) != label:
+                extend_message(error, before=f"{name}:")
                 raise
-        self._owners[name] = label
-        self._created.append(name)
 
     def _warn_of_leftovers(self) -> None:
         """Warn of topics whose tables are gone, and of names that match no table."""

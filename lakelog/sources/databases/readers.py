@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, ClassVar, Protocol
+from typing import TYPE_CHECKING, Any, ClassVar, Protocol, TypeVar
 
 from lakelog.errors import InvalidConfig, InvalidRequest
 from lakelog.ingest.columns import clean_name, fold_name
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
 
 DEFAULT_SCHEMAS = (None, "public", "dbo")
+T = TypeVar("T")
 
 
 class Lakes(Protocol):
@@ -49,6 +50,9 @@ class Lakes(Protocol):
 
     def start_spark(self) -> BaseLake:
         """Return the lake on Spark."""
+
+    def for_each(self, items: Sequence[T], work: Callable[[Lakes, T], object]) -> None:
+        """Call ``work`` for each item, possibly in threads that each have a lake with a session of its own."""
 
     def list_running_elsewhere(self, topics: Collection[str]) -> list[str]:
         """List those of the topics that another process is running."""

@@ -23,30 +23,27 @@ from lakelog.errors import Conflict, Invalid, InvalidRecords, LakelogError
 from lakelog.ingest.columns import clean_name, list_names
 from lakelog.ingest.messages import pgoutput
 from lakelog.ingest.messages.events import TableName
-from lakelog.ingest.messages.spark_decoder import ship_decoder
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.databases import Compared
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Taken, TakenBatch
-from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count, format_size
 from lakelog.sources.databases import publication, safety_net
 from lakelog.sources.databases.config import REPLICA_OF, Database
 from lakelog.sources.databases.former_slots import USED, PostgreSQLReader
 from lakelog.sources.databases.readers import DatabaseSource, JdbcReader, Lakes
+from lakelog.sources.databases.slot_chunks import Changed, Chunk, decode_chunk
 from lakelog.sources.jdbc import failures, slot_loading
 from lakelog.sources.jdbc.loading import load_table
 from lakelog.sources.jdbc.reading import JdbcTableReader
 from lakelog.sources.jdbc.slot import Checkpoint, LoggedTable, Server, Slot
 from lakelog.sources.jdbc.slot_loading import LogPosition
-from lakelog.sources.jdbc.state import read_last_state
+from lakelog.sources.jdbc.state import ReadState, read_last_state
 from lakelog.sources.protocol import Backlog, ProgressCallback, Source, build_batch, build_result, ignore_progress
-from lakelog.storage import frames
+from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame
-
     from lakelog.api.topic import Topic
 
 # The slot is read in chunks of whole transactions, each of which ends once it has this many messages.
@@ -60,29 +57,12 @@ HOLD_MS = 3_600_000
 RETAINED_WARNING_BYTES = 1 << 30
 
 
-class Changed(NamedTuple):
-    """The number of a table's changes in a chunk, and the position of the last one of each kind, or -1.
+class _Pending(NamedTuple):
+    """A table that has changes to append, after the ledger entry ``last`` in this epoch of its topic."""
 
-    Attributes:
-        last_reload: A `RELOAD`.
-        last_partial: An update that leaves out an unchanged value.
-        last_infinite: A row that may have an infinite date or time.
-    """
-
-    changes: int = 0
-    last: int = -1
-    last_reload: int = -1
-    last_partial: int = -1
-    last_infinite: int = -1
-
-
-class Chunk(NamedTuple):
-    """The decoded changes before the position ``end``, and what each table has among them, by its object id."""
-
-    rows: DataFrame
-    end: int
-    changed: Mapping[int, Changed]
-    is_last: bool
+    load: _Load
+    last: ReadState
+    epoch: int
 
 
 @dataclass
@@ -116,6 +96,15 @@ class _Load:
     @property
     def stamp(self) -> str:
         return slot_loading.build_stamp(self.reader, self.entry["generation"])
+
+
+@contextlib.contextmanager
+def _keep_error(load: _Load) -> Iterator[None]:
+    """Leave an error for the topic's run to report. One table must stop neither the others nor the slot."""
+    try:
+        yield
+    except Exception as error:
+        load.error = error
 
 
 def open_jdbc_reader(database: Database, lakes: Lakes) -> JdbcReader:
@@ -173,7 +162,7 @@ class SlotReader(PostgreSQLReader):
 
     def _read_slot(self, server: Server, logged: Mapping[int, LoggedTable], topics: set[str]) -> None:
         """Bring the publication and the slot up to date, and append the changes of the given topics."""
-        loads = self._plan_loads(server, logged, self._list_topics())
+        loads = self._plan_loads(server, logged, self._topics)
         wanted = [load.logged for load in loads.values()]
         if statements := publication.plan_statements(self._slot, server, wanted, logged.values(), self._warn):
             logged = self._slot.read_catalog(after="\n".join(statements)).logged
@@ -190,23 +179,26 @@ class SlotReader(PostgreSQLReader):
         self._follow_within_limit(server, topics)
         self._verify(topics)
 
-    def _list_topics(self) -> dict[tuple[str, str], Topic]:
-        """Return all topics by their ``replica.of`` and their name, including those that this command leaves out."""
-        lake, topics = self.lakes.start_spark(), {}
+    @cached_property
+    def _topics(self) -> dict[str, Topic]:
+        """All topics, including those that this command leaves out."""
+        lake = self.lakes.start_spark()
+        topics = {}
         for name in lake.topics() if lake.is_lake() else ():
             with contextlib.suppress(LakelogError):
-                topic = lake.topic(name)
-                topics[topic.config.text(REPLICA_OF), name] = topic
+                topics[name] = lake.topic(name)
         return topics
 
     def _plan_loads(
-        self, server: Server, logged: Mapping[int, LoggedTable], topics: Mapping[tuple[str, str], Topic] | None
+        self, server: Server, logged: Mapping[int, LoggedTable], topics: Mapping[str, Topic] | None
     ) -> dict[TableName, _Load]:
         """Choose the tables that the log can serve: those that have one of the topics, or else those that would."""
         loads = {}
         for table in filter(self.database.includes, self.list_tables()):
             name = self.database.name_topic(table, is_default=self.is_default(table))
-            topic = None if topics is None else topics.get((self.database.label(table), name))
+            topic = None if topics is None else topics.get(name)
+            if topic is not None and topic.config.text(REPLICA_OF) != self.database.label(table):
+                continue
             oid = int(self._tables[table].identity or 0)
             if oid not in logged or (topics is not None and topic is None):
                 continue
@@ -332,13 +324,7 @@ class SlotReader(PostgreSQLReader):
         confirmed, advanced = server.confirmed, server
         while True:
             chunk = self._read_chunk(server.end, confirmed)
-            for load in self._loads.values():
-                if load.error is None:
-                    try:
-                        self._load_changes(load, chunk, server, writes=load.topic in topics)
-                    # The topic's run reports the error. One table must stop neither the others nor the slot.
-                    except Exception as error:
-                        load.error = error
+            self._load_chunk(chunk, server, topics)
             position = self._release(chunk, confirmed, topics)
             self._index.overwrite(self.lakes.start_spark())
             if position > confirmed:
@@ -350,74 +336,84 @@ class SlotReader(PostgreSQLReader):
         return chunk.is_last
 
     def _read_chunk(self, end: int, confirmed: int) -> Chunk:
-        """Read and decode the next messages in one Spark job, into memory or onto local disk."""
+        """Read and decode the next messages."""
         assert self.database.connection is not None
         layouts = {load.logged.oid: load.layout for load in self._loads.values()}
-        ship_decoder()
-        with self.database.connection.translate_errors():
+        spark = self.lakes.start_spark().spark
+        # A message takes at least this much log.
+        most_messages = (end - confirmed) // 24
+        with self.database.connection.translate_errors(), small_statement(spark, most_messages):
             messages = self._slot.peek(max(end, confirmed), self._chunk_messages)
-            rows = messages.mapInArrow(lambda batches: pgoutput.decode_batches(batches, layouts), pgoutput.COLUMNS)
-            rows = frames.checkpoint_lazily(rows)
-            groups = (
-                rows.groupBy(F.expr(f"operation = '{pgoutput.END}' AS is_end"), "relation")
-                .agg(
-                    F.expr("count(*) AS changes"),
-                    F.expr("max(position) AS last"),
-                    F.expr(f"max(if(operation = '{pgoutput.RELOAD}', position, -1)) AS last_reload"),
-                    F.expr("max(if(unchanged IS NULL, -1, position)) AS last_partial"),
-                    F.expr("max(if(contains(array_join(texts, ''), 'infinity'), position, -1)) AS last_infinite"),
-                )
-                .collect()
-            )
+            chunk = decode_chunk(messages, layouts, end=end, limit=self._chunk_messages)
         if self._slot.read_server().confirmed > confirmed:
             raise self._build_conflict()
-        (summary,) = (group for group in groups if group["is_end"])
-        changed = {group["relation"]: Changed(*group[2:]) for group in groups if not group["is_end"]}
-        is_last = summary["relation"] < self._chunk_messages
-        return Chunk(rows, max(end, summary["last"]) if is_last else summary["last"], changed, is_last)
+        return chunk
 
-    def _load_changes(self, load: _Load, chunk: Chunk, server: Server, *, writes: bool) -> None:
-        """Find a topic's position, and append its part of a chunk unless the table has to be read in full."""
-        topic = self.lakes.start_spark().topic(load.topic)
-        epoch = read_log_end(topic.log).epoch
-        last = read_last_state(topic.log, load.reader.source.identity)
-        load.position = None
-        if last is None or last.log is None or last.topic != topic.uuid:
-            return
-        stamp, position, open_transaction = LogPosition(**last.log)
+    def _load_chunk(self, chunk: Chunk, server: Server, topics: set[str]) -> None:
+        """Find each topic's position, and append its part of a chunk. A small chunk is appended concurrently."""
+        pending = []
+        for load in self._loads.values():
+            if load.error is None:
+                with _keep_error(load):
+                    found = self._find_pending(load, chunk, server)
+                    pending += [found] if found and load.topic in topics else []
+        if len(pending) > 1:
+            chunk = chunk.collect_if_small()
+        if chunk.collected is not None:
+            self.lakes.for_each(pending, lambda lakes, item: self._append(lakes, item, chunk))
+        else:
+            for item in pending:
+                self._append(self.lakes, item, chunk)
+
+    def _find_pending(self, load: _Load, chunk: Chunk, server: Server) -> _Pending | None:
+        """Set a topic's position, unless its table has to be read in full. Return None if it has nothing to append."""
+        log = self._topics[load.topic].log
         changed = chunk.changed.get(load.logged.oid, Changed())
-        is_partial = changed.last_partial >= position
+        # The epoch is read first, so that a restore after either read fences the append.
+        epoch = read_log_end(log).epoch if changed.changes else 0
+        last = read_last_state(log, load.reader.source.identity)
+        load.position = None
+        if last is None or last.log is None or last.topic != log.uuid:
+            return None
+        stamp, position, open_transaction = LogPosition(**last.log)
         if (
             stamp != load.stamp
             or max(load.entry["released"], changed.last_reload) >= position
             or (open_transaction is not None and open_transaction < server.oldest_transaction)
             # The topic may lack the row that a partial update makes match.
-            or (is_partial and load.reader.source.mapping.where)
+            or (changed.last_partial >= position and load.reader.source.mapping.where)
         ):
-            return
+            return None
         load.position = position
-        if changed.last < position or not writes:
-            return
-        is_own = f"relation = {load.logged.oid} AND operation != '{pgoutput.END}' AND position >= {position}"
-        try:
-            result, label = slot_loading.append_changes(
-                topic,
-                load.reader,
-                chunk.rows.filter(is_own),
-                last,
-                end=chunk.end,
-                epoch=epoch,
-                partial=is_partial,
-                may_be_infinite=changed.last_infinite >= position,
-            )
-        except InvalidRecords:
-            # A full read changes the column's type, or names the row, or finds that it has been corrected since.
-            load.position = None
-            return
-        if result is None:
-            raise Conflict(f"{load.topic}: another process loaded or restored the topic meanwhile. Retry later.")
-        load.batches.append(build_batch([label], result))
-        load.position = chunk.end
+        return _Pending(load, last, epoch) if changed.last >= position else None
+
+    def _append(self, lakes: Lakes, pending: _Pending, chunk: Chunk) -> None:
+        load = pending.load
+        position = load.position
+        assert position is not None
+        changed = chunk.changed[load.logged.oid]
+        with _keep_error(load):
+            topic = lakes.start_spark().topic(load.topic)
+            try:
+                result, label = slot_loading.append_changes(
+                    topic,
+                    load.reader,
+                    chunk.select(topic.spark, load.logged.oid, position),
+                    pending.last,
+                    end=chunk.end,
+                    epoch=pending.epoch,
+                    partial=changed.last_partial >= position,
+                    may_be_infinite=changed.last_infinite >= position,
+                    is_few=changed.is_few,
+                )
+            except InvalidRecords:
+                # A full read changes the column's type, or names the row, or finds that it has been corrected since.
+                load.position = None
+                return
+            if result is None:
+                raise Conflict(f"{load.topic}: another process loaded or restored the topic meanwhile. Retry later.")
+            load.batches.append(build_batch([label], result))
+            load.position = chunk.end
 
     def _release(self, chunk: Chunk, confirmed: int, topics: set[str]) -> int:
         """Record in the index what the slot is about to give up, and return the position to advance it to."""

@@ -18,7 +18,7 @@ from lakelog.ingest.staging.hazards import apply_policy
 from lakelog.latest.sync import Difference
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.hints import compare_hint, configure_hint, copy_hint
-from lakelog.model.limits import BROADCAST_MAX_KEYS
+from lakelog.model.limits import BROADCAST_MAX_KEYS, INTERPRETED_MAX_ROWS
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import UNUSED_FIELD, as_datetime, build_size_sql, format_ddl
 from lakelog.model.results import Appended, Taken
@@ -26,9 +26,11 @@ from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.sources.jdbc import digests, following
+from lakelog.sources.jdbc.dialects import MAX_FETCH_ROWS
 from lakelog.sources.jdbc.reading import ROWS_PER_CONNECTION, Extent, JdbcColumn, JdbcTableReader
 from lakelog.sources.jdbc.settings import JdbcSettings
 from lakelog.sources.jdbc.state import ReadState, describe_columns, hash_layout, read_last_state
+from lakelog.sources.native_files import append_few_rows
 from lakelog.sources.protocol import build_batch, build_result
 
 if TYPE_CHECKING:
@@ -187,7 +189,9 @@ def apply_read(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
     rows = reader.read(plan.extent, _list_targets(topic, reader))
     rows = following.add_nulls(topic, rows, following.list_dropped_columns(topic, reader))
     if plan.is_first and reader.has_unique_key_in(list_names("key", topic.types.key)) and not source.mapping.select:
-        appended = topic.append(rows, token=token, epoch=plan.epoch, **source.mapping.arguments())
+        is_few = plan.extent.rows <= INTERPRETED_MAX_ROWS and plan.extent.fetch_rows == MAX_FETCH_ROWS
+        appended = append_few_rows(topic, rows, token, plan.epoch) if is_few and not source.mapping else None
+        appended = appended or topic.append(rows, token=token, epoch=plan.epoch, **source.mapping.arguments())
         return _build_result(topic, source, plan, appended, {})
     synced, difference = sync.sync_rows(
         topic._context,

@@ -20,6 +20,7 @@ from lakelog.sources.jdbc import following
 from lakelog.sources.jdbc.reading import JdbcColumn, JdbcTableReader
 from lakelog.sources.jdbc.slot import LoggedTable, Server, format_position
 from lakelog.sources.jdbc.state import ReadState, describe_columns, hash_layout
+from lakelog.sources.native_files import append_few_rows
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
@@ -110,6 +111,7 @@ def append_changes(
     epoch: int,
     partial: bool,
     may_be_infinite: bool,
+    is_few: bool,
 ) -> tuple[Appended | None, str]:
     """Append decoded changes together with their end position, and return the result and its label.
 
@@ -142,7 +144,11 @@ def append_changes(
     rows = reader.convert(rows, flatten_types(topic.types), keep=[*kept])
     rows = _mark_deletes(rows, reader, list_names("key", topic.types.key))
     rows = following.add_nulls(topic, rows, following.list_dropped_columns(topic, reader))
-    result = try_append(topic, rows, state.build_token(reader.source.identity), epoch, partial=partial)
+    token = state.build_token(reader.source.identity)
+    result = append_few_rows(topic, rows, token, epoch) if is_few and not partial else None
+    if result is not None and result.repeated:
+        return None, label
+    result = result or try_append(topic, rows, token, epoch, partial=partial)
     warnings = {reader.describe_substitution(column): count for column, count in infinite.items()}
     return None if result is None else replace(result, warnings={**result.warnings, **warnings}), label
 
