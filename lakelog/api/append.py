@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api.configuration import require_publishable
 from lakelog.api.context import TopicContext
-from lakelog.errors import Conflict, InvalidConfig, InvalidRequest, LakelogError
+from lakelog.errors import Conflict, InvalidConfig, InvalidRecords, InvalidRequest, LakelogError
+from lakelog.ingest.inputs import fitting
 from lakelog.ingest.inputs.drift import parse_with_drift
 from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, list_paths, mark_partial, open_input
@@ -33,13 +34,14 @@ from lakelog.maintenance import configure
 from lakelog.maintenance.revert import correction
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.changes import UNAVAILABLE
+from lakelog.model.config import INFERRED
 from lakelog.model.mapping import RowMapping
-from lakelog.model.records import format_ddl, list_flat_columns
+from lakelog.model.records import Types, format_ddl, list_flat_columns
 from lakelog.model.results import Appended
 from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import plan_type_changes, widen_column
+from lakelog.model.widening import add_fields, plan_type_changes, widen_column
 from lakelog.quality import suite_loader
 from lakelog.quality.gate import AppendGate, OpenGate
 from lakelog.quality.input_columns import list_input_columns
@@ -47,6 +49,7 @@ from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
+    from pyspark.sql.types import DataType
 
 LOGGER = logging.getLogger("lakelog")
 NO_MAPPING = RowMapping()
@@ -106,6 +109,19 @@ def append_prepared(
             " written. Retry when the topic is less busy.",
             name=LOG_MOVED,
         )
+
+        def parse_and_commit(captured: CapturedEnd, now: int, *, fit: bool) -> Appended:
+            with translate_mapping_errors(mapping):
+                parsed, captured = parse_and_evolve(context, opened, mapping, options, captured, now, rewrite, fit=fit)
+                if is_plain:
+                    parsed = flag_redeliveries(context, parsed, captured.end)
+                    parsed = flag_late_keys(context, parsed, captured.end)
+                    parsed = flag_unknown_keys(context.log, parsed, captured.end, mapping)
+                    parsed = flag_skipped_rows(context.log, opened, mapping, parsed, captured.end, now)
+                request = rewrite(context.log, parsed, captured.end, now)
+                conditions = options if request is parsed else replace(options, as_of=captured.end)
+                return _stage_and_commit(context, request, conditions, captured, now)
+
         attempts = Attempts(context.name, error=exhausted)
         # Repeats only for records that were derived from the topic's rows, if another writer has changed those.
         while attempts.start_next():
@@ -115,16 +131,7 @@ def append_prepared(
                 captured = append.capture_end(context.log, replace(options, epoch=captured.end.epoch), end)
             now = context.clock()
             try:
-                with translate_mapping_errors(mapping):
-                    parsed, captured = parse_and_evolve(context, opened, mapping, options, captured, now, rewrite)
-                    if is_plain:
-                        parsed = flag_redeliveries(context, parsed, captured.end)
-                        parsed = flag_late_keys(context, parsed, captured.end)
-                        parsed = flag_unknown_keys(context.log, parsed, captured.end, mapping)
-                        parsed = flag_skipped_rows(context.log, opened, mapping, parsed, captured.end, now)
-                    request = rewrite(context.log, parsed, captured.end, now)
-                    conditions = options if request is parsed else replace(options, as_of=captured.end)
-                    result = _stage_and_commit(context, request, conditions, captured, now)
+                result = _fit_if_invalid(context, options, functools.partial(parse_and_commit, captured, now))
                 break
             except Conflict as error:
                 if error.name != LOG_MOVED or options.as_of is not None:
@@ -141,12 +148,27 @@ def append_prepared(
     return replace(reported, warnings=result.warnings | reported.warnings)
 
 
+def _fit_if_invalid(context: TopicContext, options: AppendOptions, attempt: Callable[..., Appended]) -> Appended:
+    """Make an attempt, and fit the inferred types only if it finds invalid records, or would quarantine them."""
+    can_fit = bool(context.config.names(INFERRED)) and options.as_of is None
+    is_eager = can_fit and options.gate is not None and options.gate.rules.quarantine
+    try:
+        return attempt(fit=is_eager)
+    except InvalidRecords:
+        if is_eager or not can_fit:
+            raise
+    return attempt(fit=True)
+
+
 def open_source(
     context: TopicContext, source: Any, files: FileOptions, mapping: RowMapping = NO_MAPPING
 ) -> TabularInput | RecordSource:
     """Open an input under the topic's limit on the size of a record."""
     limit = compute_record_limit(context.config.number("max.message.bytes"))
     opened = open_input(context.spark, source, replace(files, mapping=mapping), context.types, limit)
+    opened = fitting.clear_empty_texts(
+        opened, fitting.list_awaited(context.types.value, context.config.names(INFERRED))
+    )
     return mark_partial(opened) if mapping.partial else opened
 
 
@@ -232,18 +254,46 @@ def create_append_gate(context: TopicContext, *, whole: bool, now: int, named: b
 
 
 def parse_input(
-    log: TopicLog, source: TabularInput | RecordSource, mapping: RowMapping, policy: str, gate: Gate | None = None
+    log: TopicLog,
+    source: TabularInput | RecordSource,
+    mapping: RowMapping,
+    policy: str,
+    gate: Gate | None = None,
+    *,
+    fit: bool = False,
 ) -> tuple[TopicLog, Request]:
-    """Map and parse the input under an ``unknown.columns`` policy. The returned log has the types that it needs."""
-    raw, mapped = gate is not None and gate.rules.quarantine, source
-    with tables.translate_errors(log.name), tables.translate_input_errors():
+    """Map and parse the input under an ``unknown.columns`` policy. The returned log has the types that it needs.
+
+    With ``fit``, that includes wider types for the inferred columns.
+    """
+    raw, inferred = gate is not None and gate.rules.quarantine, log.config.names(INFERRED)
+
+    def parse(value: DataType) -> tuple[Request, DataType]:
+        awaited = fitting.list_awaited(value, inferred)
+        types, mapped = Types(log.types.key, fitting.accept_zones(value, fitting.list_present(value, inferred))), source
         if mapping.transforms:
-            mapped = apply_mapping(source, mapping, log.types, raw=raw, ignore_unknown=policy == "ignore")
-        request, types = parse_with_drift(mapped, log.types, policy, raw=raw)
-        request = order_moved_keys(request, log.rule)
+            mapped = apply_mapping(source, mapping, types, raw=raw, ignore_unknown=policy == "ignore" and not awaited)
+        request, found = parse_with_drift(mapped, types, policy, raw=raw, awaited=awaited)
         if isinstance(gate, AppendGate) and gate.needs_columns:
-            gate.columns = list_input_columns(source, mapped, mapping, types)
-    wider = replace(log, types=types)
+            gate.columns = list_input_columns(source, mapped, mapping, found)
+        if types.value == value:
+            return request, found.value
+        stored = add_fields(value, found.value)
+        rows = request.rows.withColumn("value", widen_column(request.rows["value"], found.value, stored))
+        return replace(request, rows=rows), stored
+
+    with tables.translate_errors(log.name), tables.translate_input_errors():
+        request, value = parse(log.types.value)
+        fitted, present = value, fitting.list_present(value, inferred)
+        if not isinstance(source, TabularInput) or source.text:
+            for name in fitting.list_awaited(log.types.value, present):
+                fitted = fitting.refine_new_column(fitted, name, request.rows)
+        if fit and present:
+            fitted = fitting.fit_types(fitted, present, lambda trial: parse(trial)[0].rows)
+        if fitted != value or (fit and present):
+            request, value = parse(fitted)
+        request = order_moved_keys(request, log.rule)
+    wider = replace(log, types=Types(log.types.key, value))
     if gate is not None:
         gate.log = wider
     return wider, resolve_changes(wider, request)
@@ -257,20 +307,27 @@ def parse_and_evolve(
     captured: CapturedEnd,
     now: int,
     rewrite: Rewrite = lambda log, request, end, now: request,
+    *,
+    fit: bool = True,
 ) -> tuple[Request, CapturedEnd]:
-    """Map and parse the input. Under ``unknown.columns=add``, add its new columns once it is known to be valid."""
+    """Map and parse the input. Add and widen the columns that it needs, once it is known to be valid."""
     # Adding columns changes the log's state, which ``as_of`` forbids.
     policy = context.config.text("unknown.columns") if options.as_of is None else "fail"
     # Repeats only if another writer has changed the topic's types in the meantime.
     while True:
-        wider, request = parse_input(context.log, source, mapping, policy, options.gate)
+        wider, request = parse_input(context.log, source, mapping, policy, options.gate, fit=fit)
         if wider.types == context.types:
             return request, captured
+        is_drift = policy == "add" and all(
+            item.added for item in plan_type_changes(context.types.value, wider.types.value)
+        )
         added = _add_columns(context, wider, rewrite(wider, request, captured.end, now), options, captured, now)
         captured = append.capture_end(context.log, replace(options, epoch=captured.end.epoch), context.cached_end)
         if context.types == wider.types:
             notice = f"Added to the topic under unknown.columns=add: {added}."
-            if request.events:
+            if not is_drift:
+                notice = f"To fit the input, the topic now has {added}. See its setting {INFERRED}."
+            elif request.events:
                 notice += (
                     " If the messages have no schemas, a decimal, binary, date or time column is stored undecoded:"
                     " declare a column of that type and fill it with select."
@@ -281,7 +338,7 @@ def parse_and_evolve(
 def _add_columns(
     context: TopicContext, wider: TopicLog, request: Request, options: AppendOptions, captured: CapturedEnd, now: int
 ) -> str:
-    """Validate a request against wider types, then widen the topic. Return the new columns as text."""
+    """Validate a request against wider types, then widen the topic. Return the changed columns as text."""
     log, value = context.log, wider.types.value
     added = ", ".join(
         f"{'.'.join(change.path[1:])} {change.kind}" for change in plan_type_changes(log.types.value, value)

@@ -12,6 +12,7 @@ from lakelog.api.context import TopicContext
 from lakelog.api.copying import COPIED
 from lakelog.api.lake_table import LakeTable
 from lakelog.errors import Invalid, InvalidConfig, LakelogError, Refused, extend_message
+from lakelog.ingest.inputs.fitting import keep_widened
 from lakelog.maintenance import configure
 from lakelog.metadata.progress import read_progress
 from lakelog.model import config
@@ -95,6 +96,7 @@ def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults
     value = log.types.value
     if declared.value is not None:
         wanted = frames.parse_type(lake.spark, declared.value, what="value")
+        wanted = keep_widened(wanted, log.types.value, after.names(config.INFERRED))
         value = add_fields(wanted, log.types.value)
         list_flat_columns(log.types.key, value)
         kept += [".".join(change.path) for change in plan_type_changes(wanted, value)]

@@ -72,7 +72,8 @@ def sync_dump(
         end = context.prepare_operation(dry_run=True)
         opened = append.open_source(context, source, files, mapping)
         with translate_mapping_errors(mapping):
-            log, dump = append.parse_input(context.log, opened, mapping, context.config.text("unknown.columns"))
+            policy = context.config.text("unknown.columns")
+            log, dump = append.parse_input(context.log, opened, mapping, policy, fit=True)
             warnings = comparer(log, dump, end, context.clock()).warnings
         return Synced(context.name, None, dry_run, dict(warnings), **comparer.counts)
     token = SyncToken(token) if isinstance(token, str) else token

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import functools
+import importlib.util
 import shlex
 from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated, Any
@@ -12,7 +14,7 @@ from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, InputOptions, Inputs, TopicArgument, register_command
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.options import FILE_OPTIONS
-from lakelog.model.names import check_topic_name
+from lakelog.model.names import TableRef, check_topic_name
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
@@ -46,6 +48,10 @@ def init(
     delete_when: Annotated[
         str | None, typer.Option(metavar="SQL", help="The condition that marks a row as deleted, or none.")
     ] = None,
+    sync: Annotated[
+        bool | None,
+        typer.Option("--sync/--no-sync", help="Each file is a full dump, so the rows that it lacks are deleted."),
+    ] = None,
     types: Annotated[
         str | None,
         typer.Option(metavar="DDL", help="Types to use in place of inferred ones: 'zip STRING, price DECIMAL(18,4)'."),
@@ -63,15 +69,15 @@ def init(
     """Set up a table that follows a directory of files or a Kafka topic.
 
     Infers the columns, adds a section to lakelog.toml and creates the topic. Afterwards, `lakelog run --all` loads and
-    publishes it. In a terminal, it proposes the key, the ordering column and the delete condition. Without one, it
-    stops and prints its proposals, unless --yes accepts them.
+    publishes it. In a terminal, it proposes the key, the ordering column, the delete condition and --sync. Without one,
+    it stops and prints its proposals, unless --yes accepts them. For small files, the proposals need no Java.
     """
     from lakelog.api.declarations import apply_declarations
     from lakelog.cli.console import root
     from lakelog.job import init as setup
     from lakelog.job import sampling
     from lakelog.job.draft import ConfigDraft
-    from lakelog.publishing.target import SETTING
+    from lakelog.publishing import target
     from lakelog.sources.configured import parse_source
     from lakelog.sources.directory import DirectorySource
     from lakelog.sources.kafka_source import KafkaSource
@@ -80,26 +86,30 @@ def init(
     draft = ConfigDraft(root=call.root, config=call.config)
     options = {name: value for name, value in {"pattern": pattern, "recursive": recursive}.items() if value}
     table = setup.describe_source(location, options | inputs, draft.file.parent)
-    source = parse_source(table, "init", draft.file.parent.resolve())
+    source = parse_source(table | ({} if sync is None else {"sync": sync}), "init", draft.file.parent.resolve())
     if isinstance(source, DirectorySource):
         # Find a missing directory or a stray file before Spark starts.
         sampling.choose_files(source)
     settings = draft.settings.with_sources([source])
     root.validate_lake(settings, creating=True)
-    lake = call.start_spark(settings, writing=not dry_run)
+    open_lake = functools.cache(lambda: call.start_spark(settings, writing=not dry_run))
+    if types or isinstance(source, KafkaSource) or importlib.util.find_spec("pyspark") is None:
+        open_lake()
 
-    choices = setup.Choices(key_columns, order_by, delete_when)
-    with output.show_spinner(f"reading {location}"):
-        if isinstance(source, KafkaSource):
-            sample = sampling.sample_kafka(lake.spark, source, setup.split_names(key_columns))
-        else:
-            assert isinstance(source, DirectorySource)
-            sample = sampling.sample_directory(lake.spark, source, setup.split_names(key_columns))
+    choices = setup.Choices(key_columns, order_by, delete_when, sync)
+    if isinstance(source, KafkaSource):
+        with output.show_spinner(f"reading {location}"):
+            sample = sampling.sample_kafka(open_lake().spark, source, setup.split_names(key_columns))
+    else:
+        assert isinstance(source, DirectorySource)
+        sample = sampling.sample_directory(lambda: open_lake().spark, source, setup.split_names(key_columns))
     if types:
-        sample = setup.declare_types(lake.spark, sample, types)
+        sample = setup.declare_types(open_lake().spark, sample, types)
+    needs_spark = not dry_run
     if isinstance(sample, sampling.Sample):
-        choices = _complete(call, topic, sample, choices, dry_run=dry_run)
-    section = setup.build_section(lake.spark, sample, choices, table, publish=SETTING not in settings.defaults)
+        choices = _complete(call, topic, source, sample, choices, dry_run=dry_run)
+        needs_spark |= setup.has_unknown_names(sample, choices.delete_when, table.get("where"))
+    section = setup.build_section(open_lake().spark if needs_spark else None, sample, choices, table, settings.defaults)
     for warning in section.warnings:
         output.print_message(f"Warning: {warning}")
 
@@ -108,19 +118,25 @@ def init(
     is_repeated = is_same and not start_over
     if not is_repeated:
         draft.put("topics", topic, section.content, setup.COMMENTS)
+    published = None
     if not dry_run:
+        lake = open_lake()
         if not is_repeated:
             _make_room(call, lake, draft, topic, source, start_over=start_over)
         # An invalid declaration must not end up in the file.
         apply_declarations(lake, draft.settings.select_topics(topic), dry_run=True)
         draft.write()
         apply_declarations(lake, draft.settings.select_topics(topic), dry_run=False)
-    _print_outcome(call, lake, draft, topic, existing if is_repeated else section.content, dry_run=dry_run)
+        published = target.locate(lake.topic(topic).log)
+    _print_outcome(call, published, draft, topic, existing if is_repeated else section.content, dry_run=dry_run)
 
 
-def _complete(call: CommandContext, topic: str, sample: Sample, given: Choices, *, dry_run: bool) -> Choices:
+def _complete(
+    call: CommandContext, topic: str, source: Source, sample: Sample, given: Choices, *, dry_run: bool
+) -> Choices:
     """Settle the open choices: by asking in a terminal, and otherwise by --yes. Nothing is guessed silently."""
-    from lakelog.job.init import NONE, Choices, propose
+    from lakelog.job.init import NONE, Choices, find_dumps, propose
+    from lakelog.sources.dumps import ADVICE
 
     proposed = propose(topic, sample, given)
     proposals = {name: text for name, text in vars(proposed).items() if text is not None}
@@ -132,13 +148,26 @@ def _complete(call: CommandContext, topic: str, sample: Sample, given: Choices, 
             output.print_message(f"Columns: {columns}")
         defaults = {"order_by": NONE, "delete_when": NONE, **proposals}
         answers = {name: typer.prompt(QUESTIONS[name], default=defaults.get(name), err=True) for name in unsettled}
-        return replace(given, **answers)
+        answered = replace(given, **answers)
+        if reason := find_dumps(source, sample, answered):
+            return replace(answered, sync=typer.confirm(f"{reason} Delete the rows that a file lacks?", True, err=True))
+        return answered
     if needs_key and not proposed.key_columns:
         raise InvalidRequest(
             f"Name the columns that identify a row with --key-columns. Nothing was written. Columns: {columns}."
         )
+    reason = find_dumps(source, sample, replace(given, **proposals))
+    if reason and (proposals or call.yes or dry_run):
+        output.print_message(reason)
+        proposed, proposals = replace(proposed, sync=True), proposals | {"sync": True}
+    elif reason:
+        # A command that has made every other choice is not stopped.
+        output.print_message(
+            f"Warning: {reason} {ADVICE} To delete them, repeat the command with --replace and --sync."
+        )
     if proposals and not (call.yes or dry_run):
-        declined = Choices(**{name: NONE for name in proposals if name != "key_columns"}).format_options()
+        refusals: dict[str, Any] = {"order_by": NONE, "delete_when": NONE, "sync": False}
+        declined = Choices(**{name: refusals[name] for name in proposals if name in refusals}).format_options()
         raise InvalidRequest(
             f"The data suggests {proposed.format_options()}. Nothing was written. Add that to the command, or --yes to"
             f" accept it.{f' To do without, add {declined}.' if declined else ''}",
@@ -183,11 +212,8 @@ def _make_room(
 
 
 def _print_outcome(
-    call: CommandContext, lake: BaseLake, draft: ConfigDraft, topic: str, section: Any, *, dry_run: bool
+    call: CommandContext, table: TableRef | None, draft: ConfigDraft, topic: str, section: Any, *, dry_run: bool
 ) -> None:
-    from lakelog.publishing import target
-
-    table = None if dry_run else target.locate(lake.topic(topic).log)
     if call.json:
         document = {"topic": topic, "file": str(draft.file), "section": section, "published": table and str(table)}
         return output.print_json({**document, "dry_run": dry_run})

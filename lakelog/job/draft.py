@@ -54,7 +54,7 @@ class ConfigDraft:
         lines = [f"[{kind}.{_format_key(name)}]"]
         for setting, value in section.items():
             if comments and setting in comments:
-                lines.append(f"# {comments[setting]}")
+                lines += [f"# {line}" for line in comments[setting].splitlines()]
             lines.append(f"{setting} = {format_value(value)}")
         self.addition = "\n".join(lines) + "\n"
         rest = self._remove_section(kind, name) if name in self.content.get(kind, {}) else self._text

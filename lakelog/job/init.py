@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -12,36 +12,47 @@ from lakelog.errors import InvalidRequest, extend_message
 from lakelog.ingest.columns import match_names
 from lakelog.ingest.inputs.inference import split_schema
 from lakelog.ingest.inputs.mapping import apply_mapping
+from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.messages.kafka import DerivedTopic
+from lakelog.ingest.staging import hazards
+from lakelog.ingest.values import numbers
 from lakelog.job import sample_checks
-from lakelog.job.sampling import Sample
+from lakelog.job.sampling import Sample, choose_files
 from lakelog.log import ledger
 from lakelog.model import proposals
-from lakelog.model.config import did_you_mean
+from lakelog.model.config import INFERRED, did_you_mean
 from lakelog.model.hints import quote_argument
 from lakelog.model.mapping import RowMapping, find_references
 from lakelog.model.names import TableRef, to_local_path
-from lakelog.model.records import UNUSED_FIELD, Types
+from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types, list_nested_types
 from lakelog.model.widening import build_struct
 from lakelog.publishing.target import DEFAULT_NAME, SETTING
 from lakelog.sources.directory import DirectorySource
+from lakelog.sources.dumps import describe_dumps
 from lakelog.sources.kafka_source import parse_uri
 from lakelog.sources.listing import list_files
 from lakelog.storage import filesystem, frames, table_properties, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
+    from pyspark.sql.types import DataType
 
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
+    from lakelog.sources.protocol import Source
 
 # The value of an option that declines its proposal.
 NONE = "none"
+KEYWORDS = ("and", "or", "not", "in", "is", "like", "null", "true", "false", NONE)
+# The types that `fitting` can widen.
+WIDENABLE = (*numbers.INTEGERS, "decimal", "float", "date")
 COMMENTS = {
     "key": "The columns that identify a row.",
     "value": "The other columns. To add or widen one, edit this line and run `lakelog apply`.",
     "order_by": "Of the changes to a row, the highest value wins, whenever it arrives.",
-    "settings": "publish.table keeps an ordinary Delta table with the live rows.",
+    "settings": "publish.table keeps an ordinary Delta table with the live rows.\n"
+    "input.hazards stops a load whose rows are likely wrong.\n"
+    "The types of inferred.columns widen to fit later input. Remove a name to make its type strict.",
     "sources": "`lakelog run --all` loads what is new here, exactly once.",
 }
 
@@ -53,11 +64,13 @@ class Choices:
     key_columns: str | None = None
     order_by: str | None = None
     delete_when: str | None = None
+    sync: bool | None = None
 
     def format_options(self) -> str:
         """Format the decided choices as command-line options."""
         given = {name.replace("_", "-"): text for name, text in vars(self).items() if text is not None}
-        return " ".join(f"--{name} {quote_argument(text)}" for name, text in given.items())
+        flag = {True: ["--sync"], False: ["--no-sync"], None: []}[given.pop("sync", None)]
+        return " ".join([*(f"--{name} {quote_argument(text)}" for name, text in given.items()), *flag])
 
 
 def split_names(text: str | None) -> list[str]:
@@ -112,6 +125,21 @@ def propose(topic: str, sample: Sample, given: Choices) -> Choices:
     return Choices(",".join(proposed_keys) or None, ",".join(order) or None, marker.condition if marker else None)
 
 
+def find_dumps(source: Source, sample: Sample, choices: Choices) -> str | None:
+    """Say why the newest files look like full dumps. None if they do not, or if the choices settle the question."""
+    has_deletes = choices.delete_when not in (None, NONE, "")
+    if not isinstance(source, DirectorySource) or choices.sync is not None or has_deletes:
+        return None
+    files, keys = choose_files(source), _find_columns(sample, split_names(choices.key_columns), "--key-columns")
+    return describe_dumps(files[-2], files[-1], FileOptions.of(**source.files), keys) if len(files) > 1 else None
+
+
+def has_unknown_names(sample: Sample, *conditions: str | None) -> bool:
+    """Return whether conditions have a word that is neither a column nor a common keyword. Spark must check it."""
+    known = {*map(str.lower, sample.schema.names), *KEYWORDS}
+    return any(path[0].lower() not in known for path in find_references(*conditions))
+
+
 def _list_types(sample: Sample) -> dict[str, str]:
     return {column.name: column.dataType.simpleString() for column in sample.schema}
 
@@ -125,9 +153,15 @@ class Section:
 
 
 def build_section(
-    spark: SparkSession, sample: Sample | DerivedTopic, choices: Choices, source: Mapping[str, Any], *, publish: bool
+    spark: SparkSession | None,
+    sample: Sample | DerivedTopic,
+    choices: Choices,
+    source: Mapping[str, Any],
+    defaults: Collection[str],
 ) -> Section:
-    """Build the section for a source's table from `describe_source`.
+    """Build the section for a source's table from `describe_source`, leaving out the lake's ``defaults``.
+
+    Without a session, the conditions are not checked.
 
     Raises:
         InvalidRequest: A choice names a column that the sample lacks, or a condition is invalid.
@@ -135,7 +169,9 @@ def build_section(
     source = dict(source)
     if choices.delete_when not in (None, NONE, ""):
         source["delete_when"] = choices.delete_when
-    settings: dict[str, Any] = {SETTING: True} if publish else {}
+    if choices.sync is not None:
+        source["sync"] = choices.sync
+    settings: dict[str, Any] = {} if SETTING in defaults else {SETTING: True}
     order = split_names(choices.order_by)
     if isinstance(sample, DerivedTopic):
         types, warnings = {"key": sample.key, "value": sample.value}, list(sample.warnings)
@@ -148,7 +184,11 @@ def build_section(
                 f"--order-by {choices.order_by} names a key column, which is the same in all changes of a row. Nothing"
                 " was written. Name a column that grows with each change, or give --order-by none."
             )
-        types, warnings = _derive_types(spark, sample, keys, order, source)
+        types, inferred, warnings = _derive_types(spark, sample, keys, order, source)
+        if hazards.SETTING not in defaults:
+            settings[hazards.SETTING] = "fail_except_missing" if sample.has_gaps else "fail"
+        if inferred:
+            settings[INFERRED] = ",".join(inferred)
         if "kafka" in source:
             source |= _describe_messages(sample, keys, source)
     content = {**types, "order_by": order[0] if len(order) == 1 else order, "settings": settings, "sources": [source]}
@@ -169,10 +209,13 @@ def _find_columns(sample: Sample, names: Sequence[str], option: str) -> list[str
 
 
 def _derive_types(
-    spark: SparkSession, sample: Sample, keys: Sequence[str], order: Sequence[str], source: Mapping[str, Any]
-) -> tuple[dict[str, str], list[str]]:
-    """Return the key and value types, and warnings. A column that only marks deletes is not part of the table."""
-    from pyspark.sql.types import BooleanType
+    spark: SparkSession | None, sample: Sample, keys: Sequence[str], order: Sequence[str], source: Mapping[str, Any]
+) -> tuple[dict[str, str], list[str], list[str]]:
+    """Return the key and value types, the columns that may change to fit later input, and warnings.
+
+    A column that only marks deletes is not part of the table. An empty one is added when its type is known.
+    """
+    from pyspark.sql.types import BooleanType, IntegralType, LongType
 
     columns = {column.name: column.dataType for column in sample.schema}
     warnings = list(sample.warnings)
@@ -183,25 +226,37 @@ def _derive_types(
         del columns[marker.column]
     inferred = [name for name in columns if name not in sample.declared]
     warnings += [warning for name in order if name in inferred for warning in sample_checks.check_order(sample, name)]
-    warnings += sample_checks.find_doubtful_types(sample, inferred)
+    read = {path[0].lower() for path in find_references(condition, source.get("where"))}
+    values = [name for name in inferred if name not in (*keys, *FLAT_FIELDS)]
+    awaited = [name for name in values if columns[name].typeName() == "void" and name.lower() not in read]
+    changing = [name for name in values if name in awaited or _can_widen(columns[name])]
+    warnings += sample_checks.find_doubtful_types(sample, inferred, awaited)
+    columns = {name: columns[name] for name in columns if name not in awaited}
+    # A key cannot be widened later.
+    columns |= {name: LongType() for name in keys if name in inferred and isinstance(columns[name], IntegralType)}
     if columns.keys() <= set(keys):
         columns[UNUSED_FIELD] = BooleanType()
     types = split_schema(spark, build_struct(columns), keys)
-    if mapping := RowMapping.of(where=source.get("where"), delete_when=condition or None):
+    mapping = RowMapping.of(where=source.get("where"), delete_when=condition or None)
+    if mapping and spark is not None:
         parsed = Types(*(frames.parse_type(spark, types[side], what=side) for side in ("key", "value")))
         _check_mapping(sample, mapping, parsed)
     if marker and is_marker_read:
-        warnings += sample_checks.find_missed_deletes(spark, marker, condition)
-    return types, warnings
+        warnings += sample_checks.find_missed_deletes(marker, condition)
+    return types, changing, warnings
+
+
+def _can_widen(data_type: DataType) -> bool:
+    return any(nested.simpleString().partition("(")[0] in WIDENABLE for nested in list_nested_types(data_type))
 
 
 def _check_mapping(sample: Sample, mapping: RowMapping, types: Types) -> None:
     """Check a mapping against each layout, because the first file that it does not fit would stop every run."""
     errors = {}
-    for name, opened in sample.inputs.items():
+    for name, open_input in sample.inputs.items():
         try:
             with tables.translate_input_errors():
-                apply_mapping(opened, mapping, types, raw=False, ignore_unknown=False)
+                apply_mapping(open_input(), mapping, types, raw=False, ignore_unknown=False)
         except InvalidRequest as error:
             errors[name] = error
     for name, failure in errors.items():

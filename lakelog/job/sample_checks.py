@@ -8,13 +8,9 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidRequest
 from lakelog.model.hints import quote_argument
-from lakelog.model.mapping import find_references
 from lakelog.model.proposals import DeleteMarker
-from lakelog.model.spark_functions import F
 
 if TYPE_CHECKING:
-    from pyspark.sql import SparkSession
-
     from lakelog.job.sampling import Sample
 
 # How database exports spell NULL in CSV.
@@ -23,6 +19,10 @@ NULL_WORDS = ("NULL", "null", "\\N")
 YEAR_LAST = re.compile(r"\d{1,2}[-/. ]\w+[-/. ]\d|([A-Za-z]+,? ){1,2}\d")
 # A number that may have a decimal comma or grouped digits.
 SEPARATED_NUMBER = re.compile(r"[+-]?\d+([.,]\d+)*")
+# A condition such as op = 'D' or lower(op) IN ('d', 'delete').
+LISTED_TEXTS = re.compile(
+    r"""(?i)((?P<function>upper|lower)\()?[\w`]+\)?\s*(==?|\bIN)(?P<texts>([\s(),]|'\w*'|"\w*")+)"""
+)
 
 
 def check_order(sample: Sample, name: str) -> list[str]:
@@ -61,11 +61,16 @@ def check_order(sample: Sample, name: str) -> list[str]:
     ]
 
 
-def find_doubtful_types(sample: Sample, names: Sequence[str]) -> list[str]:
-    """Return warnings for the columns that may be STRING only because they are empty, or of how they are written."""
+def find_doubtful_types(sample: Sample, names: Sequence[str], awaited: Sequence[str]) -> list[str]:
+    """Return warnings for the columns that are empty, or may be STRING only because of how they are written."""
     kinds = {name: sample.schema[name].dataType.typeName() for name in names}
     warnings = []
-    if empty := [name for name in names if kinds[name] == "void"]:
+    if awaited:
+        warnings.append(
+            f"No row has a value for {', '.join(awaited)}. The table gets such a column with its first value. To have"
+            f" it now, repeat the command with --replace and, for example, {_format_type_option(awaited[0], 'DATE')}."
+        )
+    if empty := [name for name in names if kinds[name] == "void" and name not in awaited]:
         warnings.append(
             f"STRING was chosen for {', '.join(empty)}, for lack of values. For another type, repeat the command with"
             f" --replace and, for example, {_format_type_option(empty[0], 'DATE')}."
@@ -82,7 +87,17 @@ def find_doubtful_types(sample: Sample, names: Sequence[str]) -> list[str]:
             f"STRING was chosen for {', '.join(found)}, whose numbers have a comma. To load them as numbers, repeat the"
             " command with --replace and --decimal-comma or --thousands-separator."
         )
+    if found := [name for name in texts if _has_ambiguous_dates(sample, name)]:
+        warnings.append(
+            f"STRING was chosen for {', '.join(found)}, whose dates could start with the day or the month. To load them"
+            " as dates, repeat the command with --replace and, for example, --date-format d/M/yyyy."
+        )
     return warnings
+
+
+def _has_ambiguous_dates(sample: Sample, name: str) -> bool:
+    texts = _list_texts(sample, name)
+    return bool(texts) and all(re.match(r"\d\d?[-/]\d\d?[-/]\d{4}\b", text) for text in texts)
 
 
 def _list_texts(sample: Sample, name: str) -> list[str]:
@@ -95,12 +110,11 @@ def _has_numbers_with_commas(sample: Sample, name: str) -> bool:
     return any("," in text for text in texts) and all(map(SEPARATED_NUMBER.fullmatch, texts))
 
 
-def find_missed_deletes(spark: SparkSession, marker: DeleteMarker, condition: str) -> list[str]:
-    """Return a warning if a condition on the marker's column fails to match one of its words for a delete."""
-    if not marker.words or {path[0].lower() for path in find_references(condition)} != {marker.column.lower()}:
-        return []
-    words = spark.range(1).select(F.explode(F.array(*map(F.lit, marker.words))).alias(marker.column))
-    if all(row[0] for row in words.select(F.expr(condition).try_cast("boolean")).collect()):
+def find_missed_deletes(marker: DeleteMarker, condition: str) -> list[str]:
+    """Return a warning if a condition that lists texts of the marker's column lacks one of its words for a delete."""
+    match = LISTED_TEXTS.fullmatch(condition.strip())
+    convert = {"upper": str.upper, "lower": str.lower}.get((match and match["function"] or "").lower(), str)
+    if not match or all(f"'{convert(word)}'" in match["texts"].replace('"', "'") for word in marker.words):
         return []
     return [f"The source seems to mark deletes with {marker.condition}, and not with {condition}."]
 

@@ -4,34 +4,34 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
-from functools import reduce
+from functools import partial, reduce
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest, extend_message
-from lakelog.ingest.columns import clean_name, fold_name
-from lakelog.ingest.files.detection import CsvSettings, identify_header
+from lakelog.ingest.columns import fold_name
 from lakelog.ingest.files.ndjson import serialize_records
 from lakelog.ingest.files.partitions import parse_folders
 from lakelog.ingest.files.tasks import get_codec
-from lakelog.ingest.inputs.inference import infer_columns, infer_topic
+from lakelog.ingest.inputs.guessing import guess_text_type, guess_type
+from lakelog.ingest.inputs.inference import clean_names, infer_columns, infer_topic
 from lakelog.ingest.inputs.json_lines import JsonLines
-from lakelog.ingest.inputs.opening import FileOptions, build_csv_settings, detect_format, open_files
-from lakelog.ingest.inputs.tabular import TabularInput
+from lakelog.ingest.inputs.opening import FileOptions, detect_format, open_files
+from lakelog.ingest.inputs.tabular import TabularInput, flatten_type
 from lakelog.ingest.messages.decoding import SIDES, Decoding
 from lakelog.ingest.messages.kafka import DerivedTopic, KafkaRecords, derive_topic
 from lakelog.ingest.request import Request
-from lakelog.model.names import quote_identifier, to_local_path
+from lakelog.model.names import to_local_path
 from lakelog.model.records import Types
-from lakelog.model.widening import add_fields, build_struct
+from lakelog.model.widening import MAX_PRECISION, add_fields, build_struct, count_digits
 from lakelog.sources import kafka_reader
 from lakelog.sources.directory import BATCH_BYTES, DirectorySource, sort_names
+from lakelog.sources.file_rows import FileRows, read_rows
 from lakelog.sources.kafka_source import KafkaSource
-from lakelog.sources.listing import MAX_HEADER_BYTES, File, list_files
+from lakelog.sources.listing import File, list_files
 from lakelog.storage import tables
-from lakelog.storage.filesystem import open_filesystem
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -41,6 +41,8 @@ if TYPE_CHECKING:
 SAMPLE_ROWS = 5000
 # The number of files from which the types are inferred, which covers a few years of daily exports.
 SAMPLE_FILES = 1000
+# Up to this size, all rows are read without Spark. A compressed file counts several times.
+MAX_LOCAL_BYTES, COMPRESSION_RATIO = 16 << 20, 5
 
 
 @dataclass(frozen=True)
@@ -49,19 +51,21 @@ class Sample:
 
     Attributes:
         rows: Values by column name. Those of a text file may still be text.
-        inputs: An input for each layout, by the name of its first file, against which a mapping can be checked.
+        inputs: What opens each layout, by the name of its first file, so that a mapping can be checked against it.
         key_columns: The fields of the messages' own keys.
         decode: The formats of the messages.
         declared: The columns whose types the user gave.
+        has_gaps: A whole file may lack a column, as some sampled ones do, or as JSON does if it omits nulls.
     """
 
     schema: StructType
     rows: Sequence[Mapping[str, Any]]
-    inputs: Mapping[str, TabularInput | JsonLines]
+    inputs: Mapping[str, Callable[[], TabularInput | JsonLines]]
     warnings: tuple[str, ...] = ()
     key_columns: tuple[str, ...] = ()
     decode: Mapping[str, str] = field(default_factory=dict)
     declared: tuple[str, ...] = ()
+    has_gaps: bool = False
 
 
 def choose_files(source: DirectorySource) -> list[File]:
@@ -96,24 +100,68 @@ def choose_files(source: DirectorySource) -> list[File]:
     return [*chosen, last]
 
 
-def sample_directory(spark: SparkSession, source: DirectorySource, keys: Sequence[str]) -> Sample | DerivedTopic:
-    """Sample a directory of rows, or derive the topic of a directory of messages."""
+def sample_directory(
+    start_spark: Callable[[], SparkSession], source: DirectorySource, keys: Sequence[str]
+) -> Sample | DerivedTopic:
+    """Sample a directory of rows, or derive the topic of a directory of messages.
+
+    Spark starts only for messages, for date patterns, and for text files that are too large to read here.
+    """
     files = choose_files(source)
     if source.decode:
-        return infer_topic(spark, [file.path for file in files], keys, source.decode, **source.files)
+        return infer_topic(start_spark(), [file.path for file in files], keys, source.decode, **source.files)
     options = FileOptions.of(**source.files, file_order="path")
-    samples = []
-    for group in _group_by_layout(files, options, keys):
-        paths = [file.path for file in group]
+    size = sum(file.size * (COMPRESSION_RATIO if get_codec(file.name) else 1) for file in files)
+    is_complete = size <= MAX_LOCAL_BYTES and not (options.formats.date_format or options.formats.timestamp_format)
+    groups: dict[tuple[str, object], dict[File, FileRows]] = {}
+    for file in files:
+        found = read_rows(file, options, keys, None if is_complete else SAMPLE_ROWS // len(files) + 1)
+        groups.setdefault((found.form, found.layout), {})[file] = found
+
+    def open_group(group: Collection[File]) -> TabularInput | JsonLines:
         folders = [folder for file in group for folder in file.name.split("/")[:-1]]
         known = list(dict.fromkeys([*keys, *parse_folders(folders)]))
         with tables.translate_errors(source.directory), tables.translate_input_errors():
-            opened = open_files(spark, paths, options, known, directories=[source.directory])
-            assert isinstance(opened, (TabularInput, JsonLines))
-            schema, notes = infer_columns(opened, paths[0])
-            samples.append(Sample(schema, _collect_rows(opened), {group[0].name: opened}, notes))
+            paths = [file.path for file in group]
+            opened = open_files(start_spark(), paths, options, known, directories=[source.directory])
+        assert isinstance(opened, (TabularInput, JsonLines))
+        return opened
+
+    samples = []
+    for (form, layout), group in groups.items():
+        first, rows = next(iter(group)), [row for found in group.values() for row in found.rows]
+        schema = _guess_columns(form, layout, rows, options)
+        if not is_complete and form != "parquet":
+            with tables.translate_errors(source.directory), tables.translate_input_errors():
+                schema = _prefer_sampled_fractions(infer_columns(open_group(group), first.path)[0], schema)
+        notes = tuple(dict.fromkeys(note for found in group.values() for note in found.notes))
+        inputs = {first.name: partial(open_group, group)}
+        samples.append(Sample(schema, rows, inputs, notes, has_gaps=form == "ndjson"))
     sample = reduce(_combine_samples, samples)
     return replace(sample, warnings=(*sample.warnings, *_describe_skipped_folders(source)))
+
+
+def _guess_columns(form: str, layout: Any, rows: Sequence[Mapping[str, Any]], options: FileOptions) -> StructType:
+    """Return the columns of files that share a layout: their own, and then those of their folders."""
+    from pyspark.sql.pandas.types import from_arrow_schema
+    from pyspark.sql.types import NullType
+
+    own = flatten_type("value", from_arrow_schema(layout)) if form == "parquet" else {}
+    types = flatten_type("value", clean_names(build_struct(own or dict.fromkeys(layout or (), NullType()))))
+    guess = partial(guess_text_type, formats=options.formats) if form == "csv" else guess_type
+    for name in dict.fromkeys(name for row in rows for name in row):
+        if not (own and name in types):
+            types[name] = guess(name, [row.get(name) for row in rows])
+    return clean_names(build_struct(types))
+
+
+def _prefer_sampled_fractions(complete: StructType, sampled: StructType) -> StructType:
+    """Replace Spark's decimals with the types of the first rows, which tell measurements apart and can be widened."""
+    types = flatten_type("value", complete)
+    for column in sampled:
+        if getattr(types.get(column.name), "scale", 0) and column.dataType.typeName() in ("decimal", "double"):
+            types[column.name] = column.dataType
+    return build_struct(types)
 
 
 def _describe_skipped_folders(source: DirectorySource) -> list[str]:
@@ -130,47 +178,6 @@ def _describe_skipped_folders(source: DirectorySource) -> list[str]:
     ]
 
 
-def _group_by_layout(files: Sequence[File], options: FileOptions, keys: Sequence[str]) -> list[list[File]]:
-    """Group the files that can be read together: those of one format, and one CSV header or Parquet schema."""
-    groups: dict[tuple[str, object], list[File]] = {}
-    settings = build_csv_settings(options, keys, keys)
-    for file in files:
-        form = detect_format([file.path], options.form)
-        layout = None if form == "ndjson" else _read_layout(file, form, settings)
-        groups.setdefault((form, layout), []).append(file)
-    return list(groups.values())
-
-
-def _read_layout(file: File, form: str, settings: CsvSettings) -> object:
-    """Return a Parquet file's columns, or a CSV file's header. An unreadable file gets a layout of its own."""
-    import pyarrow
-    import pyarrow.parquet
-
-    system, path = open_filesystem(file.path)
-    try:
-        if form == "parquet":
-            with system.open_input_file(path) as stream:
-                return tuple((column.name, str(column.type)) for column in pyarrow.parquet.read_schema(stream))
-        with system.open_input_stream(path, compression=get_codec(file.name)) as stream:
-            head = stream.read(MAX_HEADER_BYTES)
-        return identify_header(head, len(head) < MAX_HEADER_BYTES, file.name, settings) or file
-    except (OSError, pyarrow.ArrowException):
-        # Opening it for the sample reports the problem.
-        return file
-
-
-def _collect_rows(opened: TabularInput | JsonLines) -> list[dict[str, Any]]:
-    if isinstance(opened, JsonLines):
-        lines = opened.origin.rows.filter("trim(text) != ''").select("text").limit(SAMPLE_ROWS).collect()
-        rows = [json.loads(line["text"]) for line in lines]
-    else:
-        # As text, because Python cannot represent every date.
-        texts = [f"string({quote_identifier(name)})" for name in opened.columns]
-        collected = opened.rows.selectExpr(*texts).limit(SAMPLE_ROWS).collect()
-        rows = [dict(zip(opened.columns, row, strict=True)) for row in collected]
-    return [{clean_name(name): value for name, value in row.items()} for row in rows]
-
-
 def _combine_samples(earlier: Sample, later: Sample) -> Sample:
     """Combine the samples of two layouts. A column keeps its first spelling."""
     types = {column.name: column.dataType for column in earlier.schema}
@@ -181,7 +188,9 @@ def _combine_samples(earlier: Sample, later: Sample) -> Sample:
         types[name] = _combine_types(types.get(name, column.dataType), column.dataType)
     rows = [{renames.get(name, name): value for name, value in row.items()} for row in later.rows]
     warnings = tuple(dict.fromkeys((*earlier.warnings, *later.warnings)))
-    return Sample(build_struct(types), [*earlier.rows, *rows], {**earlier.inputs, **later.inputs}, warnings)
+    has_gaps = earlier.has_gaps or later.has_gaps or set(renames.values()) != set(earlier.schema.names)
+    inputs = {**earlier.inputs, **later.inputs}
+    return Sample(build_struct(types), [*earlier.rows, *rows], inputs, warnings, has_gaps=has_gaps)
 
 
 def _combine_types(first: DataType, second: DataType) -> DataType:
@@ -193,8 +202,9 @@ def _combine_types(first: DataType, second: DataType) -> DataType:
         return add_fields(first, second)
     if all(isinstance(item, types.IntegralType) for item in (first, second)):
         return types.LongType()
-    if all(isinstance(item, (types.IntegralType, types.DecimalType)) for item in (first, second)):
-        return types.DecimalType(38, max(getattr(item, "scale", 0) for item in (first, second)))
+    if (one := count_digits(first)) and (other := count_digits(second)):
+        places = max(one.places, other.places)
+        return types.DecimalType(min(max(one.whole, other.whole) + places, MAX_PRECISION), places)
     if all(isinstance(item, types.NumericType) for item in (first, second)):
         return types.DoubleType()
     return types.TimestampType() if kinds <= {"date", "timestamp", "timestamp_ntz"} else types.StringType()
@@ -233,10 +243,10 @@ def sample_kafka(spark: SparkSession, source: KafkaSource, keys: Sequence[str]) 
     else:
         key_columns = ()
     opened = JsonLines(Request(serialize_records(spark, rows, Types(BinaryType(), BinaryType())), held=True))
-    schema, _ = infer_columns(opened, str(source))
+    schema = _guess_columns("ndjson", None, rows, FileOptions())
     if key_objects and not has_object_keys and key_columns[0] not in schema.names:
         schema = build_struct({key_columns[0]: StringType(), **{column.name: column.dataType for column in schema}})
-    return Sample(schema, rows, {str(source): opened}, key_columns=key_columns, decode=decode)
+    return Sample(schema, rows, {str(source): lambda: opened}, key_columns=key_columns, decode=decode, has_gaps=True)
 
 
 def _read_messages(spark: SparkSession, source: KafkaSource, decoding: Decoding) -> list[tuple[bytes | None, bytes]]:

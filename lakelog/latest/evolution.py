@@ -55,12 +55,17 @@ def _is_applied(spark: SparkSession, table: TableRef, change: Change) -> bool:
     return data_type is not None and format_ddl(data_type) == change.kind
 
 
+def enable_type_features(spark: SparkSession, table: TableRef, changes: list[Change]) -> None:
+    """Enable the table features that the new types need, if any."""
+    type_names = re.sub("`[^`]*`", "", " ".join(change.kind for change in changes))
+    if features := {feature: "supported" for name, feature in TYPE_FEATURES.items() if name in type_names}:
+        table_properties.change(spark, table, features)
+
+
 def _alter_table(spark: SparkSession, table: TableRef, change: Change) -> None:
     column = ".".join(quote_identifier(name) for name in change.path)
+    enable_type_features(spark, table, [change])
     if change.added:
-        type_names = re.sub("`[^`]*`", "", change.kind)
-        if features := {feature: "supported" for name, feature in TYPE_FEATURES.items() if name in type_names}:
-            table_properties.change(spark, table, features)
         spark.sql(f"ALTER TABLE {table.sql()} ADD COLUMNS ({column} {change.kind})")
     else:
         table_properties.change(spark, table, {"delta.enableTypeWidening": "true"})

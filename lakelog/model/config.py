@@ -20,6 +20,7 @@ from lakelog.model.names import resolve_folder, resolve_root
 LONG_MAX = 2**63 - 1
 Value = str | int | float | bool
 POLICIES = ("compact", "delete")
+INFERRED = "inferred.columns"
 STRATEGIES = ("offset", "timestamp", "header", "column")
 
 
@@ -179,10 +180,17 @@ SETTINGS: Mapping[str, Setting] = {
             "how to handle input columns that the topic lacks: fail, ignore, or add them to the value",
         ),
         Setting(
+            INFERRED,
+            "",
+            str,
+            "value columns whose types widen to fit the input; one that the topic lacks is added with its first value",
+        ),
+        Setting(
             "input.hazards",
             "warn",
-            _build_choice_parser("warn", "fail", "ignore"),
-            "how to handle valid input that probably damages data, such as a missing column: warn, fail or ignore",
+            _build_choice_parser("warn", "fail", "fail_except_missing", "ignore"),
+            "how to handle valid input that probably damages data: warn, fail, fail_except_missing (a missing column"
+            " only warns) or ignore",
         ),
         Setting(
             "adopt.late.keys",
@@ -534,6 +542,10 @@ class TopicConfig:
     def text(self, name: str) -> str:
         """Return a string setting."""
         return str(self._effective[name].value)
+
+    def names(self, name: str) -> list[str]:
+        """Return a setting that lists names between commas."""
+        return [item.strip() for item in self.text(name).split(",") if item.strip()]
 
     def number(self, name: str) -> int:
         """Return an integer setting."""

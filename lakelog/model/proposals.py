@@ -19,6 +19,9 @@ ORDER_NAMES = (
 )
 OPERATION_NAME = re.compile(r"(cdc_|change_)?(op|operation|action)(_type|_code)?|change_type")
 DELETED_NAME = re.compile(r"(.*_)?(deleted|removed)(_at|_on|_flag)?")
+MONEY_NAME = re.compile(
+    r"(^|_)(amount|amt|balance|cost|discount|eur|fee|gbp|payment|price|rate|revenue|salary|tax|total|usd)s?(_|$)"
+)
 DELETE_WORDS = ("d", "del", "delete", "deleted", "remove", "removed")
 TRUE_WORDS = ("1", "t", "true", "y", "yes")
 TIME_TYPES = ("timestamp", "date")
@@ -87,6 +90,11 @@ def propose_deletes(types: Mapping[str, str], rows: Rows) -> DeleteMarker | None
             if deletes := [text for text in texts if text.lower() in TRUE_WORDS]:
                 return _match_words(name, column, deletes)
     return None
+
+
+def is_money(name: str) -> bool:
+    """Return whether a column's name suggests money, which must never be rounded."""
+    return MONEY_NAME.search(_split_words(name)) is not None
 
 
 def list_delete_words(name: str, condition: str) -> list[str]:

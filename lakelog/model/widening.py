@@ -1,11 +1,11 @@
-"""Allowed type changes (adding nullable fields, widening numbers), and conversion of values between such types."""
+"""Allowed type changes (adding nullable fields, widening types), and conversion of values between such types."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import reduce
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import InvalidConfig
 from lakelog.model.hints import copy_hint
@@ -25,7 +25,26 @@ WIDENINGS = {
     ("tinyint", "bigint"),
     ("smallint", "bigint"),
     ("int", "bigint"),
+    ("date", "timestamp_ntz"),
 }
+MAX_PRECISION = 38
+# The digits that Delta requires of a decimal that replaces an integer.
+INTEGER_DIGITS = {"tinyint": 10, "smallint": 10, "int": 10, "bigint": 20}
+
+
+class Digits(NamedTuple):
+    """The number of digits before and after the decimal point."""
+
+    whole: int
+    places: int
+
+
+def count_digits(data_type: Any) -> Digits | None:
+    """Return the size of an integer or decimal type, or None for any other."""
+    if data_type.typeName() == "decimal":
+        return Digits(data_type.precision - data_type.scale, data_type.scale)
+    whole = INTEGER_DIGITS.get(data_type.simpleString())
+    return None if whole is None else Digits(whole, 0)
 
 
 def _advise_copy() -> str:
@@ -72,8 +91,8 @@ def plan_type_changes(old: DataType, new: DataType, path: tuple[str, ...] = ("va
     if before == after:
         return []
     wider = (before, after) in WIDENINGS
-    if isinstance(old, DecimalType) and isinstance(new, DecimalType):
-        wider = new.scale >= old.scale and new.precision - new.scale >= old.precision - old.scale
+    if isinstance(new, DecimalType) and (size := count_digits(old)):
+        wider = new.scale >= size.places and new.precision - new.scale >= size.whole
     if not wider:
         raise InvalidConfig(f"{where}: {old.simpleString()} cannot become {new.simpleString()}. {_advise_copy()}")
     return [Change(path, after, False)]
@@ -89,7 +108,7 @@ def find_common_type(first: DataType, second: DataType) -> DataType | None:
     if isinstance(first, DecimalType) and isinstance(second, DecimalType):
         scale = max(first.scale, second.scale)
         precision = scale + max(first.precision - first.scale, second.precision - second.scale)
-        return DecimalType(precision, scale) if precision <= 38 else None
+        return DecimalType(precision, scale) if precision <= MAX_PRECISION else None
     names = (format_ddl(first), format_ddl(second))
     if names in WIDENINGS:
         return second
@@ -155,6 +174,9 @@ def widen_column(column: Column, source: DataType, target: DataType) -> Column:
         return F.transform(column, lambda element: widen_column(element, source.elementType, target.elementType))
     if isinstance(source, MapType) and isinstance(target, MapType):
         return F.transform_values(column, lambda _, value: widen_column(value, source.valueType, target.valueType))
+    if (source.typeName(), target.typeName()) == ("timestamp", "timestamp_ntz"):
+        # A cast would give the time in the session's zone.
+        return F.expr("TIMESTAMP_NTZ '1970-01-01'") + F.expr("INTERVAL '0.000001' SECOND") * F.unix_micros(column)
     if not (isinstance(source, StructType) and isinstance(target, StructType)):
         return column.cast(target)
     fields = [

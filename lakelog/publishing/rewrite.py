@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from lakelog.latest import evolution
 from lakelog.model.names import quote_identifier
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
@@ -48,6 +49,7 @@ def rewrite(log: TopicLog, definition: Definition, alteration: Alteration, live:
         .alias(field.name, metadata=field.metadata)
         for field in schema.fields
     ]
+    evolution.enable_type_features(log.spark, definition.table, alteration.changes)
     tables.overwrite(
         live.select(*selected),
         definition.table,

@@ -18,7 +18,7 @@ from lakelog.errors import (
     extend_message,
 )
 from lakelog.ingest.files.file_order import sort_paths
-from lakelog.ingest.inputs.opening import FORMATS
+from lakelog.ingest.inputs.opening import FORMATS, FileOptions
 from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.ingest.values.texts import is_mismatch
 from lakelog.log import ledger
@@ -29,6 +29,7 @@ from lakelog.model.names import resolve_folder
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.toml_tables import NonEmpty, SettingType
+from lakelog.sources import dumps
 from lakelog.sources.append import try_append
 from lakelog.sources.listing import File, Fingerprint, fingerprint_file, is_unchanged, list_files
 from lakelog.sources.moved import require_unmoved
@@ -76,7 +77,7 @@ class DirectorySource(Source):
         recursive: Include subdirectories, except symbolic links. A file's name is then its relative path.
         files: The `FILE_OPTIONS` that are set.
         decode: How to decode files of messages, as in `Topic.append`.
-        sync: Each file is a full dump, as in `Topic.sync`.
+        sync: Each file is a full dump, as in `Topic.sync`. With None, a run warns if the first files look like that.
         declared: The ledger keys of all the topic's sources, if this one is from lakelog.toml.
     """
 
@@ -96,7 +97,7 @@ class DirectorySource(Source):
     files: Mapping[str, Any] = field(default_factory=dict)
     decode: str | Mapping[str, str] | None = None
     mapping: RowMapping = RowMapping()
-    sync: bool = False
+    sync: bool | None = None
     declared: tuple[str, ...] = field(default=(), compare=False)
 
     def __post_init__(self) -> None:
@@ -186,7 +187,8 @@ class Listing:
     It is valid only in the log's ``epoch``, because a restore rolls the ledger back. ``has_changes`` means
     that a file other than a full-load file has been appended. ``late`` has the new files that sort before an
     appended one, with the last of those. ``is_emptied`` means that all appended files have been removed.
-    ``corrected`` has the new files that replace a reverted one.
+    ``corrected`` has the new files that replace a reverted one. ``loaded`` has the appended files that are still
+    there, if the source is so young that a run looks for dumps in it.
     """
 
     new: list[File]
@@ -197,6 +199,7 @@ class Listing:
     late: Mapping[str, str] = field(default_factory=dict)
     is_emptied: bool = False
     corrected: Collection[str] = ()
+    loaded: Sequence[File] | None = None
 
 
 def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] | None = None) -> Listing:
@@ -211,18 +214,18 @@ def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] 
     end = read_log_end(topic.log)
     epoch = end.epoch
     entries = ledger.read_entries(topic.log, *source.identities)
-    new, known, skipped = [], 0, []
+    new, loaded, skipped = [], [], []
     for file in list_files(source.directory, recursive=source.recursive) if files is None else files:
         if not source.takes(file.name):
             continue
         if file.name in entries and _is_appended(topic.name, source, file, entries[file.name]):
-            known += 1
+            loaded.append(file)
         elif source.is_unfinished(file.name) or not file.size:
             skipped.append(file.name)
         else:
             new.append(file)
     if not new:
-        return Listing(new, known, skipped, epoch)
+        return Listing(new, len(loaded), skipped, epoch)
     if not entries:
         by_name = {file.name: file for file in new}
         require_unmoved(
@@ -238,8 +241,9 @@ def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] 
     late = {file.name: last for file in new if last is not None and rank[file.name] < rank[last]}
     has_changes = not all(map(source.mapping.is_full_load, entries))
     corrected = {file.name for file in new if file.name in entries}
-    is_emptied = bool(entries) and not known and not corrected
-    return Listing(new, known, skipped, epoch, has_changes, late, is_emptied, corrected)
+    is_emptied = bool(entries) and not loaded and not corrected
+    first = sorted(loaded, key=lambda file: rank[file.name]) if len(entries) < dumps.FIRST_FILES else None
+    return Listing(new, len(loaded), skipped, epoch, has_changes, late, is_emptied, corrected, first)
 
 
 def _is_file_of(entry: LedgerEntry, file: File | None) -> bool:
@@ -280,6 +284,25 @@ def _find_order_warnings(
         f" sync {last} again."
     )
     return apply_policy(topic.config, {hazard: 0})
+
+
+def _find_dump_warning(topic: Topic, source: DirectorySource, listing: Listing) -> dict[str, int]:
+    """Return a warning if a young source has files that look like full dumps, and no other way to delete rows."""
+    is_plain = source.sync is None and not (source.decode or source.mapping.delete_when or source.mapping.preset)
+    if (
+        listing.loaded is None
+        or not is_plain
+        or source.mapping.partial
+        or topic.config.text("input.hazards") == "ignore"
+    ):
+        return {}
+    options = FileOptions.of(**source.files)
+    if listing.is_emptied:
+        reason = dumps.compare_with_topic(topic, listing.new[0], options) if listing.new else None
+    else:
+        reason = dumps.find_first_dump(topic, [*listing.loaded, *listing.new], len(listing.loaded), options)
+    advice = "To delete them with the next file, set sync = true on the source in lakelog.toml, or else sync = false."
+    return {} if reason is None else {f"{reason} {dumps.ADVICE} {advice}": 0}
 
 
 def _is_appended(topic: str, source: DirectorySource, file: File, entry: LedgerEntry) -> bool:
@@ -328,6 +351,7 @@ def append_new_files(
     done: list[TakenBatch] = []
     listing = _find_complete_files(topic, source)
     try:
+        dump_warning = _find_dump_warning(topic, source, listing)
         # This terminates: each race lost to another process leaves fewer files to append.
         while True:
             total, count = len(listing.new), 0
@@ -338,7 +362,7 @@ def append_new_files(
                 if result is None:
                     listing = _find_complete_files(topic, source)
                     break
-                result = replace(result, warnings={**result.warnings, **warnings})
+                result = replace(result, warnings={**result.warnings, **warnings, **({} if done else dump_warning)})
                 done.append(_build_batch_result(result, batch))
                 count += len(batch)
                 on_progress(count, total)
@@ -436,7 +460,7 @@ def _get_batch_key(topic: Topic, source: DirectorySource, file: File, content: F
     from lakelog.ingest.columns import list_names
     from lakelog.ingest.files.detection import identify_header
     from lakelog.ingest.files.tasks import get_codec
-    from lakelog.ingest.inputs.opening import FileOptions, build_csv_settings, detect_format
+    from lakelog.ingest.inputs.opening import build_csv_settings, detect_format
     from lakelog.ingest.inputs.tabular import flatten_types
 
     options = replace(FileOptions.of(**source.files), mapping=source.mapping)

@@ -137,7 +137,7 @@ def test_doubtful_input_is_reported(spark, cli):
     Path("in/2.csv.gz").write_bytes(gzip.compress(lines))
     warnings = succeed(cli, f"{INIT} --dry-run").err
     assert "subdirectories, such as old" in warnings
-    assert "STRING was chosen for sold_on" in warnings
+    assert "No row has a value for sold_on" in warnings
     assert "\\N is loaded as text in stock" in warnings
     assert "weight, whose numbers have a comma" in warnings
     assert "seems to mark deletes with op IN ('D', 'd')" in warnings
@@ -154,6 +154,7 @@ def test_later_spellings_are_reported_and_corrected_in_a_catalog(spark, cli):
         config = f'root = "{schema}"\n[session.config]\n"spark.sql.catalogImplementation" = "hive"\n'
         Path("lakelog.toml").write_text(config)
         succeed(cli, INIT)
+        succeed(cli, "topic configure products input.hazards=warn")
         Path("in/2.csv").write_text("product_id,unit_price,updated_at,op\n1,,2026-05-07,d\n007,1,2026-05-07,I\n")
         answer = succeed(cli, "run --all")
         assert "Rows whose op is 'd' look like deletes" in answer.out + answer.err

@@ -6,13 +6,14 @@ import pyarrow
 import pytest
 from pyarrow import parquet
 
-from lakelog import InvalidRequest
+from lakelog import InvalidRequest, Lake
 from lakelog.ingest.files.partitions import FileInDirectory
 from lakelog.ingest.request import list_warning_columns
 
 KEY, VALUE = "id BIGINT", "item STRING, qty INT, rev BIGINT"
 BY_REVISION = {"compaction.strategy": "column", "compaction.strategy.column": "rev"}
 NO_ITEM = "has no column item, so NULL replaces the current values."
+CODE_HAS_ZEROS = "code has leading zeros, which BIGINT drops. If they matter, the column must be STRING."
 NO_REVISION = "has no ordering column rev, so its updates lose to rows that have one."
 
 
@@ -120,6 +121,31 @@ def test_leading_zeros_of_numbers_are_marked(parse_rows, tmp_path):
         "Code has leading zeros, which BIGINT drops",
         "price has leading zeros, which DECIMAL(9,2) drops",
     ]
+
+
+def test_leading_zeros_are_marked_in_every_format(spark, parse_rows, write_file, tmp_path):
+    rows = [{"code": "7", "zip": "01067"}, {"code": "007", "zip": "1"}]
+    parquet.write_table(pyarrow.Table.from_pylist(rows), tmp_path / "in.parquet")
+    lines = write_file("in.json", *map(json.dumps, rows))
+    messages = spark.sql("""SELECT binary(col1) AS key, binary('{"zip": "01"}') AS value FROM VALUES ('7'), ('007')""")
+    sources = [
+        (lines, {}),
+        (lines, {"mapping": {"where": "zip != ''"}}),
+        (str(tmp_path / "in.parquet"), {}),
+        (messages, {"decode": {"value": "json"}}),
+    ]
+    for source, options in sources:
+        warnings = list_warnings(parse_rows(source, "code BIGINT", "zip STRING", **options))
+        assert warnings == ["", CODE_HAS_ZEROS], options
+
+
+@pytest.mark.long
+def test_leading_zeros_are_reported_by_the_decoder_and_without_spark(lake, write_file):
+    topic = lake.create_topic("t", key="code BIGINT", value="zip STRING")
+    rows = [{"code": "7", "zip": "01067"}, {"code": "007", "zip": "1"}]
+    assert topic.append(write_file("in.json", *map(json.dumps, rows)), decode="json").warnings == {CODE_HAS_ZEROS: 1}
+    for source in (rows, pyarrow.Table.from_pylist(rows)):
+        assert Lake(lake.root).topic("t").append(source).warnings == {CODE_HAS_ZEROS: 1}
 
 
 @pytest.mark.long

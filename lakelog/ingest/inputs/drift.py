@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.inference import infer_text_types
 from lakelog.ingest.inputs.json_lines import generalize
-from lakelog.ingest.inputs.tabular import ASSIGNED_COLUMNS, TabularInput, flatten_types
+from lakelog.ingest.inputs.tabular import ASSIGNED_COLUMNS, TabularInput, flatten_type, flatten_types
 from lakelog.ingest.request import RecordSource, Request
 from lakelog.model.records import FLAT_FIELDS, Types, make_nullable
 from lakelog.model.spark_functions import F
@@ -23,24 +23,27 @@ UNTYPED = ("void", "struct<>")
 
 
 def parse_with_drift(
-    source: TabularInput | RecordSource, types: Types, policy: str, *, raw: bool
+    source: TabularInput | RecordSource, types: Types, policy: str, *, raw: bool, awaited: Collection[str] = ()
 ) -> tuple[Request, Types]:
     """Parse the input, and return the request with the types that the topic needs for it.
 
-    The types differ from the topic's only under ``add``. A new field is not added until its type is known. Finding
-    new fields costs one Spark job for JSON and messages, and one for CSV that has new columns.
+    The types differ from the topic's only under ``add``, or by the ``awaited`` columns. A new field is not added until
+    its type is known. Finding new fields costs one Spark job for JSON and messages, and one for CSV that has some.
     """
-    if policy != "add":
+    if policy != "add" and not awaited:
         return source.request(types, raw=raw, ignore_unknown=policy == "ignore"), types
     if isinstance(source, TabularInput):
         seen = _infer_value(source.match_columns(types), types)
     else:
         seen = source.infer_types(types).value
-    complete = add_fields(types.value, respell_fields(seen, list_names("value", types.value)))
+    seen = respell_fields(seen, [*list_names("value", types.value), *awaited])
+    if policy != "add":
+        seen = build_struct({name: kind for name, kind in flatten_type("value", seen).items() if name in awaited})
+    complete = add_fields(types.value, seen)
     wider = drop_untyped(complete) or types.value
     # Parse strictly, untyped fields included, so that a field that inference missed is rejected and not lost.
     readable = fill_untyped(complete)
-    request = source.request(Types(types.key, readable), raw=raw)
+    request = source.request(Types(types.key, readable), raw=raw, ignore_unknown=policy == "ignore")
     rows = request.rows.withColumn("value", widen_column(F.col("value"), readable, wider))
     return replace(request, rows=rows), Types(types.key, wider)
 

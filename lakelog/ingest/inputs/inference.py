@@ -51,6 +51,7 @@ INTEGER_PATTERN, DECIMAL_PATTERN = r"^-?(0|[1-9]\d*)$", r"^-?(0|[1-9]\d*)(\.\d+)
 FLOAT_PATTERN = r"^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$"
 # Text that may be a date. Testing this first avoids failing casts, which are slow.
 DATE_LIKE = r"^(\d+[-/. ]\w+[-/. ]\d|[A-Za-z]+ \d+,? \d{4})"
+BOOLEANS = ("true", "false", "True", "False", "TRUE", "FALSE")
 # A decimal gets at least this many more integer digits than the sample has.
 SPARE_DIGITS = 4
 
@@ -110,10 +111,10 @@ def types_like(
     return split_schema(spark, _infer_schema(spark, source, options, key_columns)[0], key_columns)
 
 
-def split_schema(spark: SparkSession, schema: StructType, key_columns: Sequence[str]) -> dict[str, str]:
+def split_schema(spark: SparkSession | None, schema: StructType, key_columns: Sequence[str]) -> dict[str, str]:
     """Divide the columns of a sample into a key type and a value type."""
-    schema = _clean_names(schema)
-    instant_type = _get_instant_type(spark)
+    schema = clean_names(schema)
+    instant_type = "TIMESTAMP" if spark is None else _get_instant_type(spark)
     if "key" in schema.names and (not key_columns or is_struct(schema["key"].dataType)):
         if key_columns:
             raise InvalidRequest(
@@ -169,7 +170,7 @@ def combine_settings(derived: DerivedTopic, settings: Mapping[str, str]) -> dict
     return {**(derived.config if settings.get("compaction.strategy", strategy) == strategy else {}), **settings}
 
 
-def _clean_names(schema: StructType, *, nested: bool = False) -> StructType:
+def clean_names(schema: StructType, *, nested: bool = False) -> StructType:
     """Drop a pandas index, and rewrite the names that Delta does not allow, also inside key and value."""
     from pyspark.sql.types import StructType
 
@@ -183,7 +184,7 @@ def _clean_names(schema: StructType, *, nested: bool = False) -> StructType:
                 f"The columns {sources[fold_name(name)]!r} and {field.name!r} would have the same name. Rename one."
             )
         if name in ("key", "value") and "key" in schema.names and isinstance(data_type, StructType) and not nested:
-            data_type = _clean_names(data_type, nested=True)
+            data_type = clean_names(data_type, nested=True)
         fields[clean_name(name)] = data_type
     return build_struct(fields)
 
@@ -288,7 +289,7 @@ def infer_columns(opened: TabularInput | JsonLines, name: str) -> tuple[StructTy
             notes = tuple(opened.origin.warnings)
         else:
             schema = build_struct(opened.columns)
-    return _clean_names(schema), notes
+    return clean_names(schema), notes
 
 
 def _infer_csv_schema(table: TabularInput) -> StructType:
@@ -338,7 +339,7 @@ def _build_type_counts(texts: Sequence[Column], formats: ValueFormats) -> Iterat
             F.max(digits).alias("digits"),
             F.max(fraction).alias("scale"),
             F.count(F.when(text.rlike(FLOAT_PATTERN), text.try_cast("double"))).alias("double"),
-            F.count(F.when(written.isin("true", "false", "True", "False", "TRUE", "FALSE"), 1)).alias("boolean"),
+            F.count(F.when(written.isin(*BOOLEANS), 1)).alias("boolean"),
             F.count(date).alias("date"),
             F.count(F.when(may_be_time, times.parse_time(written, "timestamp", formats))).alias("timestamp"),
         ).alias(f"f{index}")

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest
-from lakelog.ingest.columns import fold_name, list_names
+from lakelog.ingest.columns import fold_name, is_struct, list_names
 from lakelog.ingest.files import arrow, csv, csv_files, delta, parquet, partitions
 from lakelog.ingest.files.detection import CsvSettings
 from lakelog.ingest.files.file_order import BY_CHARACTER, describe_reordering, list_as_given, rank_sources, sort_paths
@@ -31,6 +31,7 @@ from lakelog.ingest.inputs.tabular import (
     REST,
     SRC,
     TabularInput,
+    flatten_type,
     flatten_types,
     get_column,
 )
@@ -46,10 +47,11 @@ from lakelog.ingest.options import (
     parse_columns,
 )
 from lakelog.ingest.request import FILE_NOTES, LEADING_ZEROS, RecordSource, Request
-from lakelog.ingest.values.texts import has_usual_spelling, is_number, is_parsed
+from lakelog.ingest.values import leading_zeros
+from lakelog.ingest.values.texts import has_usual_spelling, is_parsed
 from lakelog.model.config import did_you_mean
 from lakelog.model.mapping import DMS, RowMapping, find_references
-from lakelog.model.names import TableRef, quote_identifier, quote_literal, to_local_path
+from lakelog.model.names import TableRef, quote_identifier, to_local_path
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
@@ -148,13 +150,15 @@ def open_input(
                 )
             if options.decode:
                 return KafkaRecords(source, Decoding.of(options.decode, "decode"))
-            return _open_frame(source, repeatable=frames.is_cached(source) or is_repeatable(source))
+            table = _open_frame(source, repeatable=frames.is_cached(source) or is_repeatable(source))
+            return _mark_leading_zeros(table, options.mapping, flatten_types(types))
     if options.decode:
         raise InvalidRequest(f"decode requires files or a Spark DataFrame of messages, got {type(source).__name__}.")
     if isinstance(source, RecordSource):
         return source
     if arrow.is_arrow(source):
-        return _open_frame(arrow.to_spark_frame(spark, source), repeatable=True, held=True)
+        table = _open_frame(arrow.to_spark_frame(spark, source), repeatable=True, held=True)
+        return _mark_leading_zeros(table, options.mapping, flatten_types(types))
     if isinstance(source, Iterable) and not isinstance(source, (bytes, bytearray)):
         require_string_map_keys(types)
         records = [source] if isinstance(source, Mapping) else source
@@ -197,14 +201,10 @@ def open_files(
     """
     paths = [resolve_relative_path(spark, path) for path in paths]
     form = detect_format(paths, options.form, messages=bool(options.decode))
-    if form != "csv" and options.csv != CsvOptions():
-        raise InvalidRequest(
-            f"delimiter, encoding, null, columns and skip_lines apply only to CSV; these files are {form}."
-        )
-    if options.formats != ValueFormats() and (form == "parquet" or options.decode):
-        raise InvalidRequest("Date and number formats apply only to CSV and JSON records, not to Parquet or messages.")
+    require_options_apply(form, options)
     if form == "parquet" and len(paths) == 1 and delta.is_table(spark, paths[0]):
-        return _open_frame(tables.read(spark, TableRef(path=paths[0])), repeatable=False)
+        table = _open_frame(tables.read(spark, TableRef(path=paths[0])), repeatable=False)
+        return _mark_leading_zeros(table, options.mapping, types or {})
     named = [escape_path(path) for path in paths]
     exact = name_each_file_once(spark, named)
     opened: TabularInput | JsonLines
@@ -214,6 +214,8 @@ def open_files(
         opened = _open_parquet(spark, exact, partial=options.mapping.partial)
     else:
         opened = JsonLines(read_lines(spark, exact, limit))
+    if isinstance(opened, TabularInput):
+        opened = _mark_leading_zeros(opened, options.mapping, types or {})
     uris = list(opened.origin.files) or list_input_files(opened.origin.rows)
     if not options.decode:
         referenced = [path[0] for path in find_references(*options.mapping.expressions)]
@@ -235,6 +237,16 @@ def open_files(
     if options.decode:
         return KafkaRecords.from_lines(origin, Decoding.of(options.decode, "decode"))
     return replace(opened, origin=origin)
+
+
+def require_options_apply(form: str, options: FileOptions) -> None:
+    """Raise `InvalidRequest` if an option is for files of another format."""
+    if form != "csv" and options.csv != CsvOptions():
+        raise InvalidRequest(
+            f"delimiter, encoding, null, columns and skip_lines apply only to CSV; these files are {form}."
+        )
+    if options.formats != ValueFormats() and (form == "parquet" or options.decode):
+        raise InvalidRequest("Date and number formats apply only to CSV and JSON records, not to Parquet or messages.")
 
 
 def resolve_relative_path(spark: SparkSession, path: str) -> str:
@@ -358,15 +370,13 @@ def _open_csv(
         for index, name in enumerate(names)
         if f"v{index}" in columns
     }
-    texts, zero_branches = {}, []
+    texts = {}
     for index, name in enumerate(names):
         target = fed.get(fold_name(name))
         type_name = "string" if target is None else types[target].simpleString()
         # Some exports write NULL as "". The column value keeps it, because NULL there would delete the key.
         is_empty_null = is_parsed(type_name) and target != "value"
         texts[name] = F.expr(f"nullif(c{index}, '')" if is_empty_null else f"c{index}")
-        if is_number(type_name):
-            zero_branches.append(_build_leading_zeros_sql(f"c{index}", name, type_name))
     rows = frame.select(
         F.col("src").alias(SRC),
         F.col("block").alias(BLOCK),
@@ -375,7 +385,6 @@ def _open_csv(
         F.col("rest").alias(REST),
         F.col("raw").alias(RAW),
         F.col("notes").alias(EXTRA + FILE_NOTES),
-        *([F.expr(f"CASE {' '.join(zero_branches)} END").alias(EXTRA + LEADING_ZEROS)] if zero_branches else []),
         *[text.alias(name) for name, text in texts.items()],
         *[column.alias(name) for name, column in parsed.items()],
     )
@@ -400,11 +409,20 @@ def _open_csv(
     )
 
 
-def _build_leading_zeros_sql(column: str, name: str, type_name: str) -> str:
-    """Build the SQL branch that warns if a number's text starts with a zero and another digit."""
-    sentence = f"{name} has leading zeros, which {type_name.upper()} drops. If they matter, the column must be STRING."
-    # The colon follows the digits in ASCII.
-    return f"WHEN {column} >= '00' AND {column} < '0:' THEN {quote_literal(sentence)}"
+def _mark_leading_zeros(table: TabularInput, mapping: RowMapping, types: Mapping[str, DataType]) -> TabularInput:
+    """Add the warning about leading zeros for the strings that feed a number, also inside ``key`` and ``value``."""
+    fed = {fold_name(name): target for name, target in mapping.trace_columns(types).items()}
+    texts = {}
+    for column, data_type in table.columns.items():
+        is_side = column in ("key", "value") and is_struct(data_type)
+        for name, inner in (flatten_type(column, data_type) if is_side else {column: data_type}).items():
+            if inner.typeName() == "string" and fold_name(name) in fed:
+                texts[f"{column}.{quote_identifier(name)}" if is_side else quote_identifier(name)] = (
+                    name,
+                    fed[fold_name(name)],
+                )
+    warning = leading_zeros.mark_texts(texts)
+    return table if warning is None else table.with_rows(table.rows.withColumn(EXTRA + LEADING_ZEROS, warning))
 
 
 def _open_parquet(spark: SparkSession, paths: Sequence[str], *, partial: bool) -> TabularInput:

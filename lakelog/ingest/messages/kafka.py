@@ -19,7 +19,8 @@ from lakelog.ingest.messages.spark_decoder import collect_tables, decode_message
 from lakelog.ingest.messages.tables import TableChoice, list_tables
 from lakelog.ingest.messages.types import TableTypes, TypeCollector
 from lakelog.ingest.messages.values import NANOSECOND_OPTION, InvalidMessage
-from lakelog.ingest.request import RecordSource, Request
+from lakelog.ingest.request import LEADING_ZEROS, RecordSource, Request
+from lakelog.ingest.values import leading_zeros
 from lakelog.ingest.values.variant import describe_unknown_field_remedy
 from lakelog.model.changes import POSITION_ORDERING
 from lakelog.model.config import did_you_mean
@@ -191,6 +192,9 @@ class KafkaRecords(RecordSource):
             rows, "value", types.value, ignore_unknown=ignore_unknown, repeated=repeated.name if repeated else None
         )
         problems = [key.problem, value.problem]
+        documents = [F.col(name) for name in ("key_text", "value_text") if name in rows.columns]
+        if text_key := self.decoding.find_text_key(types.key):
+            documents.append(F.concat(F.lit(f'"{text_key.name}":"'), F.col("key").cast("string")))
         if repeated:
             problems.append(text_keys.compare_repeated_key(key.value, repeated, F.col("value_repeated")))
         problem = F.coalesce(
@@ -212,6 +216,7 @@ class KafkaRecords(RecordSource):
             F.lit(None).cast("bigint").alias("expected_offset"),
             problem.alias("problem"),
             (F.when(problem.isNotNull(), _format_message()) if raw else F.lit(None).cast("string")).alias("raw"),
+            leading_zeros.mark_json(F.concat_ws(" ", *documents), types).alias(LEADING_ZEROS),
         )
 
 

@@ -10,6 +10,7 @@ from typing import Any
 
 from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.values.converter import Converter, Converters, Field, Mismatch, format_json, require
+from lakelog.ingest.values.leading_zeros import WARNING as LEADING_ZEROS_WARNING
 from lakelog.ingest.values.scalars import from_micros, parse_text
 
 NANOSECOND_OPTION = "nanosecond.handling.mode"
@@ -63,6 +64,11 @@ class MessageConverters(Converters):
         if not (in_value and self.options.ignore_unknown):
             remedy = self.options.unknown_remedy if in_value else ""
             raise InvalidMessage(f"{field.path} has an unknown field {min(unknown)}{remedy}")
+
+    def note_quoted_number(self, field: Field, text: str) -> None:
+        """Warn about leading zeros."""
+        if "00" <= text < "0:":
+            self.warn(LEADING_ZEROS_WARNING.format(field.column, field.data_type.simpleString().upper()))
 
     def build_decimal(self, field: Field) -> Converter:
         """Also accept a decimal that states its own scale, as Kafka Connect pipelines write it."""

@@ -24,6 +24,10 @@ SETTING = "input.hazards"
 MASK_PREFIX, FIELDS_PER_MASK = "absent_mask_", 62
 
 
+class MissingColumns(str):
+    """The description of value columns that an input lacks. JSON writers that omit nulls cause that all the time."""
+
+
 def prepare_checks(log: TopicLog, request: Request) -> DataFrame:
     """Return a request's rows with the columns that `check_hazards` needs, or without any if the topic ignores hazards.
 
@@ -76,7 +80,7 @@ def check_hazards(log: TopicLog, request: Request, groups: Sequence[Row]) -> dic
         missing = [name for bit, name in enumerate(names, 1) if mask >> bit & 1]
         for sentence in describe_missing(subject, missing, log.rule.columns, only_keys=bool(mask & 1)):
             if request.changes is not None and missing and not mask & 1:
-                sentence += _advise_rename(missing, names)
+                sentence = type(sentence)(sentence + _advise_rename(missing, names))
             hazards[sentence] = sum(counts[source] for source in sources)
     return apply_policy(log.config, hazards)
 
@@ -99,16 +103,19 @@ def describe_missing(subject: str, missing: Sequence[str], ordering: Collection[
         )
     if names := [name for name in missing if name not in ordering and name != UNUSED_FIELD]:
         listed = ", ".join(names[:10]) + (f" and {len(names) - 10} more" if len(names) > 10 else "")
-        sentences.append(f"{subject} has no column {listed}, so NULL replaces the current values.")
+        sentences.append(MissingColumns(f"{subject} has no column {listed}, so NULL replaces the current values."))
     return sentences
 
 
 def apply_policy(config: TopicConfig, hazards: Mapping[str, int]) -> dict[str, int]:
     """Return the hazards to report as warnings, or raise `InvalidRequest` if the topic rejects them."""
     policy = config.text(SETTING)
-    if hazards and policy == "fail":
+    rejected = [hazard for hazard in hazards if policy == "fail" or not isinstance(hazard, MissingColumns)]
+    if rejected and policy.startswith("fail"):
+        is_missing = all(isinstance(hazard, MissingColumns) for hazard in rejected)
         raise InvalidRequest(
-            f"{' '.join(hazards)} Nothing was written. Correct the input, or set {SETTING}=warn to accept it.",
-            hazards=list(hazards),
+            f"{' '.join(rejected)} Nothing was written. Correct the input, or set"
+            f" {SETTING}={'fail_except_missing' if is_missing else 'warn'} to accept it.",
+            hazards=list(map(str, rejected)),
         )
-    return dict(hazards) if policy == "warn" else {}
+    return {} if policy == "ignore" else {str(hazard): count for hazard, count in hazards.items()}

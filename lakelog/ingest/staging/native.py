@@ -14,6 +14,7 @@ from lakelog.ingest.staging import hazards
 from lakelog.ingest.staging.invalid_records import summarize_problems
 from lakelog.ingest.staging.native_tables import RowParser
 from lakelog.ingest.staging.spark import build_negative_offsets_error
+from lakelog.ingest.values import leading_zeros
 from lakelog.ingest.values import native_records as records
 from lakelog.ingest.values import serialization as values
 from lakelog.ingest.values.native import LineParser
@@ -85,10 +86,11 @@ def stage_input(log: TopicLog, collected: Any, now: int, *, listed: int) -> Nati
     try:
         if isinstance(collected, list):
             rows = _validate_all(log, collected, LineParser(log.types, policy).parse, now, listed)
+            zeros = leading_zeros.count_in_json(collected, log.types)
         else:
             parser = RowParser(collected, log.types, policy)
             rows = _validate_all(log, parser.read_rows(), parser.parse, now, listed)
-            found = _find_hazards(log, parser, rows)
+            found, zeros = _find_hazards(log, parser, rows), parser.count_leading_zeros(log.types)
     except NewColumn as column:
         raise build_needs_spark_error(f"Adding the column {column} to {log.name}", log.root) from None
     by_partition: dict[int, list[Record]] = {}
@@ -99,7 +101,8 @@ def stage_input(log: TopicLog, collected: Any, now: int, *, listed: int) -> Nati
         others.append(record)
     shares = {partition: _summarize(partition, share, now) for partition, share in by_partition.items()}
     conditional = any(record.conditional for record in rows)
-    return NativeBatch(rows, by_partition, shares, conditional, hazards.apply_policy(log.config, found))
+    warnings = hazards.apply_policy(log.config, found) | ({} if log.config.text(hazards.SETTING) == "ignore" else zeros)
+    return NativeBatch(rows, by_partition, shares, conditional, warnings)
 
 
 def _validate_all(

@@ -11,7 +11,7 @@ from lakelog.errors import InvalidRequest
 from lakelog.ingest import columns
 from lakelog.ingest.files import arrow
 from lakelog.ingest.inputs.tabular import ASSIGNED_COLUMNS, validate_names
-from lakelog.ingest.values import conversion, numbers, scalars, times
+from lakelog.ingest.values import conversion, leading_zeros, numbers, scalars, times
 from lakelog.ingest.values import native_records as records
 from lakelog.ingest.values.native_records import NewColumn, Record, RecordProblem
 from lakelog.ingest.values.scalars import MICROS_PER_DAY
@@ -77,6 +77,18 @@ class RowParser:
         except UnicodeDecodeError as error:
             raise InvalidRequest("A string in the table is not UTF-8 text. Nothing was written.") from error
         return (dict(zip(names, row, strict=True)) for row in zip(*values, strict=True))
+
+    def count_leading_zeros(self, types: Types) -> dict[str, int]:
+        """Count the strings with leading zeros in each column that feeds a number, by warning."""
+        from pyarrow import compute
+
+        targets = {field.name: field.dataType for side in vars(types).values() for field in side.fields}
+        matches = {
+            leading_zeros.describe(name, target): compute.match_substring_regex(self._table[name], r"^0\d")
+            for name, target in targets.items()
+            if self.columns.get(name) == DeltaType("string") and is_number(target.simpleString())
+        }
+        return {warning: count for warning, found in matches.items() if (count := compute.sum(found).as_py())}
 
     def parse(self, row: Mapping[str, Any]) -> Record:
         """Convert a row, or raise `RecordProblem`."""

@@ -87,6 +87,9 @@ class Converters:
         """Raise an error unless the undeclared fields of a struct may be dropped."""
         raise NotImplementedError
 
+    def note_quoted_number(self, field: Field, text: str) -> None:
+        """Look at a string that is about to become an integer or a decimal."""
+
     def build_field(self, field: Field) -> Converter:
         """Call the ``build_TYPE`` method for a field's type."""
         builders: dict[str, Callable[[Field], Converter]] = {
@@ -199,6 +202,7 @@ class Converters:
             if type(value) is int and -limit <= value < limit:
                 return value
             if type(value) is str:
+                self.note_quoted_number(field, value)
                 if len(value) < 19 and value.isascii() and value.isdecimal():
                     return convert(int(value))
                 return require(parse_text(value, type_name))
@@ -231,7 +235,9 @@ class Converters:
 
         def convert(value: Any) -> Decimal:
             if type(value) is not Decimal:
-                if not (type(value) is int or (type(value) is str and is_number(value))):
+                if type(value) is str and is_number(value):
+                    self.note_quoted_number(field, value)
+                elif type(value) is not int:
                     raise Mismatch
                 value = Decimal(value)
             try:

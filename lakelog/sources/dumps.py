@@ -1,0 +1,79 @@
+"""Recognize files that each hold a whole table. Appending those leaves the rows live that a later file lacks."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from lakelog.errors import LakelogError
+from lakelog.ingest.columns import fold_name, list_names
+from lakelog.ingest.inputs.opening import FileOptions
+from lakelog.model.names import quote_identifier
+from lakelog.sources.file_rows import read_rows
+from lakelog.sources.listing import File
+
+if TYPE_CHECKING:
+    from lakelog.api.topic import Topic
+
+Keys = Sequence[tuple[str, ...]]
+# A dump repeats at least this share of the keys of the one before, and at least this many.
+MIN_SHARE, MIN_KEYS = 0.8, 10
+# The number of rows that are compared, and of a source's first files among which a run looks for the pattern.
+MAX_ROWS, FIRST_FILES = 20_000, 5
+ADVICE = "If each file holds the whole table, rows that leave it stay live."
+
+
+def describe_dumps(earlier: File, later: File, options: FileOptions, keys: Sequence[str]) -> str | None:
+    """Say why two consecutive files look like full dumps, or return None if they do not."""
+    # Sizes that differ this much rule it out without a read.
+    if not earlier.size / 2 <= later.size <= earlier.size * 2:
+        return None
+    if len(known := _read_keys(earlier, options, keys)) < MIN_KEYS:
+        return None
+    return _compare(earlier.name, known, later.name, _read_keys(later, options, keys))
+
+
+def find_first_dump(topic: Topic, files: Sequence[File], loaded: int, options: FileOptions) -> str | None:
+    """Describe the first new file that looks like a dump, unless an earlier run has seen one.
+
+    ``files`` are in load order, and the first ``loaded`` of them are in the log. Call this before the others are.
+    """
+    keys = list_names("key", topic.types.key)
+    # Only the last two loaded files are compared again, to tell whether an earlier run has reported them.
+    for index in range(max(loaded - 1, 1), min(len(files), FIRST_FILES)):
+        if reason := describe_dumps(files[index - 1], files[index], options, keys):
+            return reason if index >= loaded else None
+    return None
+
+
+def compare_with_topic(topic: Topic, file: File, options: FileOptions) -> str | None:
+    """Say why a new file looks like a dump of the topic's rows, for a source whose earlier files are gone."""
+    keys = list_names("key", topic.types.key)
+    later = _read_keys(file, options, keys)
+    if len(later) < MIN_KEYS:
+        return None
+    rows = (
+        topic.latest(fresh=True)
+        .selectExpr(*[f"string({quote_identifier(name)})" for name in keys])
+        .limit(MAX_ROWS)
+        .collect()
+    )
+    return _compare("the topic", list(map(tuple, rows)), file.name, later)
+
+
+def _read_keys(file: File, options: FileOptions, keys: Sequence[str]) -> Keys:
+    """Return the keys of a file's first rows as text. Loading the file reports why it is unreadable, if it is."""
+    with contextlib.suppress(LakelogError):
+        rows = read_rows(file, options, keys, MAX_ROWS).rows
+        names = {fold_name(name): name for row in rows[:1] for name in row}
+        return [tuple(str(row.get(names.get(fold_name(key), key))) for key in keys) for row in rows]
+    return []
+
+
+def _compare(earlier_name: str, earlier: Keys, later_name: str, later: Keys) -> str | None:
+    shared = len(set(earlier) & set(later))
+    is_unique = all(len(set(keys)) == len(keys) for keys in (earlier, later))
+    if not is_unique or shared < max(MIN_KEYS, MIN_SHARE * len(earlier)):
+        return None
+    return f"{later_name} looks like a full dump: it repeats {shared:,} of {len(earlier):,} keys of {earlier_name}."

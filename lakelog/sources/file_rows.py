@@ -1,0 +1,113 @@
+"""Read the first rows of a file without Spark, with the parsers that an append runs on Spark's executors."""
+
+from __future__ import annotations
+
+import itertools
+import json
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+
+from lakelog.errors import InvalidRequest
+from lakelog.ingest.columns import clean_name
+from lakelog.ingest.files import arrow, csv, lines
+from lakelog.ingest.files.detection import CsvSettings, HeaderError, detect_csv_layout
+from lakelog.ingest.files.ndjson import ORIENT_HINT
+from lakelog.ingest.files.partitions import parse_folders
+from lakelog.ingest.files.tasks import SampledStream, describe_read_error, get_codec
+from lakelog.ingest.inputs.guessing import parse_fraction
+from lakelog.ingest.inputs.opening import FileOptions, build_csv_settings, detect_format, require_options_apply
+from lakelog.ingest.limits import MAX_RECORD_BYTES
+from lakelog.sources.listing import File
+from lakelog.storage.filesystem import open_filesystem
+
+
+class FileRows(NamedTuple):
+    """The start of a file.
+
+    Attributes:
+        form: ``csv``, ``ndjson`` or ``parquet``.
+        layout: What files must share to be read together: the names of a CSV header, or a Parquet file's Arrow schema.
+        rows: Values by column name, including the columns of ``name=value`` folders. Those of CSV are text.
+        notes: What was detected or skipped.
+    """
+
+    form: str
+    layout: Any
+    rows: list[dict[str, Any]]
+    notes: Sequence[str] = ()
+
+
+def read_rows(file: File, options: FileOptions, keys: Sequence[str], limit: int | None) -> FileRows:
+    """Read up to ``limit`` rows of a file. The key columns help to find the header of a CSV file.
+
+    Raises:
+        InvalidRequest: The file or one of those rows is unreadable.
+    """
+    form, (system, path) = detect_format([file.path], options.form), open_filesystem(file.path)
+    require_options_apply(form, options)
+    try:
+        if form == "parquet":
+            with system.open_input_file(path) as data:
+                found = _read_parquet(data, limit)
+        else:
+            with system.open_input_stream(path, compression=get_codec(file.name)) as data:
+                if form == "csv":
+                    found = _read_csv(file.path, SampledStream(data), build_csv_settings(options, keys, keys), limit)
+                else:
+                    found = FileRows(form, None, list(itertools.islice(_parse_json(SampledStream(data)), limit)))
+    except HeaderError as error:
+        raise InvalidRequest(f"{file.path}, line {error.args[0]}: {error.args[1]}. Nothing was written.") from error
+    except lines.RecordError as error:
+        raise InvalidRequest(f"{file.path}, {error}. Nothing was written.") from error
+    except (OSError, ValueError, RecursionError) as error:
+        raise InvalidRequest(f"{file.path} {describe_read_error(error)}. Nothing was written.") from error
+    folders = parse_folders(file.name.split("/")[:-1])
+    names = {name: clean_name(name) for row in (folders, *found.rows) for name in row}
+    return found._replace(rows=[{names[name]: item for name, item in (folders | row).items()} for row in found.rows])
+
+
+def _read_csv(path: str, stream: SampledStream, settings: CsvSettings, limit: int | None) -> FileRows:
+    if stream.error:
+        raise stream.error
+    layout = detect_csv_layout(stream.sample, stream.complete, path, settings)
+    if layout is None:
+        return FileRows("csv", (), [])
+    rows, notes = [], list(layout.notes)
+    records = itertools.islice(csv.parse_records(stream, layout, settings), limit)
+    for batch in csv.build_batches(path, records, layout, settings):
+        for _, line, problem, _, _, *fields, note in zip(*batch.to_pydict().values(), strict=True):
+            if problem:
+                raise lines.RecordError(f"line {line}: {problem}")
+            rows.append(dict(zip(layout.names, fields, strict=True)))
+            notes += note.split("\n") if note else []
+    return FileRows("csv", tuple(layout.names), rows, notes)
+
+
+def _parse_json(stream: SampledStream) -> Iterator[dict[str, Any]]:
+    for number, record in enumerate(lines.read_records(stream, MAX_RECORD_BYTES), start=1):
+        try:
+            # NaN and Infinity are not JSON, and int() rejects them.
+            row = json.loads(record, parse_float=parse_fraction, parse_constant=int) if record.strip() else {}
+        except ValueError:
+            row = None
+        if not isinstance(row, dict):
+            text = record[:60].decode(errors="replace")
+            raise lines.RecordError(f"line {number}: {text} is not a line of JSON with one object, in UTF-8")
+        if row and all(isinstance(item, dict) and "0" in item for item in row.values()):
+            raise lines.RecordError(f"line {number}: {ORIENT_HINT}")
+        if row:
+            yield row
+
+
+def _read_parquet(data: Any, limit: int | None) -> FileRows:
+    """Read the columns that are not nested. Times become text, because Python cannot represent them all."""
+    from pyarrow import parquet, types
+
+    file = parquet.ParquetFile(data)
+    schema, columns = arrow.convert_schema(file.schema_arrow).remove_metadata(), {}
+    for batch in itertools.islice(file.iter_batches(limit or file.metadata.num_rows or 1), 1):
+        for name, column in zip(batch.schema.names, batch.columns, strict=True):
+            if not types.is_nested(column.type):
+                columns[name] = (column.cast("string") if types.is_temporal(column.type) else column).to_pylist()
+    rows = [dict(zip(columns, row, strict=True)) for row in zip(*columns.values(), strict=True)]
+    return FileRows("parquet", schema, rows)

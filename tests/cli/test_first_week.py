@@ -1,0 +1,181 @@
+"""A topic from ``init`` stays right when later files differ from the first."""
+
+import datetime
+import json
+from decimal import Decimal
+from pathlib import Path
+
+import pytest
+
+from tests.job.catalogs import create_schema
+
+HEADER = "id,mag,count,day,fee,closed,note,chosen,op\n"
+INIT = "init t ./in --key-columns id --order-by day --delete-when \"op = 'D'\" --types 'chosen DECIMAL(9,2)'"
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("in").mkdir()
+
+
+def succeed(cli, command):
+    answer = cli(command)
+    assert answer.code == 0, answer
+    return answer.out + answer.err
+
+
+def write_dump(name, first):
+    Path("in", name).write_text("id,rank\n" + "".join(f"{key},{key - first}\n" for key in range(first, first + 200)))
+
+
+def read_published(spark):
+    return spark.read.format("delta").load(str(Path("lake/t/published").absolute()))
+
+
+def check_widening(cli, read):
+    Path("in/1.csv").write_text(f'{HEADER}1,1.25,7,2026-05-06,,"",,1,I\n2,2.5,8,2026-05-06,,"",,1,I\n')
+    succeed(cli, INIT)
+    succeed(cli, "run --all")
+    Path("in/2.csv").write_text(f'{HEADER}2,1.29999995,0.5,2026-05-06T12:30:00+02:00,19.90,2026-05-07,"",1,U\n')
+    assert "the topic now has mag decimal(24,8), count decimal(22,2)" in succeed(cli, "run --all")
+    assert dict(read().dtypes) == {
+        "id": "bigint",
+        "mag": "decimal(24,8)",
+        "count": "decimal(22,2)",
+        "day": "timestamp_ntz",
+        "chosen": "decimal(9,2)",
+        "fee": "decimal(18,2)",
+        "closed": "date",
+    }
+    time = datetime.datetime.fromisoformat
+    assert sorted(map(tuple, read().select("id", "mag", "count", "day", "fee").collect())) == [
+        (1, Decimal("1.25"), 7, time("2026-05-06 00:00"), None),
+        (2, Decimal("1.29999995"), Decimal("0.5"), time("2026-05-06 10:30"), Decimal("19.90")),
+    ]
+    assert "cannot become" not in succeed(cli, "apply")
+
+    Path("in/3.csv").write_text(f"{HEADER}1,1,1,2026-05-08,,,,1.125,U\n")
+    assert "chosen should be decimal(9,2) but is 1.125" in cli("run --all").err
+    Path("in/3.csv").write_text(f"{HEADER}1,1,1,2026-05-08,,,,1,d\n")
+    stopped = cli("run --all")
+    assert stopped.code == 2
+    assert "Rows whose op is 'd' look like deletes" in stopped.err
+    config = Path("lakelog.toml")
+    config.write_text(config.read_text().replace("op = 'D'", "upper(op) = 'D'"))
+    succeed(cli, "run --all")
+    assert [row["id"] for row in read().collect()] == [2]
+
+
+@pytest.mark.long
+def test_inferred_types_follow_later_files(spark, cli):
+    check_widening(cli, lambda: read_published(spark))
+    succeed(cli, "verify t")
+    succeed(cli, "revert t 3.csv --yes")
+    assert read_published(spark).count() == 2
+
+
+@pytest.mark.long
+def test_inferred_types_follow_later_files_in_a_catalog(spark, cli):
+    with create_schema(spark) as schema:
+        config = f'root = "{schema}"\n[session.config]\n"spark.sql.catalogImplementation" = "hive"\n'
+        Path("lakelog.toml").write_text(config)
+        check_widening(cli, lambda: spark.table(f"{schema}.t_published"))
+
+
+@pytest.mark.long
+def test_dumps_are_reported_once_and_then_synced(spark, cli):
+    write_dump("1.csv", 0)
+    succeed(cli, "init t ./in --key-columns id")
+    assert "full dump" not in succeed(cli, "run --all")
+    write_dump("2.csv", 1)
+    assert "2.csv looks like a full dump: it repeats 199 of 200 keys of 1.csv" in succeed(cli, "run --all")
+    write_dump("3.csv", 2)
+    assert "full dump" not in succeed(cli, "append t")
+    for path in Path("in").iterdir():
+        path.unlink()
+    write_dump("4.csv", 3)
+    assert "it repeats 199 of 202 keys of the topic" in succeed(cli, "append t")
+
+    config = Path("lakelog.toml")
+    config.write_text(config.read_text().replace('"./in"', '"./in", sync = true'))
+    write_dump("5.csv", 4)
+    Path("in/5.csv").write_text(Path("in/5.csv").read_text().replace("\n4,0\n", "\n4,0.5\n"))
+    succeed(cli, "run --all")
+    ranks = dict(read_published(spark).collect())
+    assert (sorted(ranks), ranks[4]) == (list(range(4, 204)), Decimal("0.5"))
+
+
+def propose(cli, options=""):
+    """Return the section of a dry run. These tests have no Spark session, so it must not need one."""
+    answer = cli(f"init t ./in --key-columns id --dry-run --json {options}")
+    assert answer.code == 0, answer
+    return json.loads(answer.out)["section"]
+
+
+@pytest.fixture
+def without_java(monkeypatch):
+    monkeypatch.setattr("lakelog.job.settings.Settings.open_lake", lambda _: pytest.fail("Spark was started"))
+
+
+@pytest.mark.parametrize(
+    ("name", "texts", "expected"),
+    [
+        ("mag", ["1.25", "2.5"], "DECIMAL(18,2)"),
+        ("depth", ["10.2", "38.8231658936"], "DOUBLE"),
+        ("depth", ["1e-05", "2"], "DOUBLE"),
+        ("unit_price", ["10.2", "0.17000000000000001"], "DECIMAL(23,17)"),
+        ("ether", ["1.5", "1.123456789012345678"], "DECIMAL(23,18)"),
+        ("fixed", ["1.5000000000", "1.1234567891"], "DECIMAL(18,10)"),
+        ("big", ["99999999999999999999", "1"], "DECIMAL(38,0)"),
+        ("zip", ["01067", "10115"], "STRING"),
+        ("paid", ["True", "false", ""], "BOOLEAN"),
+        ("day", ["2026-05-06", "14.03.2026"], "DATE"),
+        ("day", ["2026-05-06", "2026-05-06T10:00:00Z"], "TIMESTAMP"),
+        ("day", ["02/04/2026"], "STRING"),
+    ],
+)
+def test_types_are_proposed_without_java(cli, without_java, name, texts, expected):
+    Path("in/1.csv").write_text(f"id,{name}\n" + "".join(f"1,{text}\n" for text in texts))
+    assert propose(cli)["value"] == f"{name} {expected}"
+
+
+def test_every_format_is_proposed_without_java(cli, without_java):
+    import pyarrow.parquet
+
+    Path("in/1.csv").write_text('id;Net Price;op;later\n1;"1.250,50";D;\n')
+    section = propose(cli, "--decimal-comma --thousands-separator . --delete-when \"op = 'D'\"")
+    assert section["value"] == "net_price DECIMAL(18,2)"
+    assert section["settings"] == {
+        "publish.table": True,
+        "input.hazards": "fail",
+        "inferred.columns": "net_price,later",
+    }
+
+    Path("in/1.csv").unlink()
+    Path("in/1.json").write_text(
+        '[{"id": 1, "at": "2026-05-06", "geo": {"xy": [1, 2.5]}, "any": 1}, {"id": 2, "any": ""}]'
+    )
+    pyarrow.parquet.write_table(pyarrow.table({"id": [3], "n": pyarrow.array([1], "int32")}), "in/2.parquet")
+    section = propose(cli)
+    assert section["value"] == "at DATE, geo STRUCT<xy: ARRAY<DECIMAL(18,2)>>, any VARIANT, n INT"
+    assert section["settings"]["input.hazards"] == "fail_except_missing"
+
+    Path("in/3.csv").write_text("id,n\n1,2\n1,2\n1,2\n1,2,3\n")
+    assert "3.csv, line 5: does not have as many fields" in cli("init t ./in --dry-run").err
+
+
+def test_ambiguous_dates_are_reported(cli, without_java):
+    Path("in/1.csv").write_text("id,day\n1,02/04/2026\n")
+    assert "day, whose dates could start with the day or the month" in cli("init t ./in --dry-run").err
+
+
+def test_sync_is_proposed_for_dumps(cli, without_java):
+    write_dump("1.csv", 0)
+    write_dump("2.csv", 150)
+    assert "sync" not in propose(cli)["sources"][0]
+    assert propose(cli, "--sync")["sources"][0]["sync"] is True
+    write_dump("3.csv", 151)
+    assert propose(cli)["sources"][0]["sync"] is True
+    assert propose(cli, "--no-sync")["sources"][0]["sync"] is False
+    assert "suggests --key-columns id --sync" in cli("init t ./in").err
