@@ -242,8 +242,8 @@ class ContinuousRun:
             self._engines.started.spark.sql("SELECT 1").collect()
         except Exception:
             error = LakelogError(
-                "Spark has stopped, so the run cannot continue. Nothing is lost. Start the run again; if it keeps"
-                " stopping, give Spark more memory.",
+                "Spark has stopped, so the run cannot continue. Nothing is lost.",
+                fix="Start the run again; if it keeps stopping, give Spark more memory.",
                 name="SPARK_CRASHED",
             )
             error.exit_code = Conflict.exit_code

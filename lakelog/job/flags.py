@@ -207,7 +207,9 @@ class CleanFlags(Flags):
 
     def __post_init__(self) -> None:
         if self.dry_run and self.roll:
-            raise InvalidRequest("--dry-run cannot be combined with --roll, which writes to the log. Use one of them.")
+            raise InvalidRequest(
+                "--dry-run cannot be combined with --roll, which writes to the log.", fix="Use one of them."
+            )
 
     def clean(self, topic: Topic) -> Cleaned:
         """Clean a topic."""

@@ -98,7 +98,8 @@ def _reject_topic_as_config(lake: BaseLake, config: str | os.PathLike[str] | Non
     """Catch ``lake.run("orders")``, which is natural for someone who knows ``lakelog run orders``."""
     if isinstance(config, str) and not os.path.isfile(config) and config in lake.topics():
         raise InvalidConfig(
-            f"{config} is a topic, but the first argument is the configuration file. Pass topic={config!r} instead."
+            f"{config} is a topic, but the first argument is the configuration file.",
+            fix=f"Pass topic={config!r} instead.",
         )
 
 

@@ -132,8 +132,9 @@ class DatabaseReader(ABC):
         if not key:
             lacking = "key in its source" if self.database.stream else "primary key or unique index on NOT NULL columns"
             raise InvalidRequest(
-                f"It has no {lacking}. Name unique"
-                f" columns with key_columns = [...] under {self.format_section(table)}, or list the table in exclude."
+                f"It has no {lacking}.",
+                fix=f"Name unique columns with key_columns = [...] under {self.format_section(table)}, or list the"
+                " table in exclude.",
             )
         return [clean_name(name) for name in key]
 
@@ -156,8 +157,8 @@ class JdbcReader(DatabaseReader):
             names = self.database.section.get("include", ["*"])
             if any(re.search(r"[*?]", name) for name in names):
                 raise InvalidRequest(
-                    f"{connection}: tables are discovered only in PostgreSQL, MySQL and MariaDB. List each table in"
-                    " include, without patterns, and set its key_columns."
+                    f"{connection}: tables are discovered only in PostgreSQL, MySQL and MariaDB.",
+                    fix="List each table in include, without patterns, and set its key_columns.",
                 )
             found = [catalog.find_table(spark, connection, name) for name in names]
         return {item.table: item for item in found}
@@ -214,13 +215,14 @@ class JdbcReader(DatabaseReader):
         types = {column.name: column.type.ddl for column in reader.columns}
         if unknown := [name for name in key if name not in types]:
             raise InvalidRequest(
-                f"Its key column {unknown[0]} does not exist or is excluded. Columns: {', '.join(types)}. Set"
-                f" key_columns under {self.format_section(table)}."
+                f"Its key column {unknown[0]} does not exist or is excluded. Columns: {', '.join(types)}.",
+                fix=f"Set key_columns under {self.format_section(table)}.",
             )
         if count := reader.count_repeated_keys(key):
             raise InvalidRequest(
                 f"Its key_columns ({', '.join(key)}) are not unique: {format_count(count, 'key')} would have several"
-                f" rows. Name more columns under {self.format_section(table)}, or list the table in exclude."
+                " rows.",
+                fix=f"Name more columns under {self.format_section(table)}, or list the table in exclude.",
             )
         misfits = reader.find_misfits()
         types |= dict.fromkeys(misfits, "string")

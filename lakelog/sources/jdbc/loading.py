@@ -91,7 +91,7 @@ def load_table(
     notices: dict[str, int] = {}
     misfits: list[str] = []
     exhausted = Conflict(
-        f"{topic.name}: the log was restored during each of {MAX_ATTEMPTS} loads of {source}. Retry later."
+        f"{topic.name}: the log was restored during each of {MAX_ATTEMPTS} loads of {source}.", fix="Retry later."
     )
     attempts = Attempts(topic.name, error=exhausted)
     while attempts.start_next():
