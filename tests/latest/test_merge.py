@@ -39,8 +39,7 @@ def list_data_files(lake: Lake, version: int) -> dict[str, set[str]]:
     }
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("vectors", [False, True])
+@pytest.mark.parametrize("vectors", [pytest.param(False, marks=pytest.mark.long), True])
 def test_merge_rewrites_only_changed_files(lake: Lake, vectors: bool) -> None:
     topic = lake.create_topic(
         "t", key="STRING", value="payload STRING, version BIGINT", config={**COLUMN, "deletion.vectors": vectors}
@@ -73,7 +72,6 @@ def test_merge_rewrites_only_changed_files(lake: Lake, vectors: bool) -> None:
     assert topic.verify().problems == []
 
 
-@pytest.mark.long
 def test_stale_merge_writes_nothing(lake: Lake) -> None:
     """The guard is part of the statement, so it detects a concurrent merge regardless of cached state."""
     topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", partitions=2, config=COLUMN)
