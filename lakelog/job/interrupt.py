@@ -14,7 +14,7 @@ from types import FrameType
 from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
-from lakelog.storage.crashes import translate_crash
+from lakelog.storage.crashes import translate_crash, translate_full_disk
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -44,9 +44,8 @@ def to_lakelog_error(error: BaseException) -> LakelogError:
         return error
     # A panic in delta-rs is not an Exception, and its class cannot be imported.
     if isinstance(error, Exception) or type(error).__name__ == "PanicException":
-        return translate_crash(error) or LakelogError(
-            f"{type(error).__name__}: {' '.join(str(error).split())[:500]}", name="UNEXPECTED"
-        )
+        known = translate_crash(error) or translate_full_disk(error)
+        return known or LakelogError(f"{type(error).__name__}: {' '.join(str(error).split())[:500]}", name="UNEXPECTED")
     return Interrupted(signal.SIGINT)
 
 

@@ -1,4 +1,4 @@
-"""Report a JVM that ran out of memory or died in one line."""
+"""Report a JVM that ran out of memory or died, or a full disk, in one line."""
 
 from __future__ import annotations
 
@@ -11,10 +11,12 @@ import traceback
 from collections.abc import Iterator
 from typing import Any
 
-from lakelog.errors import LakelogError
+from lakelog.errors import LakelogError, NotReady
 from lakelog.model.text import choose_hint
 
 STOPPED = re.compile(r"because SparkContext was shut down|Cannot call methods on a stopped SparkContext")
+# The operating system's words, which Python, Java and delta-rs all pass on.
+FULL_DISK = re.compile(r"No space left on device|Disk quota exceeded|File too large")
 
 
 def translate_crash(error: BaseException) -> LakelogError | None:
@@ -47,6 +49,18 @@ def translate_crash(error: BaseException) -> LakelogError | None:
     return LakelogError(
         f"{event}{advice}, or use smaller batches. A write in progress was committed completely or not at all.",
         name="SPARK_CRASHED",
+    )
+
+
+def translate_full_disk(error: BaseException) -> NotReady | None:
+    """Return the error for a write that found no room, or None for any other exception."""
+    match = FULL_DISK.search(str(error))
+    if match is None:
+        return None
+    return NotReady(
+        f"A file could not be written: {match[0]}.",
+        effect="A write in progress was committed completely or not at all.",
+        fix="Make room on the disks of the lake and of the temporary directory, and try again.",
     )
 
 

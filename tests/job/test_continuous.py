@@ -291,6 +291,14 @@ def test_bad_data_never_ends_the_process(loop, monkeypatch, error):
     assert loop.read_report()["error"]["error"] == error.name
 
 
+def test_full_disk_is_named(loop, monkeypatch):
+    fail_with(monkeypatch, OSError(28, "No space left on device"))
+    loop.advance()
+    ((name, message),) = loop.cycles[-1].list_errors()
+    assert name == "NOT_READY"
+    assert "No space left on device" in message and "Make room" in message
+
+
 def test_failure_of_a_topic_that_waits_for_its_retry_is_counted_once(loop):
     (loop.folder / "in").rmdir()
     loop.advance(16)
