@@ -43,6 +43,7 @@ class TopicContext:
     properties: dict[str, str] = field(default_factory=dict, init=False)
     cached_end: LogEnd | None = field(default=None, init=False)
     _types: Types | None = field(default=None, init=False)
+    _defaults: Mapping[str, str] | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
         self.bronze = TableRef.of(self.root, self.name, "bronze")
@@ -116,14 +117,15 @@ class TopicContext:
             self._types = None
             raise TopicNotFound(f"There is no topic {self.name} in {self.root}.")
         table_properties.require_readable(str(self.bronze), stored)
-        if self._types is None or stored != self.properties:
-            self._types = table_properties.parse_property(self.bronze, stored, TYPES, self._parse_types)
-        self.properties = stored
-        self.partitions = table_properties.parse_property(self.bronze, stored, PARTITIONS, int)
-        self.config = TopicConfig(
-            table_properties.extract_settings(self.bronze, stored, config.SETTINGS), self.lake_defaults()
-        )
-        self.rule = OrderingRule.from_config(self.config)
+        defaults = self.lake_defaults()
+        if self._types is None or (stored, defaults) != (self.properties, self._defaults):
+            types = table_properties.parse_property(self.bronze, stored, TYPES, self._parse_types)
+            self.partitions = table_properties.parse_property(self.bronze, stored, PARTITIONS, int)
+            self.config = TopicConfig(table_properties.extract_settings(self.bronze, stored, config.SETTINGS), defaults)
+            self.rule = OrderingRule.from_config(self.config)
+            self.properties = stored
+            self._defaults = defaults
+            self._types = types
         scratch.current.set(scratch.ScratchSpace(self.root, self.config.text(scratch.SETTING).strip(), self.clock))
 
     def _parse_types(self, text: str) -> Types:

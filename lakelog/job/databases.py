@@ -19,7 +19,7 @@ def list_plans(settings: Settings, engines: Engines, only: Collection[str] | Non
     """Return a plan that has not read anything yet for each database, or for those that feed the ``only`` topics."""
     if not settings.databases:
         return []
-    owners = read_owners(engines.cheapest)
+    owners = read_owners(engines.cheapest, engines.open_topic)
     wanted = settings.databases if only is None else {owners.get(name, "").partition("/")[0] for name in only}
     return [
         DatabasePlan(database, engines, owners, settings.topics, settings.defaults)

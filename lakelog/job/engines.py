@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import contextvars
 import threading
 import time
@@ -11,11 +12,13 @@ from typing import TypeVar
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.lake_table import LakeTable
-from lakelog.errors import LakelogError
+from lakelog.api.topic import Topic
+from lakelog.errors import LakelogError, TopicNotFound
 from lakelog.job import lease, runs
 from lakelog.job.holder import LeaseHolder
 from lakelog.job.interrupt import SHUTDOWN_TIMEOUT_SECONDS
 from lakelog.model.waiting import wait_in_steps
+from lakelog.storage import catalog_files
 from lakelog.storage.deltars.stores import explain_uncoordinated, is_object_store
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.deltars.writing import find_unsupported_feature, supports_commits
@@ -47,6 +50,7 @@ class Engines:
         self.parallel: int | None = 1
         self._open_lake = open_lake
         self._threads: list[Engines] = []
+        self._topics: dict[str, Topic] = {}
         self._failure: LakelogError | None = None
 
     @classmethod
@@ -112,9 +116,24 @@ class Engines:
         session = None if self.started is None else lease.get_session(self.started)
         return self.parallel or min(count_cores(session), MAX_DEFAULT_THREADS)
 
-    def forget_clones(self) -> None:
-        """Give the threads new sessions when they next need one, which then have this session's current settings."""
+    def begin_run(self, parallel: int | None) -> None:
+        """Forget the last cycle's topics, table locations and cloned sessions, whose settings may be outdated."""
+        self.parallel = parallel
         self._threads = []
+        self._topics = {}
+        catalog_files.forget()
+
+    def open_topic(self, name: str) -> Topic:
+        """Open a topic on the cheapest lake, once in a run. Later calls check for new settings."""
+        lake = self.cheapest
+        topic = self._topics.pop(name, None)
+        if topic is not None and topic._context.session is lease.get_session(lake):
+            with contextlib.suppress(TopicNotFound):
+                identity = topic.uuid
+                topic._context.refresh()
+                if topic.uuid == identity:
+                    return self._topics.setdefault(name, topic)
+        return self._topics.setdefault(name, lake.topic(name))
 
     def _isolate(self) -> Engines:
         """Return engines with a session of their own, for a thread. lakelog changes settings around statements."""
@@ -125,6 +144,7 @@ class Engines:
 
         isolated = Engines(self.native, open_clone)
         isolated.starting = self.starting
+        isolated._topics = self._topics
         return isolated
 
     @property

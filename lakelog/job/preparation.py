@@ -27,7 +27,6 @@ from lakelog.model.durations import parse_duration_ms
 from lakelog.model.snapshot_id import check_name
 from lakelog.model.text import choose_hint
 from lakelog.sources.protocol import Source
-from lakelog.storage import catalog_files
 from lakelog.storage.log_store import LOCAL_LOG_STORE
 from lakelog.storage.session import has_launcher, is_running
 
@@ -129,10 +128,7 @@ def prepare_run(
     if engines is None and lake is not None:
         engines = Engines.of(lake)
     engines = engines or _open_engines(settings, sources, caller, is_repeated=options.every is not None)
-    engines.parallel = options.parallel
-    # Tables and the session's settings may have changed since the last cycle.
-    engines.forget_clones()
-    catalog_files.forget()
+    engines.begin_run(options.parallel)
     plans: list[DatabasePlan] = []
     if settings.databases:
         settings, plans = _prepare_databases(settings, engines, options.topic, caller, warn)

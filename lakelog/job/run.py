@@ -130,28 +130,28 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
         published = _read_published(work)
     outcome = DONE if error is None else INTERRUPTED if error.name == "INTERRUPTED" else FAILED
     result = Run(
-        request.run,
-        request.name,
-        lake.root,
-        outcome,
-        0 if error is None else error.exit_code,
-        as_datetime(started),
-        as_datetime(lake.clock()),
-        round(time.monotonic() - start_time, 3),
-        state.configuration,
-        get_versions(None if signals.session_ended() else engines.started),
-        state.before,
-        after,
-        state.steps,
-        state.counts,
-        state.octets,
-        state.retries,
-        None if error is None else error.to_dict(),
-        True,
-        None if state.lease is None else state.lease.number,
-        request.lookup.file,
-        {} if work is None else _pass_on(work, state.before, after),
-        published,
+        run=request.run,
+        topic=request.name,
+        root=lake.root,
+        outcome=outcome,
+        exit_code=0 if error is None else error.exit_code,
+        started_at=as_datetime(started),
+        ended_at=as_datetime(lake.clock()),
+        seconds=round(time.monotonic() - start_time, 3),
+        configuration=state.configuration,
+        versions=get_versions(None if signals.session_ended() else engines.started),
+        before=state.before,
+        after=after,
+        steps=state.steps,
+        counts=state.counts,
+        octets=state.octets,
+        retries=state.retries,
+        error=None if error is None else error.to_dict(),
+        recorded=True,
+        lease=None if state.lease is None else state.lease.number,
+        config=request.lookup.file,
+        schedule={} if work is None else _pass_on(work, state.before, after),
+        published=published,
     )
     if work is not None and not signals.session_ended():
         result = replace(
@@ -179,25 +179,25 @@ def record(engines: Engines, results: Sequence[Run], signals: Signals) -> list[R
 def build_unstarted(root: str, name: str, error: LakelogError, now: int, run_id: str | None = None) -> Run:
     """Build the report of a run that ended before its first step."""
     return Run(
-        run_id or uuid.uuid4().hex,
-        name,
+        run=run_id or uuid.uuid4().hex,
+        topic=name,
         # Normalize the root as `Lake` does, so that the metrics keep the same labels.
-        root.rstrip("/") or root,
-        INTERRUPTED if error.name == "INTERRUPTED" else FAILED,
-        error.exit_code,
-        as_datetime(now),
-        as_datetime(now),
-        0.0,
-        None,
-        get_versions(None),
-        {},
-        {},
-        [],
-        {},
-        {},
-        [],
-        error.to_dict(),
-        True,
+        root=root.rstrip("/") or root,
+        outcome=INTERRUPTED if error.name == "INTERRUPTED" else FAILED,
+        exit_code=error.exit_code,
+        started_at=as_datetime(now),
+        ended_at=as_datetime(now),
+        seconds=0.0,
+        configuration=None,
+        versions=get_versions(None),
+        before={},
+        after={},
+        steps=[],
+        counts={},
+        octets={},
+        retries=[],
+        error=error.to_dict(),
+        recorded=True,
     )
 
 
@@ -221,12 +221,14 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
         if signals.received is not None:
             raise Interrupted(signals.received)
         state.step = step
-        run_step = IDLE_STEPS.get(step, STEPS[step]) if work.is_idle else STEPS[step]
+        is_recalled = work.is_idle and step in IDLE_STEPS
+        run_step = IDLE_STEPS[step] if is_recalled else STEPS[step]
         start_time = time.monotonic()
         result: StepResult | None = StepResult(FAILED)
         try:
             state.lease = lease.renew_if_due(lake, state.lease, lease_ms=lease_ms)
-            with heartbeat.keep_alive(lake, state.lease, lease_ms=lease_ms), watcher.during(step) as progress:
+            renewing = heartbeat.keep_alive(lake, state.lease, lease_ms=lease_ms)
+            with contextlib.nullcontext() if is_recalled else renewing, watcher.during(step) as progress:
                 result = run_step(work, _add_lease_renewal(lake, state, progress, lease_ms))
         except BaseException as error:
             if signals.session_ended() or not isinstance(error, Exception):
@@ -254,7 +256,7 @@ def _open_topic(engines: Engines, request: RunRequest) -> RunContext:
 
     if engines.native is not None:
         with contextlib.suppress(Damaged, NotReady):
-            return RunContext(engines.native.topic(request.name), request.sources, request.lookup, open_with_spark)
+            return RunContext(engines.open_topic(request.name), request.sources, request.lookup, open_with_spark)
     return RunContext(open_with_spark(), request.sources, request.lookup)
 
 
@@ -266,6 +268,8 @@ def _read_state(work: RunContext) -> dict[str, Any]:
 
 def _read_published(work: RunContext) -> dict[str, Any] | None:
     """Return the published table's lag, which matters most after a failed audit. This never starts Spark."""
+    if work.published is not None:
+        return work.published.to_dict()
     topic = work.started or work.reader
     try:
         status = publishing.read_status(topic.log, now=topic.clock())

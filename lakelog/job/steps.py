@@ -20,9 +20,9 @@ from lakelog.api.topic import Topic
 from lakelog.errors import Conflict, Damaged, LakelogError, NotReady
 from lakelog.metadata.progress import COUNTS, read_progress
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.results import DONE, FAILED, NOTHING, SKIPPED, Cleaned, Merged
+from lakelog.model.results import DONE, FAILED, NOTHING, SKIPPED, Cleaned, Merged, PublishedStatus
 from lakelog.publishing import target
-from lakelog.publishing.state import is_due as is_publish_due
+from lakelog.publishing.state import read_status as read_published_status
 from lakelog.quality import findings, suite_loader
 from lakelog.snapshots import take
 from lakelog.sources.append import append_from
@@ -71,6 +71,7 @@ class RunContext:
         checked: The versions of bronze and silver at which nothing was left to merge or clean.
         audited: The version of the latest table that this run audited, or the previous cycle of a continuous run.
         started: The topic on Spark, or None if no step has needed it yet.
+        published: The state of the published table, if the run found nothing to publish.
     """
 
     reader: Topic
@@ -84,6 +85,7 @@ class RunContext:
     audited: int | None = None
     merged: Merged | None = None
     started: Topic | None = None
+    published: PublishedStatus | None = None
 
     def start_spark(self) -> Topic:
         """Return the topic on Spark, and start Spark if this is the first call."""
@@ -306,7 +308,9 @@ def publish(work: RunContext, on_progress: ProgressCallback) -> StepResult | Non
     # No guard protects this table, so it is read only now, just before the publish.
     commit_cache.watch(work.reader.log.spark, table)
     # Others can change or drop the table, so the previous run's report says nothing about it.
-    if not work.inspect(lambda topic: is_publish_due(topic.log)):
+    status = work.inspect(lambda topic: read_published_status(topic.log, now=topic.clock()))
+    if status is not None and status.state == "current":
+        work.published = status
         return StepResult(NOTHING, why="nothing to publish")
     with translate_crashes():
         result = publishing.publish_topic(work.start_spark()._context, version=work.audited)

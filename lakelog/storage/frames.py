@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import uuid
 import weakref
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence, Set
@@ -56,6 +57,23 @@ def create_local_frame(spark: SparkSession, ddl: str, rows: Sequence[tuple[Any, 
         if rows
         else spark.createDataFrame(table, schema=ddl.replace("TIMESTAMP", "TIMESTAMP_LTZ"))
     )
+
+
+def can_share(spark: SparkSession) -> bool:
+    """Return whether `share` can pass rows between this session and its clones."""
+    return not is_connect_session(spark)
+
+
+def share(frame: DataFrame, spark: SparkSession) -> DataFrame:
+    """Return a checkpointed DataFrame as one of another session, whose settings then apply. Runs no Spark job."""
+    if frame.sparkSession is spark:
+        return frame
+    view = f"lakelog_{uuid.uuid4().hex}"
+    frame.createGlobalTempView(view)
+    try:
+        return spark.table(f"{spark.conf.get('spark.sql.globalTempDatabase', 'global_temp')}.{view}")
+    finally:
+        spark.catalog.dropGlobalTempView(view)
 
 
 def set_columns(rows: DataFrame, columns: Mapping[str, Column]) -> DataFrame:

@@ -37,7 +37,7 @@ def append_and_die(*arguments, **options):
     os.killpg(0, signal.SIGKILL)
 
 append, streams.try_append = streams.try_append, append_and_die
-main(["run", "--all"])
+main(["run", "--all", "--parallel", "1"])
 """
 
 

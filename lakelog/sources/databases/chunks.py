@@ -15,7 +15,7 @@ from lakelog.model.spark_functions import F
 from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
-    from pyspark.sql import Column, Row
+    from pyspark.sql import Column, Row, SparkSession
 
 # A table's messages are decoded by one task for each this many.
 MESSAGES_PER_TASK = 50_000
@@ -62,12 +62,12 @@ class Chunk:
         self.groups: list[Row] = [row for row in found if row["types"] is None and row["origin"] is not None]
         self.unreadable: list[Row] = [row for row in found if row["problem"] is not None]
 
-    def select(self, condition: Column, count: int, settings: dict[str, str]) -> KafkaRecords:
+    def select(self, spark: SparkSession, condition: Column, count: int, settings: dict[str, str]) -> KafkaRecords:
         """Return about ``count`` messages that meet a condition, to be decoded with these further options."""
         columns = ["topic", "block", "line AS offset", "value"]
         if not self._messages.files:
             columns += ["partition", "key", "headers", "timestamp_millis(kafka_ms) AS timestamp"]
-        rows = self._rows.filter("types IS NULL").filter(condition).selectExpr(*columns)
+        rows = frames.share(self._rows, spark).filter("types IS NULL").filter(condition).selectExpr(*columns)
         decoding = self._messages.decoding
         # Avro is already JSON.
         decoding = replace(decoding, settings={**settings, **decoding.settings}, readers={})

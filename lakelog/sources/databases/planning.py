@@ -81,12 +81,12 @@ class FailedSource(DatabaseSource):
         raise self.error
 
 
-def read_owners(lake: BaseLake) -> dict[str, str]:
+def read_owners(lake: BaseLake, open_topic: Callable[[str], Topic] | None = None) -> dict[str, str]:
     """Return the ``replica.of`` of each topic that can be opened, which is blank for most. Starts no Spark job."""
     owners = dict.fromkeys(lake.topics() if lake.is_lake() else [], "")
     for name in owners:
         with contextlib.suppress(LakelogError):
-            owners[name] = lake.topic(name).config.text(REPLICA_OF)
+            owners[name] = (open_topic or lake.topic)(name).config.text(REPLICA_OF)
     return owners
 
 

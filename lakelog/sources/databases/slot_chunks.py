@@ -12,7 +12,6 @@ from lakelog.model.spark_functions import F
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
-    import pyarrow
     from pyspark.sql import DataFrame, SparkSession
 
 
@@ -40,32 +39,16 @@ class Changed(NamedTuple):
 
 
 class Chunk(NamedTuple):
-    """The decoded changes before the position ``end``, and what each table has among them, by its object id.
-
-    ``collected`` has the rows on the driver, where every session can use them.
-    """
+    """The decoded changes before the position ``end``, and what each table has among them, by its object id."""
 
     rows: DataFrame
     end: int
     changed: Mapping[int, Changed]
     is_last: bool
-    collected: pyarrow.Table | None = None
-
-    def collect_if_small(self) -> Chunk:
-        """Return the chunk with its rows on the driver, unless they are too many."""
-        changes = sum(changed.changes for changed in self.changed.values())
-        size_bytes = sum(changed.size_bytes for changed in self.changed.values())
-        is_small = changes <= limits.SINGLE_TASK_MAX_RECORDS and size_bytes <= limits.SINGLE_TASK_MAX_BYTES
-        return self._replace(collected=self.rows.toArrow()) if is_small else self
 
     def select(self, spark: SparkSession, relation: int, position: int) -> DataFrame:
-        """Return a table's changes from a position on, in order. Only collected rows can move to another session."""
-        from pyarrow import compute
-
-        rows = self.rows
-        if self.collected is not None:
-            own = self.collected.filter(compute.equal(self.collected["relation"], relation))
-            rows = spark.createDataFrame(own, self.rows.schema)
+        """Return a table's changes from a position on, in order."""
+        rows = frames.share(self.rows, spark)
         return rows.filter(f"relation = {relation} AND operation != '{pgoutput.END}' AND position >= {position}")
 
 

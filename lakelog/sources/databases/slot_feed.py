@@ -41,6 +41,7 @@ from lakelog.sources.jdbc.slot import Checkpoint, LoggedTable, Server, Slot
 from lakelog.sources.jdbc.slot_loading import LogPosition
 from lakelog.sources.jdbc.state import ReadState, read_last_state
 from lakelog.sources.protocol import Backlog, ProgressCallback, Source, build_batch, build_result, ignore_progress
+from lakelog.storage import frames
 from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
@@ -350,16 +351,14 @@ class SlotReader(PostgreSQLReader):
         return chunk
 
     def _load_chunk(self, chunk: Chunk, server: Server, topics: set[str]) -> None:
-        """Find each topic's position, and append its part of a chunk. A small chunk is appended concurrently."""
+        """Find each topic's position, and append its part of a chunk."""
         pending = []
         for load in self._loads.values():
             if load.error is None:
                 with _keep_error(load):
                     found = self._find_pending(load, chunk, server)
                     pending += [found] if found and load.topic in topics else []
-        if len(pending) > 1:
-            chunk = chunk.collect_if_small()
-        if chunk.collected is not None:
+        if frames.can_share(chunk.rows.sparkSession):
             self.lakes.for_each(pending, lambda lakes, item: self._append(lakes, item, chunk))
         else:
             for item in pending:

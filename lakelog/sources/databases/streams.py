@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from lakelog.api.base_lake import BaseLake
 from lakelog.errors import UNSUPPORTED_FEATURE, Conflict, InvalidRecords, InvalidRequest, LakelogError, NotReady
 from lakelog.ingest.columns import clean_name
 from lakelog.ingest.messages.decoding import Decoding
@@ -35,8 +36,11 @@ from lakelog.sources.databases.kafka_feed import KafkaFeed
 from lakelog.sources.databases.readers import DatabaseReader, DatabaseSource, Lakes
 from lakelog.sources.kafka_source import KafkaSource
 from lakelog.sources.protocol import Backlog, ProgressCallback, Source, build_batch, build_result, ignore_progress
+from lakelog.storage import frames
 
 if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
     from lakelog.api.topic import Topic
 
 
@@ -63,8 +67,7 @@ class StreamReader(DatabaseReader):
         super().__init__(database, lakes)
         self._chunk: Chunk | None = None
         self._loads: dict[TableName, _Load] = {}
-        # The chunk belongs to one session, whose settings an append changes.
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
 
     @cached_property
     def _index(self) -> StreamIndex:
@@ -93,8 +96,7 @@ class StreamReader(DatabaseReader):
             if not feed.has_unscanned and all(share is not None and share.is_all for share in shares):
                 break
             if any(shares):
-                for load in pending:
-                    self._append(load)
+                self.lakes.for_each(pending, self._append_in_thread)
                 continue
             self._chunk = feed.read_chunk(
                 [load.demand for load in pending], [load.origin for load in self._loads.values()]
@@ -173,14 +175,27 @@ class StreamReader(DatabaseReader):
             self, self._loads.get(table) or _Load(table, topic), f"{self.database.identity}/{table}", mapping
         )
 
-    def _append(self, load: _Load) -> None:
+    def _append_in_thread(self, lakes: Lakes, load: _Load) -> None:
+        self._append(load, lakes.start_spark().spark)
+
+    def _append(self, load: _Load, spark: SparkSession) -> None:
         """Append a topic's part of the current chunk. An error ends that topic's load, but not the others."""
+        lake = self.lakes.start_spark()
+        if frames.can_share(spark):
+            self._append_share(load, BaseLake(spark, lake.root, clock=lake.clock))
+            return
+        # The chunk belongs to one session, whose settings an append changes.
+        with self._lock:
+            self._append_share(load, lake)
+
+    def _append_share(self, load: _Load, lake: BaseLake) -> None:
         for _ in range(MAX_ATTEMPTS):
-            self._refresh(load)
-            if self._chunk is None or load.error is not None or load.demand is None:
-                return
-            if (share := self._feed.find_share(load.demand)) is None:
-                return
+            with self._lock:
+                self._refresh(load)
+                if self._chunk is None or load.error is not None or load.demand is None:
+                    return
+                if (share := self._feed.find_share(load.demand)) is None:
+                    return
             facts, load.is_known = self._index["table"][load.origin], False
             # Each of these options makes every append dearer, so only the tables that need them get them.
             settings = {"truncate.handling.mode": "delete"} if facts.get("truncates") else {}
@@ -188,10 +203,8 @@ class StreamReader(DatabaseReader):
             count = sum(group["messages"] for group in self._chunk.groups if group["origin"] == load.origin)
             mapping = RowMapping.of(where=self.database.resolve(load.table).get("where"))
             try:
-                topic, records = (
-                    self.lakes.start_spark().topic(load.topic),
-                    self._chunk.select(share.condition, count, settings),
-                )
+                topic = lake.topic(load.topic)
+                records = self._chunk.select(lake.spark, share.condition, count, settings)
                 result = try_append(topic, records, share.token, share.epoch, **mapping.arguments())
             except LakelogError as error:
                 load.error = error
@@ -203,10 +216,9 @@ class StreamReader(DatabaseReader):
             f"{load.topic}: other processes loaded the stream first on {MAX_ATTEMPTS} attempts. Retry."
         )
 
-    def take(self, load: _Load, source: Source) -> Taken:
+    def take(self, load: _Load, source: Source, spark: SparkSession) -> Taken:
         """Append what is left for a topic, and report all its appends."""
-        with self._lock:
-            self._append(load)
+        self._append(load, spark)
         taken = self.report(load, source)
         load.batches = []
         if load.error is not None:
@@ -253,7 +265,7 @@ class TableOfStream(DatabaseSource):
 
     def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append the table's new messages."""
-        return self.reader.take(self.load, self)
+        return self.reader.take(self.load, self, topic.spark)
 
 
 def _parse_shapes(types: Mapping[str, Any]) -> dict[str, Shape]:
