@@ -9,7 +9,12 @@ from pathlib import Path
 import pyarrow
 import pytest
 from deltalake import DeltaTable, write_deltalake
+from kafka.admin import ACL, ACLOperation, ACLPermissionType, ResourcePattern, ResourceType
 
+from lakelog.sources.kafka_compaction import fetch_cleanups
+from lakelog.sources.kafka_reader import Connection
+from tests.api.kafka import topics
+from tests.api.kafka.broker import PLAIN, Broker
 from tests.databases.replicas import read_rows, run
 from tests.databases.servers import PostgreSQL
 from tests.docs.pages import parse_blocks, read_page
@@ -119,6 +124,41 @@ def test_troubleshooting_commands(follow, cli):
     assert "1.csv" in explained.out
     for command in re.findall(r"`lakelog (.*?)`", read_page("docs/guides/troubleshooting.md")):
         run(cli, command)
+
+
+def test_kafka_needs_no_consumer_group(follow, cli, spark, tmp_path, monkeypatch, request):
+    broker = Broker(tmp_path / "broker", {"lakelog": "of-the-reader"})
+    with broker.settings.open("a") as settings:
+        settings.write("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n")
+        settings.write("super.users=User:ANONYMOUS\n")
+    request.addfinalizer(broker.kill)
+    broker.start()
+    topics.create(broker, "orders", cleanup_policy="compact")
+    with topics.admin(broker) as client:
+        topic = ResourcePattern(ResourceType.TOPIC, "orders")
+        operations = (ACLOperation.READ, ACLOperation.DESCRIBE_CONFIGS)
+        client.create_acls([ACL("User:lakelog", "*", name, ACLPermissionType.ALLOW, topic) for name in operations])
+    topics.produce(broker, "orders", [topics.Message(0, b"1001", b'{"amount": 10}')])
+
+    login = f'{PLAIN} required username="lakelog" password="of-the-reader";'
+    monkeypatch.setenv("JAAS", login)
+    address = f"127.0.0.1:{broker.secured_port}"
+    options = {
+        "kafka.security.protocol": "SASL_SSL",
+        "kafka.sasl.mechanism": "PLAIN",
+        "kafka.sasl.jaas.config": "env:JAAS",
+        "kafka.ssl.truststore.type": "PEM",
+        "kafka.ssl.truststore.location": str(broker.folder / "broker.pem"),
+    }
+    listed = ", ".join(f'"{name}" = "{text}"' for name, text in options.items())
+    source = f'kafka = "orders", bootstrap_servers = "{address}", decode = {{value = "json"}}, options = {{{listed}}}'
+    Path("suites").mkdir()
+    Path("lakelog.toml").write_text(CONFIG.replace('directory = "./in"', source))
+    for command in ("apply", "run orders"):
+        run(cli, command)
+    assert read_orders() == {1001: 10}
+    connection = Connection(address, "orders", options | {"kafka.sasl.jaas.config": login})
+    assert fetch_cleanups(spark, connection, ["orders"])["orders"].policy == "compact"
 
 
 def test_postgresql_privileges_suffice_and_a_slot_survives_a_backup(follow, cli):
