@@ -51,7 +51,10 @@ def split_commands(text):
 
 
 def matches(expected, actual):
-    """Compare outputs line by line, ignoring trailing spaces. `…` matches any text within a line."""
-    patterns = [".*".join(map(re.escape, line.rstrip().split("…"))) for line in expected.strip().splitlines()]
-    lines = [line.rstrip() for line in actual.strip().splitlines()]
-    return len(patterns) == len(lines) and all(map(re.fullmatch, patterns, lines))
+    """Compare outputs, ignoring trailing spaces. `…` matches within a line, and on its own any lines but warnings."""
+    patterns = [
+        r"(?:(?!Warning).*\n)+" if line == "…" else ".*".join(map(re.escape, line.rstrip().split("…"))) + r"\n"
+        for line in expected.strip().splitlines()
+    ]
+    text = "".join(f"{line.rstrip()}\n" for line in actual.strip().splitlines())
+    return re.fullmatch("".join(patterns), text) is not None

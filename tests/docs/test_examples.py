@@ -119,6 +119,7 @@ def test_page(page, spark, cli):
     [
         pytest.param("```python\npass\n```\n```text\n1\n```\n", id="stopped printing"),
         pytest.param("```python\npass\n```\n```text\n…\n```\n", id="stopped printing, with a wildcard"),
+        pytest.param("```python\nprint('1\\nWarning: 2')\n```\n```text\n…\n```\n", id="warning hidden by a wildcard"),
         pytest.param("```python\nprint(1)\n```\n", id="output not shown"),
         pytest.param("```python\n1 / 0\n```\n", id="exception"),
         pytest.param("```console\n$ lakelog --version\n```\n", id="command output not shown"),

@@ -28,6 +28,14 @@ COMPARED = {
     "(extract(epoch FROM placed_at) * 1000000)::bigint": "unix_micros(placed_at)",
 }
 ADDED = {"encode(label, 'hex')": "lower(hex(label))"}
+VALUE = "customer STRING, total DECIMAL(12,2), due DATE, placed_at TIMESTAMP, status STRING"
+CONFIG = """root = "./lake"
+
+[[topics.orders.sources]]
+kafka = "shop.public.orders"
+bootstrap_servers = "broker:9092"
+decode = {key = "debezium", value = "debezium", "replace.null.with.default" = false}
+"""
 KEYS, CONNECTIONS = 150, 4
 # A second table with the same primary key column. Its topic is keyed by the other unique column.
 STOCK = """
@@ -111,26 +119,24 @@ def run_workload(database, rng, transactions, *, labels=False):
 
 def test_latest_tables_equal_postgresql(spark, cli, tmp_path, monkeypatch):
     rng = random.Random(int(os.environ.get("LAKELOG_TEST_SEED", "1")))
-    toml, avro_decode = read_guide("toml")
-    lines = "".join(read_guide("sh")).replace("\\\n", "").splitlines()
-    create, run = [line.removeprefix("lakelog ") for line in lines if line.startswith("lakelog ")]
-    assert len(toml.splitlines()) <= 10
+    *set_up, run = [line.removeprefix("lakelog ") for line in "".join(read_guide("sh")).splitlines()]
     ordering = " ".join(f"--config {name}={value}" for name, value in POSITION_ORDERING.items())
+    create = f"topic create orders --key 'id BIGINT' --value '{VALUE}' {ordering} --config unknown.columns=add"
     create_stock = f"topic create stock --key 'code STRING' --value 'id BIGINT, units INT' {ordering}"
 
     with PostgreSQL() as database, Registry(tmp_path / "registry") as registry, running(tmp_path / "kafka") as broker:
-        # "shop" is as in the guide, "avro" has the guide's Avro settings, and "routed" sends two tables to one topic.
+        # "shop" is as in the guide, "avro" has Avro messages, and "routed" sends two tables to one topic.
         connector = dict(line.split("=", 1) for line in read_guide("properties")[0].splitlines())
         connector |= database.connector_settings
         names = ["name", "topic.prefix", "slot.name"]
         avro = {name: value for name, value in connector.items() if ".converter" not in name}
         avro |= dict.fromkeys(names, "avro") | registry.build_converter_settings()
         routed = connector | dict.fromkeys(names, "routed") | ROUTER
-        toml = toml.replace("broker:9092", broker.address)
-        avro_decode = avro_decode.replace("http://registry:8081", registry.url)
+        toml = CONFIG.replace("broker:9092", broker.address)
+        avro_decode = f'decode = {{key = "debezium", value = "debezium", "schema.registry.url" = "{registry.url}"}}\n'
         root, source = toml.replace("shop.", "routed.").split("\n\n")
         configs = {
-            "shop": toml,
+            "shop": 'root = "./lake"\n',
             "avro": re.sub("decode = .*\n", avro_decode, toml.replace("shop.", "avro.")),
             "routed": root
             + "".join(
@@ -184,13 +190,17 @@ def test_latest_tables_equal_postgresql(spark, cli, tmp_path, monkeypatch):
             (tmp_path / prefix).mkdir()
             (tmp_path / prefix / "lakelog.toml").write_text(config)
             monkeypatch.chdir(tmp_path / prefix)
-            for command in (create, create_stock) if prefix == "routed" else (create,):
+            for command in {"shop": [], "avro": [create], "routed": [create, create_stock]}[prefix]:
                 result = cli(command)
                 assert result.code == 0, result.err
         registry.wait_until(registry.is_listening)
 
         with Connect(tmp_path / "connect", broker, [connector, avro, routed]) as connect:
             connect.wait_until(lambda: all(map(read_values, configs)))
+            monkeypatch.chdir(tmp_path / "shop")
+            for command in set_up:
+                result = cli(command.replace("broker:9092", broker.address))
+                assert result.code == 0, result.err
             run_workload(database, rng, 100)
             wait_for_debezium()
             connect.stop()
