@@ -86,8 +86,9 @@ class Killed(BaseException):
 
 
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:(?!.*(wrong row|could not be compared)):UserWarning")
 def test_random_administration(each_postgres, spark, here, monkeypatch):
-    """LAKELOG_TEST_SEED chooses another mix. A day never passes, so the triggers must find everything."""
+    """LAKELOG_TEST_SEED chooses another mix. A day never passes, so the triggers must leave no wrong row."""
     server, choose = each_postgres, random.Random(os.environ.get("LAKELOG_TEST_SEED", "0"))
     numbers = iter(range(100, 10_000))
     steps = [
@@ -156,7 +157,8 @@ def test_safety_net_repairs_and_reports_wrong_rows(postgres, spark, cli, here, c
 
     monkeypatch.setattr(digests, "find_differing", find_after_changes)
     clock.tick(13 * HOUR)
-    (report,) = lake.run()
+    with pytest.warns(UserWarning, match=r'items had 1 wrong row .* 1 different\), such as the key {"id":1}'):
+        (report,) = lake.run()
     assert report.counts["missed"] == 1
     assert report.backlog[0]["verified_at"] == loaded.backlog[0]["verified_at"]
     assert read_rows("items")[:3] == [(1, 0), (2, 1), (4, 0)]
@@ -169,6 +171,31 @@ def test_safety_net_repairs_and_reports_wrong_rows(postgres, spark, cli, here, c
     (verified,) = re.findall(r"lakelog_source_verified_timestamp_seconds\{.*\} (.*)", format_metrics(report))
     assert float(verified) == clock.now / 1000
     assert "last proven equal to its table at 2023-11-15 22:13:20 UTC" in run(cli, "status items").out
+
+
+@pytest.mark.long
+def test_uuid_keys_are_checked_range_by_range(postgres, spark, here, clock, monkeypatch):
+    monkeypatch.setattr(safety_net, "RANGE_ROWS", 10)
+    monkeypatch.setattr(digests, "find_next_turn", lambda source, after: after + 24 * HOUR)
+    postgres.execute(
+        """CREATE TABLE items (id uuid PRIMARY KEY, n int);
+        INSERT INTO items SELECT md5(i::text)::uuid, i FROM generate_series(1, 30) i; ANALYZE"""
+    )
+    configure(here, postgres)
+    lake = Lake(spark, "./lake", clock=clock)
+    lake.run()
+    counts, find = [], digests.find_differing
+
+    def count_and_find(topic, reader, scope):
+        assert find(topic, reader, scope) == digests.NO_KEYS
+        counts.append(int(postgres.execute(f"SELECT count(*) FROM items WHERE {scope.source}")))
+        return digests.NO_KEYS
+
+    monkeypatch.setattr(digests, "find_differing", count_and_find)
+    for _ in range(6):
+        clock.tick(4 * HOUR)
+        lake.run()
+    assert counts == [10, 10, 10]
 
 
 @pytest.mark.long

@@ -142,7 +142,7 @@ def test_changes(server):
         ("delete", ["2", None, None], None),
         ("update", ["3", None, "small"], None),
         ("delete", ["3", None, None], None),
-        ("reload", None, None),
+        ("reload", ["4", None, None], None),
         ("reload", None, None),
     ]
 

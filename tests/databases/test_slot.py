@@ -53,7 +53,7 @@ def test_changes_come_from_the_log(postgres, cli, here):
     with postgres.commit_late("UPDATE items SET code = 'late' WHERE id = 3"):
         postgres.execute(
             f"""INSERT INTO items VALUES (4, {ROW}); UPDATE items SET flag = false WHERE id IN (1, 4);
-            UPDATE items SET id = 5, body = 'small' WHERE id = 2; INSERT INTO items (id) VALUES (6), (7)"""
+            UPDATE items SET id = 5 WHERE id = 2; INSERT INTO items (id) VALUES (6), (7)"""
         )
     postgres.execute("DELETE FROM items WHERE id = 7")
     before = read_slot(postgres, "confirmed_flush_lsn")

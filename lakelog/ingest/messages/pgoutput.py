@@ -16,7 +16,8 @@ if TYPE_CHECKING:
     import pyarrow
 
 INSERT, UPDATE, DELETE = "insert", "update", "delete"
-# The log does not say what the table holds now, as after a TRUNCATE, so it has to be read again.
+# The log does not say what the table holds now, as after a TRUNCATE, so it has to be read again. If only the
+# values of a row that got a new key are unknown, the ``texts`` have that key.
 RELOAD = "reload"
 # The last row, whose ``position`` is the end of the last transaction and whose ``relation`` is the number of messages.
 END = "end"
@@ -36,6 +37,7 @@ class Layout(NamedTuple):
         partitions: The object ids of the table's present partitions.
         bases: By column, the internal name of the type behind a declared domain, or behind an array of one.
         codec: The encoding of the messages.
+        moved: The texts of rows that got a new key, by the texts of that key. They supply the unchanged values.
     """
 
     names: Sequence[str]
@@ -44,6 +46,7 @@ class Layout(NamedTuple):
     partitions: Collection[int] = ()
     bases: Mapping[str, str] | None = None
     codec: str = "utf-8"
+    moved: Mapping[tuple[str | None, ...], Sequence[str | None]] | None = None
 
 
 def is_decodable(declared: str, base: str | None = None) -> bool:
@@ -212,10 +215,15 @@ class Decoder:
             row = [before if new is UNCHANGED and before is not None else new for before, new in zip(old, row)]  # noqa: B905
             if any(old[index] != row[index] for index in relation.key):
                 changes.append((oid, position, DELETE, relation.keep_key(old), None))
+        if changes and UNCHANGED in row and UNCHANGED not in (key := relation.keep_key(row)):
+            found = (self._layouts[oid].moved or {}).get(tuple(key))
+            if found is None:
+                return [(oid, position, RELOAD, key, None)]
+            row = [found[index] if value is UNCHANGED else value for index, value in enumerate(row)]
         unchanged = None
         if UNCHANGED in row:
             unchanged = [index for index, value in enumerate(row) if value is UNCHANGED]
-            if changes or kind == b"I" or not set(unchanged).isdisjoint(relation.key):
+            if kind == b"I" or not set(unchanged).isdisjoint(relation.key):
                 return [(oid, position, RELOAD, None, None)]
             row = [None if value is UNCHANGED else value for value in row]
         changes.append((oid, position, INSERT if kind == b"I" else UPDATE, row, unchanged))

@@ -1,8 +1,8 @@
 """Prove that a topic which follows a slot equals its table, once in each ``compare_every``, and repair it if not.
 
 A table's entry in the slot's index has the progress: when the last pass ended (``verified``), and of the present pass
-the share that is ``done`` and the ``next`` key. A large table with an integer key is checked range by range as the
-period passes. Any other is checked as a whole at its turn.
+the share that is ``done`` and the ``next`` key, as SQL. A large table with an integer or UUID key is checked range by
+range as the period passes. Any other is checked as a whole at its turn.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Check:
     def _choose_range(self, topic: Topic, reader: JdbcTableReader, rows: int) -> digests.Scope:
         """Return the next keys, and note where they end. The last step of a pass takes all that remain."""
         leading = {key[0] for key in reader.table.keys}
-        pairs = filter(digests.is_integer, digests.pair_columns(topic, reader, "key"))
+        pairs = filter(_is_ordered_alike, digests.pair_columns(topic, reader, "key"))
         pair = next((pair for pair in pairs if pair.column.source in leading), None)
         scope = digests.ALL_KEYS
         if pair is None:
@@ -61,8 +61,8 @@ class Check:
             return scope
         if (end := reader.find_key_after(pair.column, scope.source, rows)) is None:
             return digests.NO_KEYS
-        self._next = end
-        return scope.restrict(f"{name} < {end}", f"{pair.path} < {end}")
+        self._next = end if digests.is_integer(pair) else f"'{end}'"
+        return scope.restrict(f"{name} < {self._next}", f"{pair.path} < {self._next}")
 
     @property
     def has_suspects(self) -> bool:
@@ -81,6 +81,11 @@ class Check:
         if self._share == 1:
             restart(self._entry, self._now)
         return result
+
+
+def _is_ordered_alike(pair: digests.Pair) -> bool:
+    """Other text has the order of a collation, which Spark does not know."""
+    return digests.is_integer(pair) or pair.column.described.declared == "uuid"
 
 
 def restart(entry: dict[str, Any], verified: int | None) -> None:

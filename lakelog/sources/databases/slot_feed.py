@@ -51,6 +51,8 @@ if TYPE_CHECKING:
 CHUNK_MESSAGES = 2_000_000
 # If the server has no room for that many, the chunks shrink down to this size.
 MIN_CHUNK_MESSAGES = 1000
+# With more rows to look up in a chunk, a table is compared in full.
+MAX_LOOKUPS = 100
 # Without changes to its tables, the slot is advanced after this much log, the usual size of one log file.
 IDLE_ADVANCE_BYTES = 16 << 20
 # How long the slot keeps the changes of a topic that fails to load them.
@@ -287,7 +289,8 @@ class SlotReader(PostgreSQLReader):
     def _warn_if_unchecked(self, load: _Load) -> Iterator[None]:
         try:
             yield
-        except LakelogError as error:
+        # One table must not stop the others.
+        except Exception as error:
             self._warn(f"{load.topic} could not be compared with its table, and the next run tries again. {error}")
 
     def _catch_up(self, topics: set[str]) -> bool:
@@ -296,6 +299,9 @@ class SlotReader(PostgreSQLReader):
         known = [load.logged for load in self._loads.values()]
         if not all(table.oid in logged and table.is_defined_like(logged[table.oid]) for table in known):
             return False
+        for load in self._loads.values():
+            # The rows that were looked up are older than these changes.
+            load.layout = load.layout._replace(moved=None)
         return self._follow_within_limit(server, topics)
 
     def _report_repair(self, load: _Load, found: Compared) -> None:
@@ -325,6 +331,8 @@ class SlotReader(PostgreSQLReader):
         confirmed, advanced = server.confirmed, server
         while True:
             chunk = self._read_chunk(server.end, confirmed)
+            if self._look_up_moved_rows(chunk):
+                chunk = self._read_chunk(server.end, confirmed)
             self._load_chunk(chunk, server, topics)
             position = self._release(chunk, confirmed, topics)
             self._index.overwrite(self.lakes.start_spark())
@@ -335,6 +343,23 @@ class SlotReader(PostgreSQLReader):
                 break
         self._report_retained(advanced)
         return chunk.is_last
+
+    def _look_up_moved_rows(self, chunk: Chunk) -> bool:
+        """Query the large values that the log left out of rows with a new key. Return whether the decoder got any."""
+        has_found = False
+        for load in self._loads.values():
+            if chunk.changed.get(load.logged.oid, Changed()).last_reload < 0 or load.logged.is_locked:
+                continue
+            reloads = chunk.rows.filter(f"relation = {load.logged.oid} AND operation = '{pgoutput.RELOAD}'")
+            keys = [texts for (texts,) in reloads.select("texts").limit(MAX_LOOKUPS + 1).collect()]
+            if len(keys) <= MAX_LOOKUPS and None not in keys:
+                # The table is then read in full, which reports a lasting error.
+                with contextlib.suppress(LakelogError):
+                    load.layout = load.layout._replace(
+                        moved=slot_loading.look_up_rows(load.reader, [*map(tuple, keys)])
+                    )
+                    has_found = True
+        return has_found
 
     def _read_chunk(self, end: int, confirmed: int) -> Chunk:
         """Read and decode the next messages."""

@@ -139,7 +139,7 @@ class Comparison:
     def _read_current(self) -> DataFrame:
         context = self.topic._context
         end = context.prepare_operation(dry_run=True)
-        return append.read_current_rows(context, context.log, end)
+        return append.read_current_rows(context, context.log, end).filter(self._scope.topic)
 
     def _hint(self, keys: DataFrame) -> DataFrame:
         return keys.hint("broadcast") if self.count <= BROADCAST_MAX_KEYS else keys

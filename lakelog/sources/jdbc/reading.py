@@ -348,11 +348,12 @@ class JdbcTableReader:
         found = self._read_numbers(dict.fromkeys(counts.values(), COUNT), "1 = 1") if counts else {}
         return [name for name, sql in counts.items() if found[sql]]
 
-    def find_key_after(self, column: JdbcColumn, condition: str, rows: int) -> int | None:
-        """Return the value of an indexed integer column that follows this many rows, or None if there are fewer."""
+    def find_key_after(self, column: JdbcColumn, condition: str, rows: int) -> str | None:
+        """Return the text of an indexed column's value that follows this many rows, or None if there are fewer."""
         name = self._dialect.quote(column.source)
-        row = f"(SELECT {name} AS k FROM {self.table_sql} WHERE {condition} ORDER BY 1 LIMIT 1 OFFSET {rows}) r"
-        return self._read_numbers({"max(k)": COUNT}, "1 = 1", row)["max(k)"]
+        row = f"SELECT {name} AS k FROM {self.table_sql} WHERE {condition} ORDER BY 1 LIMIT 1 OFFSET {rows}"
+        with self.source.connection.translate_errors():
+            return next((str(key) for (key,) in self._query(row).collect()), None)
 
     def list_substituting_columns(self, targets: Mapping[str, DataType]) -> list[JdbcColumn]:
         """List the columns in which `read` may give a stand-in for a value."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -17,6 +17,7 @@ from lakelog.model.results import Appended
 from lakelog.model.spark_functions import F
 from lakelog.sources.append import try_append
 from lakelog.sources.jdbc import following
+from lakelog.sources.jdbc.dialects import fill
 from lakelog.sources.jdbc.reading import JdbcColumn, JdbcTableReader
 from lakelog.sources.jdbc.slot import LoggedTable, Server, format_position
 from lakelog.sources.jdbc.state import ReadState, describe_columns, hash_layout
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 OPERATION = f"{INTERNAL}operation"
+Texts = tuple[str | None, ...]
 
 
 class LogPosition(NamedTuple):
@@ -92,6 +94,28 @@ def build_layout(reader: JdbcTableReader, key: Collection[str], table: LoggedTab
         bases={column.source: column.described.base for column in reader.columns if column.described.base},
         codec=server.codec,
     )
+
+
+def look_up_rows(reader: JdbcTableReader, keys: Sequence[Texts]) -> dict[Texts, Texts]:
+    """Query the rows that have some keys, in the decoder's texts. A key has None for the other columns.
+
+    A row may be newer than the change that needs it, but then a later change in the log has its values too.
+    """
+    connection = reader.source.connection
+    names = [connection.dialect.quote(column.source) for column in reader.columns]
+    values = [fill(column.type.select, name) for column, name in zip(reader.columns, names, strict=True)]
+    texts = ", ".join(f"CASE WHEN {sql} IS NOT NULL THEN concat({sql}) END AS c{n}" for n, sql in enumerate(values))
+    queries = []
+    for index, key in enumerate(keys):
+        parts = (f"{name} = {_quote_text(text)}" for name, text in zip(names, key, strict=True) if text is not None)
+        queries.append(f"SELECT {index} AS n, {texts} FROM {reader.table_sql} WHERE {' AND '.join(parts)}")
+    with connection.translate_errors():
+        rows = connection.read(reader.spark, " UNION ALL ".join(queries)).collect()
+    return {keys[index]: tuple(row) for index, *row in rows}
+
+
+def _quote_text(text: str) -> str:
+    return "E'" + text.replace("\\", "\\\\").replace("'", "''") + "'"
 
 
 def build_stamp(reader: JdbcTableReader, generation: str) -> str:

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 # A cursor is meant to spare the database the scans, so such a table must be smaller.
 MAX_ROWS_WITH_CURSOR = 10_000
-# One locked table must not hold up the others. After this long, each table is asked on its own.
+# One locked table must not hold up the others. After this long, and half a second a table, each is asked on its own.
 TIMEOUT_SECONDS = 20
 
 
@@ -78,7 +78,7 @@ class Survey:
                     queries.append(_build_query(index, reader))
         if not queries:
             return
-        connection = sources[0].connection.with_setup("", queryTimeout=str(TIMEOUT_SECONDS))
+        connection = sources[0].connection.with_setup("", queryTimeout=str(TIMEOUT_SECONDS + len(queries) // 2))
         with connection.translate_errors():
             rows = connection.read(self.lake.spark, " UNION ALL ".join(queries)).collect()
         self.summaries |= {sources[index].identity: Summary(*map(int, text.split())) for index, text in rows if text}
