@@ -6,6 +6,7 @@ prometheus_client is imported on demand, so that runs without a metrics file do 
 from __future__ import annotations
 
 import contextlib
+import datetime
 import os
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
@@ -37,6 +38,7 @@ GAUGES = {
     "lakelog_publish_lag_seconds": "Age of the oldest unpublished change after the last run.",
     "lakelog_source_backlog": "Files, messages or table versions that a source had left after the last run.",
     "lakelog_source_retained_bytes": "Log that a replication slot kept on its server in the last run.",
+    "lakelog_source_verified_timestamp_seconds": "Time at which the topic was last proven equal to a database table.",
     MAX_STALENESS: "The topic's max.staleness.ms, a limit for the age of the last successful run.",
 }
 # A scrape sees only some of the runs, so these add up all that have written the file.
@@ -127,6 +129,11 @@ def _collect_samples(run: Run, previous: Sequence[Sample]) -> Samples:
         ],
         "lakelog_source_retained_bytes": [
             ({"source": entry["source"]}, entry["retained_bytes"]) for entry in run.backlog if "retained_bytes" in entry
+        ],
+        "lakelog_source_verified_timestamp_seconds": [
+            ({"source": entry["source"]}, datetime.datetime.fromisoformat(entry["verified_at"]).timestamp())
+            for entry in run.backlog
+            if "verified_at" in entry
         ],
         MAX_STALENESS: [({}, seconds) for seconds in limits],
         "lakelog_runs_total": _add_to_counter(own, "lakelog_runs_total", "outcome", outcomes),
