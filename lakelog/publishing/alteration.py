@@ -30,7 +30,8 @@ from lakelog.publishing.conversion import (
 )
 from lakelog.publishing.definition import DECLARED_TYPE, DEFAULT, Definition
 from lakelog.publishing.ownership import Predecessor
-from lakelog.publishing.target import SETTING
+from lakelog.publishing.state import Cursor
+from lakelog.publishing.target import SETTING, TIME_SETTING
 from lakelog.storage import table_properties, tables
 from lakelog.storage.catalog import skip_if_restricted
 from lakelog.storage.commits import build_tag_conf, create_commit_tag
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
     from pyspark.sql.types import StructType
 
 REJECTED = "PUBLISH_REJECTED"
+WHOLE_HISTORY = 1_000_000
 TYPE_WIDENING = "delta.enableTypeWidening"
 # Set while a table has the type widening feature only for a change by lakelog. Many readers lack that feature.
 BORROWED_WIDENING = f"{PREFIX}widening"
@@ -99,11 +101,26 @@ def require_unused(log: TopicLog, definition: Definition, known: Collection[str]
     stored = index_fields(definition.schema)
     new = index_fields(columns.build_schema(log.types)).keys() - set(map(fold_name, known))
     for name in sorted(stored[folded].name for folded in new & stored.keys()):
-        with tables.translate_errors(definition.table), small_statement(log.spark):
-            is_empty = definition.rows.filter(f"{quote_identifier(name)} IS NOT NULL").isEmpty()
-        if not is_empty or name in definition.computed:
+        if _is_used(definition, name):
             problem = f"the topic's new column {name} would overwrite the table's own column of that name"
             raise _refuse(log, definition, problem, "Give one of them another name, leave one out")
+
+
+def require_own_time_column(log: TopicLog, definition: Definition) -> None:
+    """Raise `Refused` if the time of a publish would overwrite values that lakelog has not written."""
+    name = log.config.text(TIME_SETTING)
+    if (field := index_fields(definition.schema).get(fold_name(name))) is None:
+        return
+    cursors = map(Cursor.parse, tables.read_history(log.spark, definition.table, WHOLE_HISTORY))
+    if not any(cursor and cursor.time_column == name for cursor in cursors) and _is_used(definition, field.name):
+        problem = f"{TIME_SETTING} would overwrite the table's own column {field.name}"
+        raise _refuse(log, definition, problem, f"Give {TIME_SETTING} a new name, such as _published_at")
+
+
+def _is_used(definition: Definition, name: str) -> bool:
+    with tables.translate_errors(definition.table), small_statement(definition.spark):
+        is_empty = definition.rows.filter(f"{quote_identifier(name)} IS NOT NULL").isEmpty()
+    return not is_empty or name in definition.computed
 
 
 def _fold_former(predecessor: Predecessor | None) -> set[str]:

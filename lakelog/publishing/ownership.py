@@ -20,7 +20,7 @@ from lakelog.publishing.state import TableState, describe_commit, read_state
 from lakelog.publishing.target import SETTING, locate
 from lakelog.storage import table_properties, tables
 from lakelog.storage.statement import small_statement
-from lakelog.storage.table_properties import PREFIX
+from lakelog.storage.table_properties import ORIGINAL, PREFIX
 
 OWNED_TABLE = f"{PREFIX}topic.published"
 # The ids of the topics that this one has replaced under the same name, separated by spaces.
@@ -73,6 +73,12 @@ def find_predecessor(log: TopicLog, state: TableState | None) -> Predecessor | N
     return Predecessor(state.cursor.uuid, former, json.loads(stored.get(RENAMED_COLUMNS, "{}")))
 
 
+def is_original(log: TopicLog, state: TableState) -> bool:
+    """Return whether this topic is an import of the table's last publisher, which may still exist somewhere."""
+    original = (table_properties.read(log.spark, log.table) or {}).get(ORIGINAL)
+    return state.cursor is not None and state.cursor.uuid == original
+
+
 def find_owned(log: TopicLog) -> TableRef | None:
     """Return the topic's published table if it exists and is this topic's to change, otherwise None."""
     table = locate(log)
@@ -117,9 +123,13 @@ def build_unmanaged_error(log: TopicLog, table: TableRef, state: TableState) -> 
     else:
         problem = f"is the published table of the topic {state.cursor.topic}"
     adopt = choose_hint("lake.adopt()", "`lakelog adopt`")
+    advice = f"To keep its rows, create a topic from it with {adopt}, which also resumes an interrupted adoption."
+    if is_original(log, state):
+        problem = "was published by the topic that this one was imported from"
+        advice = f"If that topic is no longer in use, take the table over with {format_overwrite_hint(log.name)}."
     return Refused(
-        f"{log.name}: {table} {problem}. Nothing was published. Set {SETTING} to another table, or drop this one. To"
-        f" keep its rows, create a topic from it with {adopt}, which also resumes an interrupted adoption.",
+        f"{log.name}: {table} {problem}. Nothing was published. Set {SETTING} to another table, or drop this one."
+        f" {advice}",
         name=NOT_MANAGED,
         table=str(table),
     )

@@ -138,6 +138,8 @@ def require_publishable(
         alteration.require_writable(log, definition, predecessor)
         if known := [*known, *(predecessor.columns if predecessor else ())]:
             alteration.require_unused(log, definition, known)
+        if state.cursor is not None and state.cursor.time_column != log.config.text(target.TIME_SETTING):
+            alteration.require_own_time_column(log, definition)
         alteration.plan(log, definition, predecessor)
 
 
@@ -232,7 +234,7 @@ class _Write:
             # The table's creation precedes the first publish, which may have been interrupted.
             if state.foreign and not overwrite and not (state.cursor is None and self._is_empty):
                 raise ownership.build_changed_error(log, table, state)
-        elif state.cursor is not None or not self._is_empty:
+        elif (state.cursor is not None or not self._is_empty) and not (overwrite and ownership.is_original(log, state)):
             raise ownership.build_unmanaged_error(log, table, state)
 
     def commit(self, predecessor: Predecessor | None, *, force: bool) -> tuple[TableState, Published]:
@@ -240,6 +242,8 @@ class _Write:
         log, cursor, definition = self.log, self.pending.cursor, self._definition
         if self.state.cursor is None or self.state.cursor.uuid != log.uuid:
             alteration.require_writable(log, definition, predecessor)
+        if self.state.cursor is not None and self._is_untimed:
+            alteration.require_own_time_column(log, definition)
         plan = alteration.plan(log, definition, predecessor, force=force)
         if plan.renamed and definition.has_column_mapping:
             alteration.rename_columns(definition, plan.renamed)

@@ -26,6 +26,8 @@ PREFIX = "lakelog."
 FORMAT, IDENTITY = f"{PREFIX}format", f"{PREFIX}topic.uuid"
 TYPES, PARTITIONS = f"{PREFIX}topic.types", f"{PREFIX}topic.partitions"
 COMMENTS = f"{PREFIX}topic.comments"
+# The id of the topic whose export this one was imported from.
+ORIGINAL = f"{PREFIX}topic.original"
 FORMAT_VERSION = 2
 # Spark shows this when a name or value matches its secret pattern, even by accident ("hourly" contains "url").
 REDACTED = "*********(redacted)"

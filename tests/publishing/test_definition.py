@@ -260,3 +260,39 @@ def test_an_identity_column_survives_a_new_key_and_an_added_column(lake, spark, 
     with pytest.raises(Refused, match="would lose the column sk"):
         lake.copy_topic("items", "b", select="*, 'eu' AS region", key="region STRING, id INT", take_published=True)
     assert spark.read.format("delta").load(path).collect() == before
+
+
+@long
+def test_the_time_column_does_not_overwrite_a_column_of_the_user(lake, spark, tmp_path):
+    rows = spark.sql("SELECT 1 AS id, 'a' AS name, TIMESTAMP '2020-01-01' AS seen")
+    rows.write.format("delta").save(str(tmp_path / "table"))
+    lake.adopt("t", tmp_path / "table", key_columns="id", config={"publish.time.column": "seen"})
+    topic = lake.topic("t")
+    with pytest.raises(Refused, match="would overwrite the table's own column seen"):
+        topic.publish()
+    # lakelog's own column can be turned off and on again.
+    for name in ("_published_at", "", "_published_at"):
+        topic.configure({"publish.time.column": name})
+        topic.publish()
+    with pytest.raises(Refused, match="would overwrite the table's own column seen"):
+        topic.configure({"publish.time.column": "seen"})
+    assert spark.read.format("delta").load(str(tmp_path / "table")).select(*rows.columns).collect() == rows.collect()
+
+
+@long
+def test_an_import_takes_over_the_table_of_its_original_on_request(lake, spark, tmp_path):
+    config = {"publish.table": str(tmp_path / "table")}
+    original = lake.create_topic("t", key="id INT", value="n INT", config=config)
+    original.append([{"id": 1, "n": 1}])
+    original.merge()
+    original.publish()
+    original.export(tmp_path / "export")
+    imported = Lake(spark, str(tmp_path / "other")).import_topic(tmp_path / "export")
+    imported.append([{"id": 2, "n": 2}])
+    imported.merge()
+    with pytest.raises(Refused, match="that this one was imported from.*overwrite=True"):
+        imported.publish()
+    assert imported.publish(overwrite=True).inserted == 1
+    imported.append([{"id": 1, "n": 3}])
+    imported.merge()
+    assert summarize(imported.publish()) == ("incremental", 0, 1, 0)

@@ -26,7 +26,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import table_properties, tables
 from lakelog.storage.lock import table_lock
-from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY, PARTITIONS, PREFIX, TYPES
+from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY, ORIGINAL, PARTITIONS, PREFIX, TYPES
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -142,6 +142,7 @@ def _build_properties(metadata: Manifest, identity: str) -> dict[str, str]:
     return {
         FORMAT: str(FORMAT_VERSION),
         IDENTITY: identity,
+        ORIGINAL: metadata.uuid,
         PARTITIONS: str(metadata.partitions),
         TYPES: metadata.types,
         **{PREFIX + name: text for name, text in metadata.settings.items()},
