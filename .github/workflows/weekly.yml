@@ -39,5 +39,6 @@ jobs:
           distribution: temurin
           java-version: "17"
       - run: sudo apt-get update && sudo apt-get install -y postgresql mariadb-server
+      - run: conda create -y -p /tmp/pg18 -c conda-forge postgresql=18 && echo PG18_BIN=/tmp/pg18/bin >> $GITHUB_ENV
       - run: pip install -e '.[test]'
       - run: ${{ matrix.command }}
