@@ -24,11 +24,10 @@ VERSITYGW = "v1.8.0"
 MAVEN_PLUGIN = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1"
 POM = """<project>
   <modelVersion>4.0.0</modelVersion><groupId>lakelog</groupId><artifactId>tests</artifactId><version>0</version>
-  <dependencies>
-    <dependency><groupId>{0}</groupId><artifactId>{1}</artifactId><version>{2}</version></dependency>
-  </dependencies>
+  <dependencies>{}</dependencies>
 </project>
 """
+DEPENDENCY = "<dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>"
 BUCKET = "lake-bucket"
 ACCESS, SECRET, REGION = "lakelog-tests", "not-a-secret", "us-east-1"
 
@@ -175,17 +174,18 @@ def _create_bucket(store: Store) -> Store:
     return store
 
 
-def fetch_jars(coordinates: str, *, transitive: bool = True) -> list[Path]:
+def fetch_jars(coordinates: str, *, transitive: bool = True, pinned: Sequence[str] = ()) -> list[Path]:
     """Return a Maven package's jars from ``CACHE/ARTIFACT-VERSION``, downloading them if that directory is missing.
 
-    Skips the test if the repository does not have the package.
+    ``pinned`` replaces versions of its dependencies. Skips the test if the repository does not have the package.
     """
     parts = coordinates.split(":")
     folder = CACHE / "{1}-{2}".format(*parts)
     if not folder.exists():
         CACHE.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=CACHE) as work:
-            Path(work, "pom.xml").write_text(POM.format(*parts))
+            dependencies = "".join(DEPENDENCY.format(*package.split(":")) for package in (coordinates, *pinned))
+            Path(work, "pom.xml").write_text(POM.format(dependencies))
             goal = f"{MAVEN_PLUGIN}:copy-dependencies" if transitive else f"{MAVEN_PLUGIN}:copy"
             command = ["mvn", "-B", "-q", goal, f"-Dartifact={coordinates}", f"-DoutputDirectory={work}/jars"]
             result = subprocess.run(command, cwd=work, capture_output=True, text=True, timeout=1100, check=False)

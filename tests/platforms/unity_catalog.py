@@ -13,14 +13,36 @@ from pathlib import Path
 
 from tests.cluster.servers import fetch_jars, find_free_port, run_server
 
+SERVER_VERSION = "0.8.0"
 # The version whose client comes with Delta 4.4.0.
-VERSION = "0.6.0"
-ROOT = "unity.lakelog"
-# The server's own main method adds a proxy that listens on every interface. The API server binds only to loopback.
-LAUNCHER = """class Launcher {
+CONNECTOR_VERSION = "0.6.0"
+# The server is tested with this version of its HTTP library, which is older than the one that it names.
+ARMERIA = [f"com.linecorp.armeria:{name}:1.35.0" for name in ("armeria", "armeria-prometheus1")]
+CATALOG = "unity"
+ROOT = f"{CATALOG}.lakelog"
+# The server has no setting for its address, and would listen on every interface. The launcher replaces the address.
+LAUNCHER = """import com.linecorp.armeria.common.SessionProtocol;
+import com.linecorp.armeria.server.*;
+import java.lang.reflect.Field;
+import java.net.InetSocketAddress;
+
+class Launcher {
   public static void main(String[] arguments) throws Exception {
-    io.unitycatalog.server.UnityCatalogServer.builder().port(Integer.parseInt(arguments[0])).build().start();
+    int port = Integer.parseInt(arguments[0]);
+    var catalog = io.unitycatalog.server.UnityCatalogServer.builder().port(port).build();
+    ServerConfig config = ((Server) open(catalog, "server").get(catalog)).config();
+    Object settings = open(config, "delegate").get(config);
+    var loopback = new ServerPort(new InetSocketAddress("127.0.0.1", port), SessionProtocol.HTTP);
+    open(settings, "ports").set(settings, java.util.List.of(loopback));
+    if (config.ports().get(0) != loopback) throw new IllegalStateException("The address was not replaced");
+    catalog.start();
     Thread.currentThread().join();
+  }
+
+  static Field open(Object owner, String name) throws Exception {
+    Field field = owner.getClass().getDeclaredField(name);
+    field.setAccessible(true);
+    return field;
   }
 }
 """
@@ -28,23 +50,21 @@ LAUNCHER = """class Launcher {
 
 @contextlib.contextmanager
 def run_unity_catalog(folder: Path) -> Iterator[dict[str, str]]:
-    """Run a server that has the empty schema `ROOT`, and yield the Spark settings for it."""
-    server_jars = fetch_jars(f"io.unitycatalog:unitycatalog-server:{VERSION}")
-    (connector,) = fetch_jars(f"io.unitycatalog:unitycatalog-spark_4.1_2.13:{VERSION}", transitive=False)
+    """Run a server that has the empty catalog `CATALOG`, and yield the Spark settings for it."""
+    server_jars = fetch_jars(f"io.unitycatalog:unitycatalog-server:{SERVER_VERSION}", pinned=ARMERIA)
+    (connector,) = fetch_jars(f"io.unitycatalog:unitycatalog-spark_4.1_2.13:{CONNECTOR_VERSION}", transitive=False)
     (folder / "etc" / "conf").mkdir(parents=True)
     (folder / "etc" / "conf" / "server.properties").write_text(f"storage-root.tables={folder / 'tables'}\n")
     (folder / "Launcher.java").write_text(LAUNCHER)
     port, class_path = find_free_port(), os.pathsep.join(map(str, server_jars))
     command = ["java", "-XX:TieredStopAtLevel=1", "-Xmx1g", "-cp", class_path, "Launcher.java", str(port)]
     with run_server(command, port, folder / "server.log"), _run_proxy(port) as front_port:
-        catalog, schema = ROOT.split(".")
-        _create(front_port, "catalogs", {"name": catalog})
-        _create(front_port, "schemas", {"name": schema, "catalog_name": catalog})
+        _create(front_port, "catalogs", {"name": CATALOG})
         yield {
             "spark.jars": str(connector),
-            f"spark.sql.catalog.{catalog}": "io.unitycatalog.spark.UCSingleCatalog",
-            f"spark.sql.catalog.{catalog}.uri": f"http://127.0.0.1:{front_port}",
-            f"spark.sql.catalog.{catalog}.token": "unused",
+            f"spark.sql.catalog.{CATALOG}": "io.unitycatalog.spark.UCSingleCatalog",
+            f"spark.sql.catalog.{CATALOG}.uri": f"http://127.0.0.1:{front_port}",
+            f"spark.sql.catalog.{CATALOG}.token": "unused",
         }
 
 

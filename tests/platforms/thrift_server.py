@@ -1,0 +1,58 @@
+"""Spark's Thrift server, which knows nothing of lakelog, and Hive's JDBC client. PySpark ships both."""
+
+from __future__ import annotations
+
+import contextlib
+import csv
+import os
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pyspark
+
+from lakelog.storage.prerequisites import fetch_delta_jars
+from lakelog.storage.session import DELTA_CONF, LOOPBACK
+from tests.cluster.servers import find_free_port, run_server
+from tests.conftest import QUICK_SPARK
+from tests.races.processes import build_environment
+
+HOME = Path(pyspark.__file__).parent
+SERVER_CLASS = "org.apache.spark.sql.hive.thriftserver.HiveThriftServer2"
+
+
+@contextlib.contextmanager
+def run_thrift_server(folder: Path, catalog: dict[str, str]) -> Iterator[str]:
+    """Run a server in ``folder`` with a catalog's Spark settings, as the querying guide does. Yield its JDBC URL."""
+    jars = [*map(str, fetch_delta_jars(print)), *filter(None, [catalog.get("spark.jars")])]
+    settings = {**DELTA_CONF, **LOOPBACK, **QUICK_SPARK, **catalog, "spark.jars": ",".join(jars)}
+    settings |= {"spark.ui.enabled": "false", "spark.databricks.delta.snapshotPartitions": "1"}
+    folder.mkdir(exist_ok=True)
+    (folder / "thrift.conf").write_text("".join(f"{name} {value}\n" for name, value in settings.items()))
+    port = find_free_port()
+    environment = build_environment(
+        SPARK_HOME=str(HOME),
+        SPARK_LOCAL_IP="127.0.0.1",
+        HIVE_SERVER2_THRIFT_BIND_HOST="127.0.0.1",
+        HIVE_SERVER2_THRIFT_PORT=str(port),
+    )
+    command = [str(HOME / "bin" / "spark-submit"), "--properties-file", "thrift.conf", "--class", SERVER_CLASS]
+    with run_server([*command, "spark-internal"], port, folder / "thrift.log", environment):
+        yield f"jdbc:hive2://127.0.0.1:{port}"
+
+
+def query(url: str, statement: str) -> list[list[str]]:
+    """Run a query with Beeline, and return its rows as sorted lists of texts."""
+    command = [HOME / "bin" / "beeline", "-u", url, "--silent=true", "--showHeader=false", "--outputformat=csv2"]
+    environment = {**os.environ, "SPARK_HOME": str(HOME)}
+    result = subprocess.run(
+        [*command, "-e", statement],
+        env=environment,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=300,
+        check=False,
+    )
+    assert result.returncode == 0, result.stderr[:3000]
+    return sorted(filter(None, csv.reader(result.stdout.splitlines())))
