@@ -21,7 +21,7 @@ from lakelog.job.settings import Settings
 from lakelog.model.checks import Check, build_report, list_failed
 from lakelog.model.names import get_scheme
 from lakelog.model.text import format_count, format_size
-from lakelog.storage import class_archive, log_store, object_store, prerequisites
+from lakelog.storage import class_archive, databricks_connect, log_store, object_store, prerequisites
 from lakelog.storage.deltars import stores
 from lakelog.storage.location import is_connect_session
 from lakelog.storage.object_store import LOG_STORE_PREFIXES, S3_SCHEMES
@@ -64,6 +64,8 @@ def run_checks(settings: Callable[[], Settings], *, spark: bool = False) -> list
     checks = [check_python()]
     if has_launcher():
         checks += [Check("platform", "ok", "Databricks or spark-submit provides Java, Spark and Delta"), check_native()]
+    elif version := databricks_connect.find_version():
+        checks.append(Check("platform", "ok", f"databricks-connect {version} uses a workspace's Java, Spark and Delta"))
     else:
         checks += [check_java(), *check_packages(), check_native(), check_jars(), *check_kafka(), check_class_archive()]
     try:
@@ -350,6 +352,9 @@ def check_spark(settings: Settings) -> Check:
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="lakelog-doctor-"))
         try:
+            if databricks_connect.find_version() and not has_launcher():
+                # The workspace cannot write to this machine's temporary directory.
+                return Check("spark", "ok", f"connected to Spark {settings.open_session().version}")
             recording = stack.enter_context(_record_class_archive(settings))
             session = settings.open_session()
             session.range(3).write.format("delta").save(f"{folder}/table")

@@ -56,6 +56,7 @@ from lakelog.model.toml_tables import SettingType, flatten_table, validate_table
 from lakelog.sources.configured import Lookup, Source, parse_source, parse_sources
 from lakelog.sources.databases.config import Database, parse_database
 from lakelog.sources.jdbc.source import JdbcSource
+from lakelog.storage import databricks_connect
 from lakelog.storage.metastore import place_metastore
 from lakelog.storage.prerequisites import FETCHED_SCHEMES
 from lakelog.storage.session import build_s3_defaults, get_launcher_session, local_session
@@ -215,7 +216,8 @@ class Settings:
     def open_session(self) -> SparkSession:
         """Return the Databricks, spark-submit or active session, or start a local one with these settings."""
         published = [str(topic.settings.get("publish.table")) for topic in self.topics.values()]
-        return get_launcher_session() or local_session(
+        provided = get_launcher_session() or databricks_connect.connect(self.root or "")
+        return provided or local_session(
             master=self.master,
             memory=self.memory,
             config=place_metastore(self.spark, self.file.absolute().parent) if self.file else self.spark,

@@ -13,6 +13,7 @@ from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, NotFound
 from lakelog.job.settings import Settings
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import check_root, get_scheme
+from lakelog.storage import databricks_connect
 from lakelog.storage.deltars.stores import explain_unreadable
 from lakelog.storage.prerequisites import FETCHED_SCHEMES, describe_missing_connector
 from lakelog.storage.session import has_launcher
@@ -31,7 +32,10 @@ def find_root_error(settings: Settings, *, spark: bool = True) -> LakelogError |
     root, spark = settings.lake_root(), spark and not has_launcher()
     try:
         check_root(root)
-    except InvalidRequest as error:
+        if spark and databricks_connect.find_version():
+            databricks_connect.require_catalog_root(root)
+            return None
+    except (InvalidRequest, NotReady) as error:
         return error
     if "/" not in root:
         return _check_catalog_persistence(root, settings) if spark else None
