@@ -8,6 +8,7 @@ from lakelog.errors import NotFound
 from lakelog.model.names import quote_schema
 from lakelog.storage.errors import translate_errors
 from lakelog.storage.filesystem import has_in_memory_catalog
+from lakelog.storage.session import get_conf
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -33,9 +34,22 @@ def create_schema(spark: SparkSession, schema: str, *, error_name: str | None = 
                 f" temporary tables, run CREATE SCHEMA {schema} in the session.",
                 name=error_name,
             )
+        if catalog.lower() != "spark_catalog" and get_conf(spark, f"spark.sql.catalog.{catalog}"):
+            _require_no_other_spelling(spark, catalog, schema.rpartition(".")[2], error_name)
         try:
             spark.sql(f"CREATE SCHEMA IF NOT EXISTS {quoted}")
         except Exception:
             # Catalogs check and create in two steps, so the slower of two creators can still fail.
             if not spark.catalog.databaseExists(quoted):
                 raise
+
+
+def _require_no_other_spelling(spark: SparkSession, catalog: str, name: str, error_name: str | None) -> None:
+    """Raise `NotFound` if a catalog that distinguishes case has the schema in another case."""
+    for (existing,) in spark.sql(f"SHOW SCHEMAS IN {quote_schema(catalog)}").collect():
+        if existing.strip("`") != name and existing.strip("`").lower() == name.lower():
+            raise NotFound(
+                f"There is no schema {name} in {catalog}, which distinguishes case. Nothing was written. Use"
+                f" {catalog}.{existing}.",
+                name=error_name,
+            )

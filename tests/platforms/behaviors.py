@@ -11,17 +11,22 @@ import sys
 import traceback
 from pathlib import Path
 
-from lakelog import Lake, NotReady
+import pytest
+
+from lakelog import Lake, NotFound, NotReady
 from lakelog.cli.main import main as run_command
 from lakelog.job.settings import load
 from lakelog.model.retry import retry_on_conflict
+from tests.job.test_published_schemas import told
 from tests.platforms import thrift_server
 
 BEHAVIORS = (
     "load",
+    "ignore_case",
     "add_column",
     "merge",
     "publish",
+    "publish_for_iceberg",
     "snapshot",
     "revert",
     "restore_version",
@@ -30,6 +35,14 @@ BEHAVIORS = (
     "maintain",
     "erase",
 )
+PYICEBERG = ("pyiceberg[pyarrow]==0.12.0",)
+READ_ICEBERG = """
+import json, sys
+from pyiceberg.catalog.rest import RestCatalog
+uri, catalog, table = json.load(sys.stdin)
+table = RestCatalog(catalog, uri=f"{uri}/api/2.1/unity-catalog/iceberg", warehouse=catalog).load_table(table)
+print(json.dumps(table.scan().to_arrow().sort_by("id").to_pylist()))
+"""
 
 
 def open_lake() -> Lake:
@@ -172,6 +185,36 @@ class Behaviors:
         assert self.topic.read().filter("key.id = 2").count() == 0
         assert self.topic.verify().problems == []
 
+    def ignore_case(self) -> None:
+        lake = Lake(self.lake.spark, self.root.lower())
+        if self.restricted:
+            with pytest.raises(NotFound, match="distinguishes case"):
+                lake.create_topic("other")
+        else:
+            assert lake.topics() == ["orders"]
+
+    def publish_for_iceberg(self) -> None:
+        """Read a published table with PyIceberg. Delta writes UniForm's metadata only to Unity Catalog."""
+        catalog, _, schema = self.root.rpartition(".")
+        if not catalog:
+            return
+        spark, table = self.lake.spark, f"{self.root}.iceberg"
+        properties = "'delta.enableIcebergCompatV3' = 'true', 'delta.universalFormat.enabledFormats' = 'iceberg'"
+        spark.sql(f"CREATE TABLE {table} (id BIGINT) USING delta TBLPROPERTIES ({properties})")
+        value = "status STRING, revision BIGINT"
+        topic = self.lake.create_topic("parcels", key="id BIGINT", value=value, config={"publish.table": table})
+        address = [spark.conf.get(f"spark.sql.catalog.{catalog}.uri"), catalog, f"{schema}.iceberg"]
+
+        def publish_and_read(statuses):
+            write(topic, statuses)
+            topic.publish()
+            return [tuple(row.values()) for row in told("pyiceberg", PYICEBERG, READ_ICEBERG, address)]
+
+        assert publish_and_read({1: "new", 2: "new", 3: "new"}) == [(1, "new", 1), (2, "new", 1), (3, "new", 1)]
+        # The documented limit: the catalog requires deletion vectors, and PyIceberg cannot read Delta's.
+        with pytest.raises(AssertionError, match="Incorrect magic bytes"):
+            publish_and_read({1: "paid", 2: None})
+
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
@@ -192,10 +235,10 @@ def main() -> int:
             getattr(behaviors, name)()
             behaviors.check_tables()
             print(f"passed: {name}", flush=True)
-        except Exception:
+        except (Exception, pytest.fail.Exception):
             print(f"failed: {name}\n{traceback.format_exc()[:6000]}", flush=True)
             failed.append(name)
-            if name == "load":
+            if not behaviors.rows:
                 break
     return len(failed)
 

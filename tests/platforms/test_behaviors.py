@@ -8,6 +8,7 @@ import pytest
 
 from lakelog.sources.jdbc.dialects import DIALECTS
 from lakelog.storage.prerequisites import fetch_driver_jars
+from tests.cluster.servers import fetch_jars
 from tests.databases.servers import PostgreSQL
 from tests.platforms.test_metastore import HIVE, write_config
 from tests.platforms.thrift_server import query, run_thrift_server
@@ -40,8 +41,10 @@ def test_hive_on_postgresql(tmp_path):
             "spark.hadoop.javax.jdo.option.ConnectionURL": database.url,
             "spark.hadoop.javax.jdo.option.ConnectionDriverName": "org.postgresql.Driver",
             "spark.hadoop.javax.jdo.option.ConnectionUserName": "cdc",
-            # PySpark does not ship the scripts that create the metastore's tables.
-            "spark.hadoop.datanucleus.schema.autoCreateAll": "true",
+            # PySpark does not ship the scripts that create the metastore's tables. Hive creates them on first use, but
+            # would wait for its own transaction while it adds their constraints.
+            "spark.hadoop.datanucleus.schema.autoCreateTables": "true",
+            "spark.hadoop.datanucleus.schema.autoCreateColumns": "true",
             "spark.hadoop.hive.metastore.schema.verification": "false",
             "spark.hadoop.hive.metastore.try.direct.sql": "false",
         }
@@ -51,4 +54,6 @@ def test_hive_on_postgresql(tmp_path):
 
 def test_unity_catalog(tmp_path):
     with run_unity_catalog(tmp_path / "server") as catalog, run_thrift_server(tmp_path / "thrift", catalog) as url:
-        run_behaviors(tmp_path, f"{CATALOG}.Sales", catalog, "--url", url, "--restricted")
+        (uniform,) = fetch_jars("io.delta:delta-iceberg_2.13:4.4.1", transitive=False)
+        writer = {**catalog, "spark.jars": f"{catalog['spark.jars']},{uniform}"}
+        run_behaviors(tmp_path, f"{CATALOG}.Sales", writer, "--url", url, "--restricted")

@@ -94,7 +94,7 @@ def test_metastore_in_the_working_directory_stays_in_use(tmp_path, monkeypatch):
 
 
 def test_schema_that_another_process_created_is_accepted():
-    spark = Mock(sql=Mock(side_effect=RuntimeError("duplicate key")))
+    spark = Mock(sql=Mock(side_effect=[Mock(collect=list), RuntimeError("duplicate key")] * 2))
     spark.catalog.databaseExists.side_effect = [False, True, False, False]
     create_schema(spark, "main.sales")
     with pytest.raises(RuntimeError, match="duplicate key"):

@@ -24,14 +24,17 @@ SERVER_CLASS = "org.apache.spark.sql.hive.thriftserver.HiveThriftServer2"
 @contextlib.contextmanager
 def run_thrift_server(folder: Path, catalog: dict[str, str]) -> Iterator[str]:
     """Run a server in ``folder`` with a catalog's Spark settings, as the querying guide does. Yield its JDBC URL."""
-    jars = [*map(str, fetch_delta_jars(print)), *filter(None, [catalog.get("spark.jars")])]
-    settings = {**DELTA_CONF, **LOOPBACK, **QUICK_SPARK, **catalog, "spark.jars": ",".join(jars)}
+    # The server opens a session without the jars of spark.jars.
+    class_path = [f"{fetch_delta_jars(print)[0].parent}/*", *catalog.get("spark.jars", "").split(",")]
+    settings = {**DELTA_CONF, **LOOPBACK, **QUICK_SPARK, **catalog}
+    settings.pop("spark.jars", None)
     settings |= {"spark.ui.enabled": "false", "spark.databricks.delta.snapshotPartitions": "1"}
     folder.mkdir(exist_ok=True)
     (folder / "thrift.conf").write_text("".join(f"{name} {value}\n" for name, value in settings.items()))
     port = find_free_port()
     environment = build_environment(
         SPARK_HOME=str(HOME),
+        SPARK_DIST_CLASSPATH=os.pathsep.join(filter(None, class_path)),
         SPARK_LOCAL_IP="127.0.0.1",
         HIVE_SERVER2_THRIFT_BIND_HOST="127.0.0.1",
         HIVE_SERVER2_THRIFT_PORT=str(port),
@@ -55,4 +58,5 @@ def query(url: str, statement: str) -> list[list[str]]:
         check=False,
     )
     assert result.returncode == 0, result.stderr[:3000]
-    return sorted(filter(None, csv.reader(result.stdout.splitlines())))
+    # Beeline prints its prompt before the first row.
+    return sorted(filter(None, csv.reader(result.stdout.replace(f"0: {url}> ", "").splitlines())))
