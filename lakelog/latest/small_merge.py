@@ -1,12 +1,14 @@
 """The plan for merging few records into a small latest table: one join in one task, and one overwrite.
 
 The plan for a large table narrows its scan to key ranges, broadcasts both sides of its joins, and rewrites as little as
-it can. Each of those steps is a Spark job, and costs more than reading and writing a small table whole.
+it can. Each of those steps is a Spark job, and costs more than reading and writing a small table whole. If the changes
+touch only a part of a table of several megabytes, `Upsert` commits them, which keeps its old versions small.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.latest import layout, silver
@@ -33,19 +35,23 @@ def is_small(table: TableReader, records: int) -> bool:
     return not has_feed and records <= limits.SMALL_MERGE_RECORDS and table.size() <= limits.SMALL_TABLE_BYTES
 
 
-def compare(log: TopicLog, state: Progress, ends: Mapping[int, int], bronze_version: int) -> ChangeSet:
+def compare(
+    log: TopicLog, state: Progress, ends: Mapping[int, int], bronze_version: int
+) -> tuple[RankedRange, ChangeSet]:
     """Compare the unmerged records up to ``ends`` with the latest table. Cost: one Spark job."""
     records = read_with_versions(log, state.next, ends, bronze_version).coalesce(1)
     ranked = RankedRange(log.types, add_ranks(log, records), sum(ends.values()) - sum(state.next.values()))
     with tables.translate_errors(log.silver), plan_once(log.spark):
         rows = add_null_stored_columns(ranked) if state.empty else _join_stored_rows(log, ranked.rows, state)
-        return summarize_changes(log, ranked, frames.checkpoint_lazily(rows))
+        ranked = replace(ranked, rows=frames.checkpoint_lazily(rows))
+        return ranked, summarize_changes(log, ranked, ranked.rows)
 
 
 def _join_stored_rows(log: TopicLog, records: DataFrame, state: Progress) -> DataFrame:
     """Left-join each record with the stored row for its key. Two single partitions need no shuffle or broadcast."""
     assert state.version is not None
     stored = read_stored(log, state.version).filter(f"bucket > {CONTROL_BUCKET}")
+    file = "named_struct('id', xxhash64(_metadata.file_path), 'size', _metadata.file_size)"
     stored = stored.withColumn("old_rank", log.rule.rank()).selectExpr(
         "partition AS old_partition",
         "key AS old_key",
@@ -53,7 +59,7 @@ def _join_stored_rows(log: TopicLog, records: DataFrame, state: Progress) -> Dat
         "old_rank",
         "tombstone AS old_tombstone",
         "control IS NOT NULL AS old_remembered",
-        f"CAST(NULL AS {FILE_INFO_TYPE}) AS old_file",
+        f"CAST({'NULL' if log.config.flag('deletion.vectors') else file} AS {FILE_INFO_TYPE}) AS old_file",
     )
     same_key = F.expr("partition = old_partition AND key = old_key")
     return records.join(stored.coalesce(1).hint("merge"), same_key, "left").drop("old_partition", "old_key")

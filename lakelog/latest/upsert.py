@@ -125,7 +125,7 @@ def prepare_upsert(
     ranked = None
     if is_small:
         with small_statement(log.spark, rows):
-            compared = small_merge.compare(log, state, ends, bronze_version)
+            ranked, compared = small_merge.compare(log, state, ends, bronze_version)
     elif state.empty and is_large_range(state.next, ends):
         compared = compute_initial_changes(log, state.next, ends, bronze_version)
     else:
@@ -134,7 +134,11 @@ def prepare_upsert(
     winners = PendingChanges(compared.changes, MergeStep(state.next, ends, compared.counts), state.version, positions)
     after = state.after(positions, compared.counts)
     upsert = Upsert(log, table, reader, ranked, compared, state, after, now)
-    write = partial(small_merge.commit, log, compared, state, after, now) if is_small else upsert.commit
+    write = (
+        partial(small_merge.commit, log, compared, state, after, now)
+        if is_small and upsert.rewrites_most
+        else upsert.commit
+    )
 
     def commit() -> int | None:
         try:
@@ -193,7 +197,7 @@ class Upsert:
         if self.before.empty:
             return self.commit_by_overwrite(count_initial_files(self.log, compared))
         if self._is_sort_due():
-            small = self._table_bytes <= limits.SMALL_TABLE_BYTES
+            small = self._table_bytes <= limits.REWRITTEN_TABLE_BYTES
             return self.commit_by_overwrite(self._count_files(0 if small else self._count_stored_rows("TRUE")))
         # Only MERGE reports an update as such to the change data feed.
         if self._is_enabled("delta.enableChangeDataFeed"):
@@ -209,10 +213,18 @@ class Upsert:
             return self.commit_by_overwrite(self._count_files(in_range), compared.key_filter)
         return self.commit_by_merge()
 
+    @property
+    def rewrites_most(self) -> bool:
+        """Whether overwriting the table writes little more than the other statements would."""
+        is_tiny = self._table_bytes <= limits.REWRITTEN_TABLE_BYTES
+        return is_tiny or (
+            self._rewrites_files and sum(self.compared.touched) >= OVERWRITE_THRESHOLD * self._table_bytes
+        )
+
     def suggest_deletion_vectors(self) -> str | None:
         """Return advice if the commit rewrites far more rows than it changes, unless that is cheap anyway."""
         rewritten, changes = sum(self.compared.touched), self.compared.size
-        if rewritten <= limits.SMALL_TABLE_BYTES or self._touched_rows <= ADVICE_ROWS_PER_CHANGE * changes:
+        if rewritten <= limits.REWRITTEN_TABLE_BYTES or self._touched_rows <= ADVICE_ROWS_PER_CHANGE * changes:
             return None
         return (
             f"The merge rewrote {rewritten / 1e6:,.0f} MB, about {self._touched_rows // changes:,} times what changed."
@@ -259,7 +271,7 @@ class Upsert:
         # A power of two, so that the interval stays the same from one merge to the next.
         interval = 1 << int(self._table_rows * SORT_FRACTION).bit_length()
         earlier = sum(self.before.totals()[name] for name in CHANGE_COUNTS)
-        return self._table_bytes <= limits.SMALL_TABLE_BYTES or earlier % interval + self.compared.size >= interval
+        return self._table_bytes <= limits.REWRITTEN_TABLE_BYTES or earlier % interval + self.compared.size >= interval
 
     def _count_stored_rows(self, key_filter: str) -> int:
         return self._current.filter(f"{self._bucket_filter} AND {key_filter}").count()

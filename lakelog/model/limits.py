@@ -5,10 +5,12 @@ INTERPRETED_MAX_ROWS = 10_000
 # A merge or a publish does so only if its table also has at most this many bytes.
 INTERPRETED_MAX_BYTES = 256 << 10
 
-# A table of up to this many bytes is small. Up to so many records are merged and published with the plans that read
-# and write it whole, in one task.
-SMALL_TABLE_BYTES = 1 << 20
+# A table of up to this many bytes is small. Up to so many records are merged and published with the plans that read it
+# whole, in one task.
+SMALL_TABLE_BYTES = 8 << 20
 SMALL_MERGE_RECORDS = 10_000
+# Up to this size, a latest table is also written whole, however little of it changes.
+REWRITTEN_TABLE_BYTES = 1 << 20
 
 # Up to this many records are written or ranked by a single task, without a shuffle.
 SINGLE_TASK_MAX_RECORDS = 100_000

@@ -29,6 +29,7 @@ def small_files(monkeypatch):
     monkeypatch.setattr(layout, "ROW_GROUP_ROWS", 50)
     monkeypatch.setitem(layout.LAYOUT_PROPERTIES, "parquet.block.row.count.limit", "50")
     monkeypatch.setattr(limits, "SMALL_TABLE_BYTES", 0)
+    monkeypatch.setattr(limits, "REWRITTEN_TABLE_BYTES", 0)
 
 
 def merge_numbers(topic, numbers, value, key="STRING"):

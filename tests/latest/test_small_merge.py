@@ -45,10 +45,10 @@ def count_data_files(topic):
     ],
 )
 def test_small_and_large_plans_agree(lake, tmp_path, monkeypatch, shape):
-    """The second topic is small at first, and the third batch makes it large."""
-    batches = draw_batches(3)
+    """The second topic is tiny for two batches, small for the third, and large for the fourth."""
+    batches = draw_batches(4)
     results = {}
-    for name, small_batches in (("large", 0), ("growing", 2)):
+    for name, small_batches in (("large", 0), ("growing", 3)):
         topic = lake.create_topic(name, key="id INT", value="rev INT, note STRING", order_by="rev", **shape)
         inbox = tmp_path / "in"
         shutil.rmtree(inbox, ignore_errors=True)
@@ -57,6 +57,8 @@ def test_small_and_large_plans_agree(lake, tmp_path, monkeypatch, shape):
         for number, batch in enumerate(batches):
             (inbox / f"{number}.ndjson").write_text("".join(f"{json.dumps(row)}\n" for row in batch))
             with monkeypatch.context() as patch:
+                if number >= small_batches - 1:
+                    patch.setattr(limits, "REWRITTEN_TABLE_BYTES", 0)
                 if number >= small_batches:
                     patch.setattr(limits, "SMALL_TABLE_BYTES", 0)
                     patch.setattr(direct_insert, "is_suitable", lambda batch, token: False)
@@ -65,7 +67,7 @@ def test_small_and_large_plans_agree(lake, tmp_path, monkeypatch, shape):
                 merged = topic.merge().to_dict()
                 published = topic.publish()
             counts.append((merged | {"topic": ""}, published.inserted, published.updated, published.deleted))
-            if number < small_batches:
+            if number < small_batches - 1:
                 assert appended["engineInfo"] == "lakelog"
                 assert count_data_files(topic) == topic.config.number("silver.buckets")
         tables = [read_rows(topic, location) for location in (topic.bronze.path, topic.silver.path, published.table)]

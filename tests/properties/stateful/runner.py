@@ -18,8 +18,9 @@ from tests.properties.stateful.operations import OPERATIONS
 
 # Checks at longer intervals use Spark.
 MAX_NATIVE_INTERVAL = 4
-# The tables count as small and as large in turn, so that each plan continues what the other has written.
-STEPS_OF_ONE_SIZE = 7
+# The tables count as tiny, small and large in turn, so that each plan continues what another has written.
+SIZES = [{}, {"REWRITTEN_TABLE_BYTES": 0}, {"REWRITTEN_TABLE_BYTES": 0, "SMALL_TABLE_BYTES": 0}]
+STEPS_OF_ONE_SIZE = 4
 HERE = Path(__file__).parent
 # The number of calls to each operation and check in this process, and the seconds that they took.
 CALLS: Counter[str] = Counter()
@@ -61,8 +62,7 @@ def run_episode(
         weights = [item.weight * (cheap if item.cheap else 1) for item in possible.values()]
         (name,) = episode.random.choices(list(possible), weights)
         try:
-            is_small = episode.step // STEPS_OF_ONE_SIZE % 2 == 0
-            with mock.patch.object(limits, "SMALL_TABLE_BYTES", limits.SMALL_TABLE_BYTES if is_small else 0):
+            with mock.patch.dict(vars(limits), SIZES[episode.step // STEPS_OF_ONE_SIZE % len(SIZES)]):
                 _run_timed(name, possible[name].run, episode)
             state, is_last = episode.random.getstate(), episode.step == steps or time.monotonic() > deadline
             for check, every in CHECKS:
