@@ -25,7 +25,7 @@ from lakelog.storage.deltars.writing import find_unsupported_feature, supports_c
 from lakelog.storage.local_tables import can_skip_spark
 from lakelog.storage.lock import is_locked, table_lock
 from lakelog.storage.reader import open_table
-from lakelog.storage.session import clone_session, count_cores
+from lakelog.storage.session import clone_session, count_cores, set_active_session
 from lakelog.storage.table_properties import FORMAT
 
 # The driver plans every statement, so more topics at a time would gain little even on a large cluster.
@@ -41,6 +41,7 @@ class Engines:
         started: The lake on Spark, or None if nothing has needed it yet.
         starting: Held while Spark starts, which redirects the output of the whole process. Hold it to print.
         parallel: How many topics are worked on at a time, or None for one on each core.
+        is_interrupted: For the engines of a thread, whether the thread that waits for it has been interrupted.
     """
 
     def __init__(self, native: BaseLake | None, open_lake: Callable[[], BaseLake]) -> None:
@@ -48,6 +49,7 @@ class Engines:
         self.started: BaseLake | None = None
         self.starting = threading.RLock()
         self.parallel: int | None = 1
+        self.is_interrupted = False
         self._open_lake = open_lake
         self._threads: list[Engines] = []
         self._topics: dict[str, Topic] = {}
@@ -76,7 +78,7 @@ class Engines:
             for item in items:
                 work(self, item)
             return
-        self._threads += [self._isolate() for _ in range(count - len(self._threads))]
+        self._add_threads(count)
         queue = deque(items)
         finished = [threading.Event() for _ in range(count)]
         failures: list[BaseException] = []
@@ -103,14 +105,32 @@ class Engines:
                 threading.Thread(target=context.run, args=(work_through, own, done), daemon=True).start()
             for done in finished:
                 wait_in_steps(done.wait)
+        except BaseException:
+            for own in self._threads:
+                own.is_interrupted = True
+            raise
         finally:
             # After a signal, the running steps fail with the session, and their runs still report what they did.
             queue.clear()
             deadline = time.monotonic() + SHUTDOWN_TIMEOUT_SECONDS
             for done in finished:
                 done.wait(max(0.0, deadline - time.monotonic()))
+            if self.started is not None and self.started.has_session:
+                set_active_session(self.started.spark)
         if failures:
             raise failures[0]
+
+    def _add_threads(self, count: int) -> None:
+        """Provide engines for so many threads.
+
+        They clone their sessions from one that nothing uses. A stream's appends change the settings of this one, and a
+        clone made at that moment would keep them.
+        """
+        if len(self._threads) < count:
+            unused = self._isolate()
+            if self.started is not None:
+                unused.start_spark()
+            self._threads += [unused._isolate() for _ in range(count - len(self._threads))]
 
     def _count_threads(self) -> int:
         session = None if self.started is None else lease.get_session(self.started)

@@ -16,6 +16,7 @@ from lakelog.job.interrupt import Interrupted, Signals
 from lakelog.job.run import RunRequest, build_unstarted, execute, record
 from lakelog.model.databases import DatabaseReport
 from lakelog.model.results import INTERRUPTED, Result, Run, Snapshot
+from lakelog.sources.protocol import ProgressCallback
 
 # Finished runs are recorded, which releases their leases, once this many seconds have passed since the last record.
 RECORD_INTERVAL_SECONDS = 300.0
@@ -139,13 +140,28 @@ def _run_topic(engines: Engines, request: RunRequest, signals: Signals, journal:
     """Run a topic in the thread that receives the signals, or in one beside it."""
     if engines is not journal.engines:
         if signals.received is None:
-            journal.add(execute(engines, request, signals, defers=False))
+            journal.add(execute(engines, _pass_on_interrupt(engines, request), signals, defers=False))
         return
     signals.resume()
     result = execute(engines, request, signals)
     journal.add(result)
     if result.outcome == INTERRUPTED:
         raise Interrupted(result.exit_code - 128)
+
+
+def _pass_on_interrupt(engines: Engines, request: RunRequest) -> RunRequest:
+    """Let an interrupt end a run in a thread before its next step. A notebook has no `Signals` that would tell it."""
+
+    def start_step(step: str) -> contextlib.AbstractContextManager[ProgressCallback]:
+        if engines.is_interrupted:
+            raise KeyboardInterrupt
+        return request.watcher.during(step)
+
+    def as_error(caught: BaseException) -> LakelogError:
+        # PySpark cancels the running jobs, which is no failure of their topics.
+        return request.as_error(KeyboardInterrupt() if engines.is_interrupted else caught)
+
+    return replace(request, watcher=replace(request.watcher, during=start_step), as_error=as_error)
 
 
 def summarize(runs: list[Run]) -> RunSummary:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
+import threading
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -40,6 +41,8 @@ NOISY_LOGGERS = (
     "great_expectations.expectations.expectation",
 )
 MAX_EXAMPLES = 20
+# Great Expectations' current context, the warning filters and the log levels all belong to the whole process.
+_lock = threading.RLock()
 
 
 def validate_checks(checks: Sequence[Check]) -> None:
@@ -50,7 +53,7 @@ def validate_checks(checks: Sequence[Check]) -> None:
         NotReady: Great Expectations is not installed.
     """
     if checks:
-        with _silence_logs():
+        with _use_library():
             _build_expectations(checks)
 
 
@@ -97,7 +100,7 @@ def _run_column_rule(check: Check, rows: DataFrame, parameters: Mapping[str, Any
 
 
 def _run_suite(checks: Sequence[Check], rows: DataFrame, parameters: Mapping[str, Any]) -> list[Finding]:
-    with _silence_logs():
+    with _use_library():
         import great_expectations as gx
 
         context = _create_context()
@@ -248,16 +251,12 @@ def _create_context() -> Any:
 
 
 @contextlib.contextmanager
-def _silence_logs() -> Iterator[None]:
-    """Temporarily silence Python warnings and the noisy Great Expectations loggers."""
+def _use_library() -> Iterator[None]:
+    """Let one thread at a time use Great Expectations, without Python warnings and its noisy loggers."""
     os.environ.setdefault("GX_ANALYTICS_ENABLED", "false")
-    saved_levels = [(logging.getLogger(name), logging.getLogger(name).level) for name in NOISY_LOGGERS]
-    for logger, _ in saved_levels:
-        logger.setLevel(logging.CRITICAL)
-    try:
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore")
-            yield
-    finally:
-        for logger, level in saved_levels:
-            logger.setLevel(level)
+    with _lock, warnings.catch_warnings(), contextlib.ExitStack() as levels:
+        warnings.simplefilter("ignore")
+        for logger in map(logging.getLogger, NOISY_LOGGERS):
+            levels.callback(logger.setLevel, logger.level)
+            logger.setLevel(logging.CRITICAL)
+        yield

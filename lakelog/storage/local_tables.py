@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, TypeVar
 
-from lakelog.model.names import TableRef, to_local_path
+from lakelog.model.names import TableRef, quote_identifier, to_local_path
 from lakelog.storage.catalog_files import locate
 from lakelog.storage.deltars.mirror import Mirror
 from lakelog.storage.deltars.stores import READER_VARIABLE as READER_VARIABLE
@@ -105,7 +105,7 @@ def _scan(spark: SparkSession, table: Table, choose: Callable[[Table], Iterable[
         return None
     schema = StructType.fromJson(json.loads(table.schema_json))
     reader = spark.read.schema(schema).option("basePath", root)
-    return reader.parquet(*(f"{root}/{path}" for path in sizes)).select(*schema.names)
+    return reader.parquet(*(f"{root}/{path}" for path in sizes)).select(*map(quote_identifier, schema.names))
 
 
 def _copy_for_spark(spark: SparkSession, table: Table, sizes: Mapping[str, int]) -> str | None:

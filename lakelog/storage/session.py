@@ -441,6 +441,14 @@ def clone_session(spark: SparkSession) -> SparkSession:
     return spark
 
 
+def set_active_session(spark: SparkSession) -> None:
+    """Make ``SparkSession.active()`` return a session again. In classic PySpark, a clone in any thread displaces it."""
+    if hasattr(spark, "_activeSession"):
+        from pyspark.sql import SparkSession
+
+        SparkSession._activeSession = spark
+
+
 def count_cores(spark: SparkSession | None) -> int:
     """Return the cores of a session, or of the local one that would start. Spark Connect does not tell, and has 1."""
     if spark is None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
+from collections import deque
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
@@ -318,18 +319,31 @@ class DatabasePlan:
         if lake_table.properties() is None:
             lake_table.create()
         unregistered: dict[str, str] = {}
+        finished: set[str] = set()
+        unannounced = deque(missing)
         announcing = threading.Lock()
 
         def create(lakes: Lakes, name: str) -> None:
             self._create(lakes.start_spark(), name, self.database.label(missing[name]), unregistered)
             with announcing:
-                on_created(missing[name], name)
+                finished.add(name)
+                while unannounced and unannounced[0] in finished:
+                    first = unannounced.popleft()
+                    on_created(missing[first], first)
 
-        # After an error or a signal, the next run completes and registers them.
-        self._lakes.for_each(list(missing), create)
-        lake_table.register_topics(unregistered)
-        self._owners |= {name: self.database.label(table) for name, table in missing.items()}
-        self._created += missing
+        def register() -> None:
+            lake_table.register_topics(unregistered)
+            created = [name for name in missing if name in finished]
+            self._owners |= {name: self.database.label(missing[name]) for name in created}
+            self._created += created
+
+        # After a signal, the next run completes and registers them.
+        try:
+            self._lakes.for_each(list(missing), create)
+        except LakelogError:
+            register()
+            raise
+        register()
 
     def _create(self, lake: BaseLake, name: str, label: str, unregistered: dict[str, str]) -> None:
         declared = self.declarations[name]
