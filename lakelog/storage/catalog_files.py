@@ -69,7 +69,7 @@ def _look_up(spark: SparkSession, table: TableRef) -> TableRef | None:
     except Exception:
         # The read through the catalog reports what is wrong.
         return None
-    for description in (row["information"] for row in rows if not row["isTemporary"]):
+    for description in (row["information"] for row in rows if row["tableName"] == name and not row["isTemporary"]):
         locations = LOCATION.findall(description)
         is_delta = "\nprovider: delta\n" in description.lower()
         return TableRef(path=locations[0]) if is_delta and len(locations) == 1 else table

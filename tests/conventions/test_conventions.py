@@ -33,6 +33,7 @@ BANNED_CALLS = {
 CLASSIC = {
     ("storage.activity", "sparkContext"),
     ("storage.activity", "_jsc"),
+    ("storage.frames", "createGlobalTempView"),
     ("storage.stopping", "sparkContext"),
     ("storage.stopping", "_jvm"),
     ("storage.session", "_jvm"),

@@ -11,6 +11,7 @@ from lakelog.latest import small_merge
 from lakelog.log import direct_insert
 from lakelog.model import limits
 from lakelog.sources.configured import DirectorySource
+from lakelog.storage.statement import override_conf
 from tests.interleaving import run_before_first_call
 
 CONFIG = {"publish.table": True, "deletion.vectors": True}
@@ -75,6 +76,47 @@ def test_small_and_large_plans_agree(lake, tmp_path, monkeypatch, shape):
 
     assert results["growing"] == results["large"]
     assert sum(merged["late"] and merged["updated"] for merged, *_ in results["large"][0])
+
+
+@pytest.mark.long
+def test_nested_values_and_old_times_survive_the_small_plans(lake, spark, tmp_path):
+    values = {
+        "times": "map('a', array(TIMESTAMP'1500-03-01 01:02:03.000004', NULL), 'b', NULL)",
+        "amounts": "map(named_struct('a', 1), 1234567890123456789012345678.0123456789BD)",
+        "nested": "named_struct('x', named_struct('d', DATE'0001-01-01', 'b', X'00FF'), 'y', array(array(1), NULL))",
+        "`a.b`": "float('NaN')",
+    }
+    settings = {
+        "spark.sql.session.timeZone": "America/New_York",
+        "spark.sql.shuffle.partitions": "200",
+        "spark.sql.parquet.outputTimestampType": "TIMESTAMP_MICROS",
+        "spark.sql.parquet.datetimeRebaseModeInWrite": "CORRECTED",
+    }
+    inbox = tmp_path / "in"
+    inbox.mkdir()
+
+    def read_texts(rows):
+        return sorted(row[0] for row in rows.selectExpr("to_json(struct(*))").collect())
+
+    with override_conf(spark, settings):
+        batches = [
+            spark.range(4).selectExpr(
+                "id", *(f"if(id % 2 = {odd}, {sql}, NULL) {name}" for name, sql in values.items())
+            )
+            for odd in (0, 1)
+        ]
+        ddl = ", ".join(f"`{name}` {kind}" for name, kind in batches[0].dtypes[1:])
+        topic = lake.create_topic("t", key="id BIGINT", value=ddl, config=CONFIG)
+        for number, rows in enumerate(batches):
+            rows.coalesce(1).write.parquet(str(tmp_path / str(number)))
+            next((tmp_path / str(number)).glob("*.parquet")).rename(inbox / f"{number}.parquet")
+            DirectorySource(str(inbox)).append(topic)
+            (appended,) = DeltaTable(topic.bronze.path).history(1)
+            topic.merge()
+            published = spark.read.format("delta").load(topic.publish().table)
+
+            assert appended["engineInfo"] == "lakelog"
+            assert read_texts(published) == read_texts(rows)
 
 
 def test_a_small_merge_that_another_overtakes_writes_nothing(lake, monkeypatch):
