@@ -29,9 +29,9 @@ from benchmarks.measure import measure_block, read_cpu_seconds
 from benchmarks.scheduled import run_job
 from benchmarks.table import Line, show
 from lakelog import Lake, local_session
-from lakelog.job.databases import prepare_databases
-from lakelog.job.engines import Engines
-from lakelog.job.settings import load
+from lakelog.job.config.settings import load
+from lakelog.job.running.databases import prepare_databases
+from lakelog.job.running.engines import Engines
 from lakelog.sources.append import append_from
 from lakelog.sources.databases.slot_feed import SlotReader
 from tests.databases.servers import PostgreSQL

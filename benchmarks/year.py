@@ -24,8 +24,8 @@ from benchmarks.scheduled import SMALL_CHANGES, SMALL_KEYS, check_rows, run_job,
 from benchmarks.table import Line, show
 from lakelog import Lake, local_session
 from lakelog.api.base_lake import system_clock
-from lakelog.job import lease, runs
-from lakelog.job.steps import COMPACTION_COMMITS
+from lakelog.job.leases import lease, runs_table
+from lakelog.job.running.steps import COMPACTION_COMMITS
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.maintenance.maintain import RECORD_FILE
 from lakelog.metadata.commit_metadata import build_metadata
@@ -72,7 +72,7 @@ class History:
         for ref, commits in (
             (topic.bronze, count),
             (topic.silver, count),
-            (runs.get_runs_table(topic.root), 2 * count),
+            (runs_table.get_runs_table(topic.root), 2 * count),
         ):
             last = Table(ref).version
             for version in range(last, last + commits):
@@ -84,7 +84,7 @@ class History:
             times = [self.now - (day * RUNS_PER_DAY - number) * RUN_MS for number in range(RUNS_PER_DAY)]
             moments = [datetime.datetime.fromtimestamp(time / 1000, datetime.timezone.utc) for time in times]
             copies = [replace(report, run=uuid.uuid4().hex, started_at=at, ended_at=at) for at in moments]
-            runs.record(self.lake.root, copies, None)
+            runs_table.record(self.lake.root, copies, None)
             lease.compact_if_due(self.lake)
 
 

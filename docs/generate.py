@@ -18,7 +18,7 @@ import typer
 import lakelog
 from lakelog.cli.main import app
 from lakelog.ingest.options import INPUT_OPTIONS
-from lakelog.job.parameters import _build_parser
+from lakelog.job.commands.parameters import _build_parser
 from lakelog.model.config import SETTINGS
 
 REFERENCE = Path(__file__).parent / "reference"

@@ -17,6 +17,7 @@ MOVED_MODULES = {
     "lakelog.ingest.inference": "lakelog.ingest.inputs.inference",
     "lakelog.inputs.identity": "lakelog.ingest.identity",
     "lakelog.inputs.inference": "lakelog.ingest.inputs.inference",
+    "lakelog.job.runs": "lakelog.job.leases.runs_table",
     "lakelog.lake.lake": "lakelog.job.lake",
     "lakelog.quality.verbs": "lakelog.model.point_in_time",
     "lakelog.quality_results": "lakelog.model.results",
@@ -27,6 +28,19 @@ MOVED_MODULES = {
     "lakelog.snapshots.point": "lakelog.snapshots.time_travel",
     "lakelog.status_results": "lakelog.model.results",
     "lakelog.topic": "lakelog.api.topic",
+}
+# The modules that were directly in lakelog.job, by the folder that has them now.
+JOB_MODULES = {
+    "commands": "compare each_topic flags parameters republish self_test",
+    "running": "continuous databases engines held_leases preparation provenance run run_all start steps workload",
+    "reporting": "alerts backlog cycles freshness report_files",
+    "leases": "heartbeat holder lease",
+    "config": "draft init replicate sample_checks sampling settings source_options",
+}
+MOVED_MODULES |= {
+    f"lakelog.job.{name}": f"lakelog.job.{folder}.{name}"
+    for folder, names in JOB_MODULES.items()
+    for name in names.split()
 }
 REMOVED_PACKAGES = ("lakelog.api.sources", "lakelog.delta", "lakelog.inputs", "lakelog.lake", "lakelog.readers")
 

@@ -8,7 +8,7 @@ import typer
 
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, register_command
-from lakelog.job.flags import ApplyFlags
+from lakelog.job.commands.flags import ApplyFlags
 
 if TYPE_CHECKING:
     from lakelog.model.declarations import Applied
@@ -32,7 +32,7 @@ def apply(
     if not settings.databases:
         settings.select_topics(topic)
     lake = call.lake(creating=True, sources=settings.list_streams(), brief=not settings.list_streams())
-    from lakelog.job.databases import apply_settings
+    from lakelog.job.running.databases import apply_settings
 
     call.print_result(apply_settings(lake, settings, topic, dry_run=flags.dry_run), print_applied)
 

@@ -11,7 +11,7 @@ from lakelog.cli.console import output, reports
 from lakelog.cli.console.context import CommandContext, TopicArgument, register_command
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.errors import InvalidRequest
-from lakelog.job.flags import CleanFlags
+from lakelog.job.commands.flags import CleanFlags
 
 commands = typer.Typer()
 

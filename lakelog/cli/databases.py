@@ -10,7 +10,7 @@ import typer
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, register_command
 from lakelog.errors import InvalidRequest
-from lakelog.job.flags import CompareFlags
+from lakelog.job.commands.flags import CompareFlags
 from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
@@ -57,10 +57,10 @@ def replicate(
     from lakelog.cli.console import root
     from lakelog.cli.console.run_progress import TerminalCaller
     from lakelog.cli.running import report_run
-    from lakelog.job.databases import apply_settings
-    from lakelog.job.preparation import RunOptions
-    from lakelog.job.replicate import Draft, build_section, choose_name
-    from lakelog.job.start import list_runs, start_run
+    from lakelog.job.config.replicate import Draft, build_section, choose_name
+    from lakelog.job.running.databases import apply_settings
+    from lakelog.job.running.preparation import RunOptions
+    from lakelog.job.running.start import list_runs, start_run
     from lakelog.sources.jdbc.catalog import list_tables
 
     given = {"user": user, "password": password, "driver": driver, "include": include, "exclude": exclude}
@@ -111,7 +111,7 @@ def compare(
     table. Exits with code 3 if any remain.
     """
     from lakelog.cli.console.progress import show_progress
-    from lakelog.job.compare import compare_topics
+    from lakelog.job.commands.compare import compare_topics
 
     if all == (topic is not None):
         raise InvalidRequest("Specify either a TOPIC or --all.")

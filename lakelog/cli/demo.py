@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from lakelog.cli.console import output
 from lakelog.errors import InvalidRequest, LakelogError
-from lakelog.job.settings import CONFIG_FILE
+from lakelog.job.config.settings import CONFIG_FILE
 from lakelog.model.hints import quote_argument
 
 # A JVM that runs for a minute spends most of it on JIT compilation. Use only the fast compiler.

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 from lakelog.cli.console import output
 from lakelog.cli.console import root as lake_root
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, NotFound, NotReady
+from lakelog.job.config.settings import Settings
 from lakelog.job.placeholders import fill_topic_in_error
-from lakelog.job.settings import Settings
 from lakelog.model.checks import Check, build_report, list_failed
 from lakelog.model.names import get_scheme
 from lakelog.model.text import format_count, format_size
@@ -88,7 +88,7 @@ def add_self_test(setup: Sequence[Check], call: CommandContext, files_dir: str |
     if blocked := _check_blocked("self-test", setup):
         yield blocked
         return
-    from lakelog.job.self_test import run_self_test
+    from lakelog.job.commands.self_test import run_self_test
 
     try:
         yield from run_self_test(call.lake(creating=True), files_dir, debug=call.debug)

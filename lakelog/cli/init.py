@@ -18,9 +18,9 @@ from lakelog.model.names import TableRef, check_topic_name
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
-    from lakelog.job.draft import ConfigDraft
-    from lakelog.job.init import Choices
-    from lakelog.job.sampling import Sample
+    from lakelog.job.config.draft import ConfigDraft
+    from lakelog.job.config.init import Choices
+    from lakelog.job.config.sampling import Sample
     from lakelog.sources.protocol import Source
 
 commands = typer.Typer()
@@ -74,9 +74,9 @@ def init(
     """
     from lakelog.api.declarations import apply_declarations
     from lakelog.cli.console import root
-    from lakelog.job import init as setup
-    from lakelog.job import sampling
-    from lakelog.job.draft import ConfigDraft
+    from lakelog.job.config import init as setup
+    from lakelog.job.config import sampling
+    from lakelog.job.config.draft import ConfigDraft
     from lakelog.publishing import target
     from lakelog.sources.configured import parse_source
     from lakelog.sources.directory import DirectorySource
@@ -135,7 +135,7 @@ def _complete(
     call: CommandContext, topic: str, source: Source, sample: Sample, given: Choices, *, dry_run: bool
 ) -> Choices:
     """Settle the open choices: by asking in a terminal, and otherwise by --yes. Nothing is guessed silently."""
-    from lakelog.job.init import NONE, Choices, find_dumps, propose
+    from lakelog.job.config.init import NONE, Choices, find_dumps, propose
     from lakelog.sources.dumps import ADVICE
 
     proposed = propose(topic, sample, given)
@@ -182,7 +182,7 @@ def _make_room(
     call: CommandContext, lake: BaseLake, draft: ConfigDraft, topic: str, source: Source, *, start_over: bool
 ) -> None:
     """Delete what an earlier attempt left, if the user asked for that, and otherwise refuse to touch it."""
-    from lakelog.job.init import drop_published, find_published, list_reverted_files
+    from lakelog.job.config.init import drop_published, find_published, list_reverted_files
     from lakelog.sources.directory import DirectorySource
 
     exists = lake._context.is_lake() and topic in lake.topics()

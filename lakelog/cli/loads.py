@@ -10,7 +10,7 @@ import typer
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, Engine, TopicArgument, register_command
 from lakelog.cli.console.republish import announce_publish, publish_and_report
-from lakelog.job.flags import RevertFlags
+from lakelog.job.commands.flags import RevertFlags
 from lakelog.model.loads import SHORT_ID_LENGTH, Load, Reverted
 from lakelog.model.text import format_count
 

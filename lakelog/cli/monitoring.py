@@ -16,13 +16,13 @@ from lakelog.cli.console.context import (
 )
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.errors import InvalidRequest
-from lakelog.job.flags import CheckFlags, VerifyFlags
+from lakelog.job.commands.flags import CheckFlags, VerifyFlags
 from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
-    from lakelog.job.freshness import Freshness
+    from lakelog.job.reporting.freshness import Freshness
     from lakelog.model.results import TopicStatus
 
 commands = typer.Typer()
@@ -45,11 +45,11 @@ def status(
     For named topics, also show the ordering rule, offsets, the last quality check and the cleaner's backlog.
     """
     from lakelog.cli.console.status import TopicFailure, print_status, read_each_topic
-    from lakelog.job.freshness import read_freshness
+    from lakelog.job.reporting.freshness import read_freshness
 
     if html is not None:
         from lakelog.cli.html import charts
-        from lakelog.job import report_files
+        from lakelog.job.reporting import report_files
 
         report_files.require_writable("--html", html)
         charts.require_matplotlib()

@@ -11,7 +11,7 @@ from lakelog.cli.console.context import CommandContext, TopicArgument, register_
 from lakelog.cli.console.input import parse_settings
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.cli.topics import Settings
-from lakelog.job.flags import PublishFlags
+from lakelog.job.commands.flags import PublishFlags
 from lakelog.model.config import parse
 from lakelog.model.names import check_topic_name
 from lakelog.model.text import format_count

@@ -17,7 +17,7 @@ from lakelog.cli.console.context import CommandContext, InputOptions, Inputs, To
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.options import FILE_OPTIONS, INPUT_OPTIONS, KAFKA_OPTIONS
-from lakelog.job.flags import MergeFlags
+from lakelog.job.commands.flags import MergeFlags
 from lakelog.model.names import TOPIC_NAME
 from lakelog.model.text import format_count
 

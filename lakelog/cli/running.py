@@ -11,12 +11,12 @@ import typer
 from lakelog.cli.console import output, reports
 from lakelog.cli.console.context import CommandContext, Inputs, register_command
 from lakelog.errors import InvalidRequest
-from lakelog.job.flags import RunFlags
-from lakelog.job.source_options import select_sources
+from lakelog.job.commands.flags import RunFlags
+from lakelog.job.config.source_options import select_sources
 from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
-    from lakelog.job.run_all import RunSummary
+    from lakelog.job.running.run_all import RunSummary
     from lakelog.model.results import Run
 
 commands = typer.Typer()
@@ -65,8 +65,8 @@ def run(
     With --every, a topic that fails is retried, and Ctrl-C or SIGTERM ends the command with code 0.
     """
     from lakelog.cli.console.run_progress import TerminalCaller
-    from lakelog.job.settings import get_root_override
-    from lakelog.job.start import list_runs, start_run
+    from lakelog.job.config.settings import get_root_override
+    from lakelog.job.running.start import list_runs, start_run
 
     if all_topics == (topic is not None):
         raise InvalidRequest("Specify either a TOPIC or --all.")

@@ -10,7 +10,7 @@ from lakelog.cli.console import output, reports
 from lakelog.cli.console.context import CommandContext, Engine, FormatOption, Limit, TopicArgument, register_command
 from lakelog.cli.console.republish import announce_publish, publish_and_report
 from lakelog.errors import InvalidRequest
-from lakelog.job.flags import RestoreFlags, SnapshotFlags
+from lakelog.job.commands.flags import RestoreFlags, SnapshotFlags
 from lakelog.model.durations import parse_duration_ms
 from lakelog.model.snapshot_id import check_name
 from lakelog.model.text import format_count, format_size

@@ -10,9 +10,9 @@ from collections.abc import Sequence
 
 from lakelog.api.warning_log import silence_warnings
 from lakelog.errors import LakelogError
-from lakelog.job.commands import Outcome, build_failure, run_command
+from lakelog.job.commands.commands import Outcome, build_failure, run_command
+from lakelog.job.commands.parameters import HelpShown, parse
 from lakelog.job.interrupt import Interrupted, Signals
-from lakelog.job.parameters import HelpShown, parse
 from lakelog.model.text import command_line_hints
 
 

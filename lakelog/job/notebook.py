@@ -10,14 +10,14 @@ from datetime import timedelta
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.errors import InvalidConfig, LakelogError, extend_message
-from lakelog.job.compare import CompareOptions as CompareOptions
-from lakelog.job.compare import compare_topics
-from lakelog.job.cycles import Cycle
-from lakelog.job.databases import apply_settings
-from lakelog.job.preparation import Caller, RunOptions
-from lakelog.job.run_all import RunSummary
-from lakelog.job.settings import Settings, load
-from lakelog.job.start import list_runs, start_run
+from lakelog.job.commands.compare import CompareOptions as CompareOptions
+from lakelog.job.commands.compare import compare_topics
+from lakelog.job.config.settings import Settings, load
+from lakelog.job.reporting.cycles import Cycle
+from lakelog.job.running.databases import apply_settings
+from lakelog.job.running.preparation import Caller, RunOptions
+from lakelog.job.running.run_all import RunSummary
+from lakelog.job.running.start import list_runs, start_run
 from lakelog.model.databases import Compared
 from lakelog.model.declarations import Applied
 from lakelog.model.results import Run

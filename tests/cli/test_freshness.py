@@ -7,8 +7,8 @@ import pytest
 
 from lakelog import Lake
 from lakelog.cli.console.status import describe_state, format_backlog, format_unpublished
-from lakelog.job.freshness import Freshness, read_freshness
-from lakelog.job.report_files import format_metrics
+from lakelog.job.reporting.freshness import Freshness, read_freshness
+from lakelog.job.reporting.report_files import format_metrics
 from lakelog.model.config import TopicConfig
 from lakelog.model.results import PublishedStatus, TopicStatus
 from lakelog.sources.configured import DirectorySource

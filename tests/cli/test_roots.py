@@ -16,7 +16,7 @@ from pyspark.sql import SparkSession
 from lakelog import Invalid, InvalidRequest, Lake, NotReady
 from lakelog.cli import doctor
 from lakelog.cli.console import root
-from lakelog.job.settings import Settings
+from lakelog.job.config.settings import Settings
 from tests.cli.processes import NO_SPARK
 from tests.conftest import CliResult
 
@@ -102,7 +102,7 @@ EARLY = [
 def test_early_errors_do_not_start_spark(
     call: str, code: int, fragment: str, place: Path, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from lakelog.job import settings
+    from lakelog.job.config import settings
 
     monkeypatch.chdir(place)
     monkeypatch.setattr(settings, "local_session", lambda **_: pytest.fail("Spark was started"))

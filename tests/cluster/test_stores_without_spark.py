@@ -26,9 +26,9 @@ from pyarrow import parquet
 from lakelog import Conflict, Damaged, InvalidRequest, Lake, NotFound
 from lakelog.api.base_lake import system_clock
 from lakelog.cli import doctor
-from lakelog.job import lease, runs
-from lakelog.job.engines import open_native
-from lakelog.job.settings import Settings
+from lakelog.job.config.settings import Settings
+from lakelog.job.leases import lease, runs_table
+from lakelog.job.running.engines import open_native
 from lakelog.model.names import TableRef
 from lakelog.sources.directory import DirectorySource
 from lakelog.sources.listing import list_files
@@ -96,7 +96,7 @@ def check_one_lease_per_topic(root: str) -> None:
 
     assert len({held.run for held in leases}) == 1
     query = "SELECT run_id FROM t WHERE topic = 'contested'"
-    assert Table(runs.get_runs_table(root)).query_rows(query) == [{"run_id": leases[0].run}]
+    assert Table(runs_table.get_runs_table(root)).query_rows(query) == [{"run_id": leases[0].run}]
 
 
 def check_same_answers(root: str, stored: Lake, cli: Callable[..., CliResult]) -> None:
@@ -140,7 +140,7 @@ def test_one_of_several_runs_gets_the_lease(root: str) -> None:
 
 
 def test_each_file_is_fetched_once(root: str, proxy: Proxy) -> None:
-    table = runs.get_runs_table(root)
+    table = runs_table.get_runs_table(root)
     rows = Table(table).query_rows("SELECT count(report) AS n FROM t")
     proxy.take_requests()
 
@@ -287,7 +287,7 @@ def test_recreated_table_is_noticed(root: str, store: Store, stored: Lake) -> No
 
 @pytest.mark.parametrize("fault", ["lost reply", "put in progress"])
 def test_commit_survives(root: str, proxy: Proxy, fault: str) -> None:
-    lake, table = open_native(root, system_clock), runs.get_runs_table(root)
+    lake, table = open_native(root, system_clock), runs_table.get_runs_table(root)
     before = Table(table).version
     intercept_commit(
         proxy,
@@ -325,7 +325,7 @@ def test_write_outlasts_throttling(root: str, proxy: Proxy) -> None:
 
 
 def test_loser_of_a_commit_leaves_no_file(root: str, proxy: Proxy) -> None:
-    lake, table = open_native(root, system_clock), runs.get_runs_table(root)
+    lake, table = open_native(root, system_clock), runs_table.get_runs_table(root)
     intercept_commit(proxy, lambda request: lease.acquire(lake, "new", "theirs") and proxy.forward(request))
     proxy.take_requests()
 
@@ -350,8 +350,8 @@ def test_unanswered_commit_has_an_unknown_outcome(root: str, proxy: Proxy) -> No
 def test_checkpoints_and_compaction_keep_the_table_short(root: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checkpoints, "CLEANUP_INTERVAL", 10)
     monkeypatch.setattr(checkpoints, "DEFAULT_LOG_RETENTION", "interval 0 seconds")
-    monkeypatch.setattr(runs, "COMPACTION_INTERVAL", 8)
-    lake, table = open_native(root, system_clock), runs.get_runs_table(root)
+    monkeypatch.setattr(runs_table, "COMPACTION_INTERVAL", 8)
+    lake, table = open_native(root, system_clock), runs_table.get_runs_table(root)
     for number in range(12):
         lease.acquire(lake, f"topic{number}", f"run{number}")
     lease.compact_if_due(lake)
@@ -425,4 +425,4 @@ def test_azure(azure_root: str, stored: Lake, cli: Callable[..., CliResult]) -> 
 
     check_same_answers(root, stored, cli)
     check_one_lease_per_topic(root)
-    assert open_original(runs.get_runs_table(root)).version() == Table(runs.get_runs_table(root)).version
+    assert open_original(runs_table.get_runs_table(root)).version() == Table(runs_table.get_runs_table(root)).version

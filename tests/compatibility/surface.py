@@ -66,7 +66,7 @@ def describe_json_fields():
 def describe_commands():
     """Return the flags of every CLI command and job."""
     from lakelog.cli.main import app
-    from lakelog.job.parameters import _build_parser
+    from lakelog.job.commands.parameters import _build_parser
 
     def walk(name, command):
         options = [parameter for parameter in command.params if parameter.param_type_name == "option"]

@@ -11,7 +11,7 @@ import pytest
 from lakelog import Lake
 from lakelog.errors import Conflict, LakelogError
 from lakelog.ingest.messages.pgoutput import RELOAD, Decoder, Layout
-from lakelog.job.report_files import format_metrics
+from lakelog.job.reporting.report_files import format_metrics
 from lakelog.sources.databases import safety_net, slot_feed
 from lakelog.sources.databases.index import StreamIndex
 from lakelog.sources.jdbc import digests, slot, slot_loading

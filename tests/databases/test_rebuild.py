@@ -10,9 +10,9 @@ from deltalake import DeltaTable
 from lakelog import Lake
 from lakelog.api import copying
 from lakelog.errors import Conflict, InvalidRecords, InvalidRequest
-from lakelog.job.databases import prepare_databases
-from lakelog.job.engines import Engines
-from lakelog.job.settings import load
+from lakelog.job.config.settings import load
+from lakelog.job.running.databases import prepare_databases
+from lakelog.job.running.engines import Engines
 from lakelog.sources.configured import parse_source
 from lakelog.sources.jdbc import rebuild
 from lakelog.sources.jdbc.source import JdbcSource

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
-from lakelog.job import lease
-from lakelog.job.holder import LeaseHolder
+from lakelog.job.leases import lease
+from lakelog.job.leases.holder import LeaseHolder
 from lakelog.sources.databases import slot_feed
 from lakelog.sources.jdbc import slot, slot_loading
 from tests.databases.replicas import LOGIN, assert_equal, list_appended, read_rows, run, run_json

@@ -13,9 +13,9 @@ from pyarrow import parquet
 
 from lakelog import Lake
 from lakelog.errors import NotReady
-from lakelog.job.databases import prepare_databases
-from lakelog.job.engines import Engines
-from lakelog.job.settings import load
+from lakelog.job.config.settings import load
+from lakelog.job.running.databases import prepare_databases
+from lakelog.job.running.engines import Engines
 from lakelog.sources.databases import chunks
 from tests.api.kafka import topics
 from tests.api.kafka.broker import running

@@ -12,8 +12,8 @@ import pytest
 from lakelog.errors import Refused
 from lakelog.ingest import identity
 from lakelog.ingest.identity import InputIdentity, identify_files
-from lakelog.job.commands import _COMMANDS, JobContext
-from lakelog.job.parameters import parse
+from lakelog.job.commands.commands import _COMMANDS, JobContext
+from lakelog.job.commands.parameters import parse
 from lakelog.log.ledger import InputToken
 from tests.tables import read_versions, write_lines
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 
-from lakelog.job import steps
-from lakelog.job.engines import Engines, open_native
 from lakelog.job.interrupt import Signals
-from lakelog.job.run import QUIET, RunRequest, execute, record
+from lakelog.job.running import steps
+from lakelog.job.running.engines import Engines, open_native
+from lakelog.job.running.run import QUIET, RunRequest, execute, record
 from tests.api.sources.inputs import write
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from ruamel.yaml import YAML
 
-from lakelog.job.parameters import parse
+from lakelog.job.commands.parameters import parse
 
 if sys.version_info >= (3, 11):
     import tomllib

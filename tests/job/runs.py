@@ -10,11 +10,11 @@ import pyarrow
 from deltalake import write_deltalake
 
 from lakelog import Lake
-from lakelog.job import runs
+from lakelog.job.config.settings import Settings
 from lakelog.job.interrupt import Signals
-from lakelog.job.preparation import Caller, RunOptions
-from lakelog.job.settings import Settings
-from lakelog.job.start import start_run
+from lakelog.job.leases import runs_table
+from lakelog.job.running.preparation import Caller, RunOptions
+from lakelog.job.running.start import start_run
 from lakelog.model.results import Run
 from lakelog.sources.protocol import Source
 from lakelog.storage import tables
@@ -54,7 +54,7 @@ def rows(lake: Lake) -> list[dict[str, Any]]:
     """Return a lake's run rows, without the lease rows in the same table."""
     return [
         row.asDict()
-        for row in tables.read(lake.spark, runs.get_runs_table(lake.root))
+        for row in tables.read(lake.spark, runs_table.get_runs_table(lake.root))
         .filter("verb = 'run'")
         .orderBy("started_at")
         .collect()

@@ -11,8 +11,8 @@ from deltalake import DeltaTable
 
 from lakelog import Conflict, Lake
 from lakelog.api.lake_table import NEW_LAKE_DEFAULTS
-from lakelog.job import lease, runs
-from lakelog.job.run import build_unstarted
+from lakelog.job.leases import lease, runs_table
+from lakelog.job.running.run import build_unstarted
 from lakelog.maintenance import small_files
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage.deltars import writing
@@ -24,7 +24,7 @@ from tests.quality.test_quarantine import create_gated_topic, make_record
 def record_run(lake, topic, run_id):
     held = lease.acquire(lake, topic, run_id)
     result = replace(build_unstarted(lake.root, topic, Conflict("x"), lake.clock(), run_id), lease=held.number)
-    assert runs.record(lake.root, [result], lease.get_session(lake)) is True
+    assert runs_table.record(lake.root, [result], lease.get_session(lake)) is True
     lease.compact_if_due(lake)
     return held
 
@@ -44,7 +44,7 @@ def check_expiry(lake, clock, count):
 
 
 def test_run_records_expire(stored, clock, monkeypatch):
-    monkeypatch.setattr(runs, "COMPACTION_INTERVAL", 3)
+    monkeypatch.setattr(runs_table, "COMPACTION_INTERVAL", 3)
     DeltaTable(f"{stored.root}/_lakelog/runs").alter.set_table_properties(NEW_LAKE_DEFAULTS, raise_if_not_exists=False)
     check_expiry(stored, clock, 7)
 
@@ -52,8 +52,8 @@ def test_run_records_expire(stored, clock, monkeypatch):
 def test_large_files_of_leases_expire_before_the_reports(stored, clock, monkeypatch):
     record_run(stored, "often", "first")
     table = DeltaTable(f"{stored.root}/_lakelog/runs")
-    monkeypatch.setattr(runs, "SMALL_FILE_BYTES", 0)
-    monkeypatch.setattr(runs, "COMPACTION_INTERVAL", -1)
+    monkeypatch.setattr(runs_table, "SMALL_FILE_BYTES", 0)
+    monkeypatch.setattr(runs_table, "COMPACTION_INTERVAL", -1)
     clock.tick(2 * DAY)
     record_run(stored, "often", "second")
     table.update_incremental()
@@ -62,7 +62,7 @@ def test_large_files_of_leases_expire_before_the_reports(stored, clock, monkeypa
 
 
 def test_an_older_lake_keeps_its_run_records(stored, clock, monkeypatch):
-    monkeypatch.setattr(runs, "COMPACTION_INTERVAL", 2)
+    monkeypatch.setattr(runs_table, "COMPACTION_INTERVAL", 2)
     for number in range(4):
         clock.tick(40 * DAY)
         record_run(stored, "often", str(number))
@@ -73,7 +73,7 @@ def test_an_older_lake_keeps_its_run_records(stored, clock, monkeypatch):
 @pytest.mark.long
 def test_run_records_expire_on_spark(lake, clock, monkeypatch):
     monkeypatch.setenv("LAKELOG_METADATA_READER", "spark")
-    monkeypatch.setattr(runs, "COMPACTION_INTERVAL", 2)
+    monkeypatch.setattr(runs_table, "COMPACTION_INTERVAL", 2)
     lake.create_topic("t")
     check_expiry(lake, clock, 5)
 

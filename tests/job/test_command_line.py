@@ -10,7 +10,7 @@ import pytest
 
 from lakelog import Lake
 from lakelog.errors import InvalidConfig
-from lakelog.job.settings import load
+from lakelog.job.config.settings import load
 from tests.api.sources.inputs import write
 from tests.conftest import CliResult
 

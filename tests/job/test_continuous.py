@@ -11,13 +11,14 @@ from types import SimpleNamespace
 import pytest
 
 from lakelog import Damaged, GateFailed, InvalidRecords, InvalidRequest, Lake, NotReady
-from lakelog.job import continuous, held_leases, recovery, runs, steps
-from lakelog.job.continuous import ContinuousRun
-from lakelog.job.cycles import parse_interval_ms
-from lakelog.job.freshness import read_freshness
-from lakelog.job.holder import LeaseHolder
-from lakelog.job.preparation import Caller, RunOptions
-from lakelog.job.settings import load
+from lakelog.job.config.settings import load
+from lakelog.job.leases import runs_table
+from lakelog.job.leases.holder import LeaseHolder
+from lakelog.job.reporting.cycles import parse_interval_ms
+from lakelog.job.reporting.freshness import read_freshness
+from lakelog.job.running import continuous, held_leases, recovery, steps
+from lakelog.job.running.continuous import ContinuousRun
+from lakelog.job.running.preparation import Caller, RunOptions
 from lakelog.storage.deltars.table import Table
 from tests.job.idle_lakes import PRICES, WEBHOOK, configure, count_commits, unpack
 from tests.job.webhooks import receive_alerts
@@ -242,7 +243,7 @@ def test_panic_in_delta_rs_is_a_failure_and_not_a_request_to_stop(loop, monkeypa
 
 def test_lease_stays_ours_after_a_report_was_not_recorded(loop, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(runs, "record", lambda *arguments, **options: "the store is down")
+        patch.setattr(runs_table, "record", lambda *arguments, **options: "the store is down")
         (loop.folder / "in").rmdir()
         loop.advance()
     (loop.folder / "in").mkdir()

@@ -15,9 +15,9 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Lake
-from lakelog.job import steps
-from lakelog.job.freshness import read_freshness
-from lakelog.job.runs import get_runs_table
+from lakelog.job.leases.runs_table import get_runs_table
+from lakelog.job.reporting.freshness import read_freshness
+from lakelog.job.running import steps
 from lakelog.maintenance import maintain, small_files
 from lakelog.model.durations import parse_delta_interval_ms
 from lakelog.sources import directory_watch, kafka_reader

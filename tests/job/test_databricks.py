@@ -8,7 +8,7 @@ import pytest
 
 from lakelog import Lake
 from lakelog.job import entry
-from lakelog.job.parameters import parse
+from lakelog.job.commands.parameters import parse
 from lakelog.model.names import check_root
 from tests.job.bundles import TARGETS, bundle
 from tests.job.catalogs import create_schema

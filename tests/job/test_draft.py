@@ -3,8 +3,8 @@
 import pytest
 
 from lakelog import InvalidConfig
-from lakelog.job.draft import ConfigDraft
-from lakelog.job.settings import load
+from lakelog.job.config.draft import ConfigDraft
+from lakelog.job.config.settings import load
 
 BEFORE = """# Our lake
 root = "./lake"

@@ -6,9 +6,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from lakelog.job.commands.parameters import COMMANDS
+from lakelog.job.config.settings import Settings
 from lakelog.job.entry import run
-from lakelog.job.parameters import COMMANDS
-from lakelog.job.settings import Settings
 from lakelog.model.results import Repaired
 from tests.compatibility.surface import describe_commands
 

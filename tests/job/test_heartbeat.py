@@ -12,13 +12,14 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Lake
-from lakelog.job import heartbeat, lease, steps
-from lakelog.job.engines import Engines
-from lakelog.job.holder import LeaseHolder
 from lakelog.job.interrupt import Signals
-from lakelog.job.lease import Lease
-from lakelog.job.run import QUIET, RunRequest, execute
-from lakelog.job.runs import get_runs_table, to_arrow
+from lakelog.job.leases import heartbeat, lease
+from lakelog.job.leases.holder import LeaseHolder
+from lakelog.job.leases.lease import Lease
+from lakelog.job.leases.runs_table import get_runs_table, to_arrow
+from lakelog.job.running import steps
+from lakelog.job.running.engines import Engines
+from lakelog.job.running.run import QUIET, RunRequest, execute
 from lakelog.storage.deltars import table as native_table
 from lakelog.storage.deltars.table import Table
 from tests.job import runs

@@ -9,7 +9,7 @@ import pytest
 
 from jobs import append, run
 from lakelog import Lake
-from lakelog.job import steps
+from lakelog.job.running import steps
 from tests.api.sources.inputs import write
 
 

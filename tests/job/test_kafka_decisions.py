@@ -14,7 +14,7 @@ import pytest
 from lakelog import ExpectedOffsetMismatch, InvalidConfig, InvalidRequest, NotFound, NotReady, Refused
 from lakelog.errors import Conflict
 from lakelog.ingest.messages import avro
-from lakelog.job.source_options import parse_decode_option
+from lakelog.job.config.source_options import parse_decode_option
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry
 from lakelog.model.log_state import PartitionState

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from lakelog import InvalidRequest
-from lakelog.job.report_files import format_metrics
+from lakelog.job.reporting.report_files import format_metrics
 from lakelog.model.results import Run, Step
 from tests.job.runs import fail_to_start
 

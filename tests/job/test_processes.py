@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from lakelog import Lake
-from lakelog.job.lease import HUNG_AFTER_MS, LEASE_MS
+from lakelog.job.leases.lease import HUNG_AFTER_MS, LEASE_MS
 from lakelog.sources import directory
 from lakelog.sources.configured import DirectorySource
 from tests.api.sources.inputs import keys, write
@@ -25,7 +25,7 @@ directory._build_batch_result = lambda *given: os.kill(os.getpid(), signal.SIGKI
 """
 TERMINATED = """
 import os, signal, threading, time
-from lakelog.job import steps
+from lakelog.job.running import steps
 merge = steps.merge
 def terminated(*given):
     threading.Timer(0.3, os.kill, (os.getpid(), signal.SIGTERM)).start()
@@ -35,7 +35,7 @@ steps.STEPS["merge"] = terminated
 """
 BESIDE = """
 import sys
-from lakelog.job import steps
+from lakelog.job.running import steps
 from lakelog.sources import directory
 directory.BATCH_FILES = 1
 append = steps.append

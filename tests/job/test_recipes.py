@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from lakelog import errors
-from lakelog.job.parameters import parse
-from lakelog.job.settings import load
+from lakelog.job.commands.parameters import parse
+from lakelog.job.config.settings import load
 from lakelog.storage.session import DELTA_CONF
 from lakelog.storage.versions import build_delta_coordinates
 from tests.job.recipes import ALERT, CRON, DAY, JOBS, PROJECT, RECIPES, SCHEDULED, documents, parsed, pin, takes_all

@@ -14,7 +14,8 @@ import pytest
 from prometheus_client.utils import floatToGoString
 
 from lakelog import Conflict, Damaged, InvalidRequest, Lake
-from lakelog.job import report_files, runs
+from lakelog.job.leases import runs_table
+from lakelog.job.reporting import report_files
 from lakelog.model.results import Finding, Run, Verdict
 from lakelog.model.retry import Attempts
 from lakelog.quality import findings
@@ -143,7 +144,7 @@ def test_audit_error_names_blocking_rules(
     broken: str, name: str, rules: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Rules that could not be evaluated take precedence, even warnings, because they must be fixed first."""
-    from lakelog.job import steps
+    from lakelog.job.running import steps
 
     failures = [
         Finding("positive", "expect_rows_to_satisfy", "critical", "failed", "", "1 of 2 break it"),
@@ -176,7 +177,7 @@ def test_recording_failure_keeps_outcome(lake: Lake, monkeypatch: pytest.MonkeyP
     def broken(*args: object) -> None:
         raise OSError("disk full")
 
-    monkeypatch.setattr(runs, "append", broken)
+    monkeypatch.setattr(runs_table, "append", broken)
     monkeypatch.setattr(report_files, "write", broken)
     report = run(lake, "orders", report=tmp_path / "r.json")
     assert (report.outcome, report.exit_code, report.recorded) == ("done", 0, "OSError: disk full")
@@ -188,7 +189,7 @@ def test_recording_failure_keeps_outcome(lake: Lake, monkeypatch: pytest.MonkeyP
 
 @pytest.mark.long
 def test_unexpected_error_and_retries_are_reported(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    from lakelog.job import steps
+    from lakelog.job.running import steps
 
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "x"}])
@@ -225,7 +226,8 @@ def reader(request: pytest.FixtureRequest) -> Iterator[None]:
 @pytest.mark.usefixtures("reader")
 def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
     """A second run is rejected unless the lease was released, has expired, or its process has exited."""
-    from lakelog.job import lease, steps
+    from lakelog.job.leases import lease
+    from lakelog.job.running import steps
 
     for name in ("orders", "other"):
         lake.create_topic(name, key="STRING", value="STRING")
@@ -248,7 +250,7 @@ def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyP
         assert (error["since"], error["until"]) == ("2023-11-14T22:13:20+00:00", "2023-11-14T22:43:20+00:00")
     assert 'with wait="10 minutes".' in within[0].error["message"] and "wait=" not in within[1].error["message"]
     # The lease was renewed after twenty minutes.
-    table = open_table(lake.spark, runs.get_runs_table(lake.root))
+    table = open_table(lake.spark, runs_table.get_runs_table(lake.root))
     assert lease.read_newest(table)["orders"].until == clock.now + lease.LEASE_MS
     assert (run(lake, "other").lease, run(lake, "orders").lease) == (1, 2)
 
@@ -264,7 +266,7 @@ def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyP
     lost = lease.acquire(lake, "orders", "killed")
     monkeypatch.undo()
     with pytest.raises(Conflict) as elsewhere:
-        monkeypatch.setattr("lakelog.job.holder._read_machine_id", lambda: "another machine")
+        monkeypatch.setattr("lakelog.job.leases.holder._read_machine_id", lambda: "another machine")
         lease.acquire(lake, "orders", "mine")
     assert elsewhere.value.details["host"] == here.host
     monkeypatch.undo()
@@ -335,8 +337,8 @@ def test_signal_after_last_step_is_ignored(lake: Lake, monkeypatch: pytest.Monke
     import os
     import signal
 
-    from lakelog.job import run as run_module
     from lakelog.job.interrupt import Signals
+    from lakelog.job.running import run as run_module
 
     lake.create_topic("orders", key="STRING", value="STRING")
     signals, place, calls = Signals(), run_module.read_topic_state, []

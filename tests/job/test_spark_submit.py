@@ -23,7 +23,7 @@ from pyspark.sql import SparkSession
 
 def found(batches):
     import pyarrow
-    import lakelog.job.parameters as parameters
+    import lakelog.job.commands.parameters as parameters
     for batch in batches:
         yield pyarrow.RecordBatch.from_pydict({"file": [parameters.__file__]})
 

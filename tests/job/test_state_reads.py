@@ -7,7 +7,7 @@ import math
 import pytest
 
 from lakelog import Lake
-from lakelog.job import steps
+from lakelog.job.running import steps
 from lakelog.log import guard, ledger
 from lakelog.metadata import segments
 from lakelog.metadata.tail import read_log_end

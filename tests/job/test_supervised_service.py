@@ -13,8 +13,8 @@ import pytest
 
 from lakelog import Lake
 from lakelog.api.base_lake import system_clock
-from lakelog.job.held_leases import LEASE_MS
-from lakelog.job.holder import LeaseHolder
+from lakelog.job.leases.holder import LeaseHolder
+from lakelog.job.running.held_leases import LEASE_MS
 from tests.api.kafka import topics
 from tests.api.kafka.broker import running
 from tests.api.sources.inputs import write
@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.long, pytest.mark.java, pytest.mark.timeout(1800)]
 PROGRAM = """
 import os, sys, time
 from lakelog.cli.main import main
-from lakelog.job import continuous, steps
+from lakelog.job.running import continuous, steps
 
 def merge(work, progress, merge=steps.STEPS["merge"]):
     while work.reader.name == "files" and os.path.exists("hang"):

@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
-from lakelog.job import engines, notebook, steps
-from lakelog.job.engines import Engines
-from lakelog.job.steps import StepResult
+from lakelog.job import notebook
+from lakelog.job.running import engines, steps
+from lakelog.job.running.engines import Engines
+from lakelog.job.running.steps import StepResult
 from lakelog.quality import engine
 from lakelog.storage.statement import override_conf
 from tests.quality.folders import stock, write

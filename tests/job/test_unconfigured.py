@@ -13,8 +13,8 @@ import pytest
 from jobs import run
 from lakelog import InvalidConfig, Lake
 from lakelog.errors import NotFound
-from lakelog.job import steps
-from lakelog.job.settings import load
+from lakelog.job.config.settings import load
+from lakelog.job.running import steps
 from lakelog.log import ledger
 from lakelog.sources import unconfigured
 from lakelog.sources.configured import Lookup

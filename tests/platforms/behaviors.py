@@ -15,7 +15,7 @@ import pytest
 
 from lakelog import Lake, NotFound, NotReady
 from lakelog.cli.main import main as run_command
-from lakelog.job.settings import load
+from lakelog.job.config.settings import load
 from lakelog.model.retry import retry_on_conflict
 from tests.job.test_published_schemas import told
 from tests.platforms import thrift_server

@@ -2,7 +2,7 @@
 
 import pytest
 
-from lakelog.job.self_test import SelfTest, run_self_test
+from lakelog.job.commands.self_test import SelfTest, run_self_test
 from lakelog.storage import table_properties, tables
 from lakelog.storage.statement import override_conf
 

@@ -7,8 +7,8 @@ import pytest
 
 from lakelog import NotFound, NotReady
 from lakelog.job import entry
-from lakelog.job.self_test import FIRST_ROWS, SelfTest, Skipped, run_self_test
-from lakelog.job.settings import Settings
+from lakelog.job.commands.self_test import FIRST_ROWS, SelfTest, Skipped, run_self_test
+from lakelog.job.config.settings import Settings
 from lakelog.maintenance.erasure.receipt import RESTRICTED_REMEDY
 from lakelog.model.config import SETTINGS
 from lakelog.model.results import Holder

@@ -7,7 +7,7 @@ import math
 import pytest
 
 from lakelog import Lake
-from lakelog.job.self_test import DERBY_DRIVER
+from lakelog.job.commands.self_test import DERBY_DRIVER
 from lakelog.publishing import target
 from lakelog.sources.jdbc.connection import JdbcConnection
 from lakelog.sources.jdbc.source import JdbcSource

@@ -15,15 +15,15 @@ from typer.core import TyperCommand
 from lakelog.cli.console import output
 from lakelog.errors import UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
 from lakelog.ingest.options import INPUT_OPTIONS
-from lakelog.job.flags import Flag, Flags
+from lakelog.job.commands.flags import Flag, Flags
+from lakelog.job.config.source_options import parse_inputs
 from lakelog.job.interrupt import Signals
 from lakelog.job.placeholders import fill_topic_in_error
-from lakelog.job.source_options import parse_inputs
 from lakelog.storage.object_store import describe_concurrency_risk, get_startup_conf
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
-    from lakelog.job.settings import Settings
+    from lakelog.job.config.settings import Settings
     from lakelog.model.results import Result
     from lakelog.sources.configured import Source
 
@@ -108,7 +108,7 @@ class CommandContext:
 
     def settings(self) -> Settings:
         """Load the settings. The command line overrides the environment, which overrides lakelog.toml."""
-        from lakelog.job.settings import load
+        from lakelog.job.config.settings import load
 
         settings = load(root=self.root, config=self.config)
         # The shell's first command starts the session in which all later ones read their sources.

@@ -12,7 +12,7 @@ from lakelog.cli.console.context import CommandContext
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
-    from lakelog.job.republish import Republished
+    from lakelog.job.commands.republish import Republished
     from lakelog.model.loads import Reverted
     from lakelog.model.results import Restored
 
@@ -37,7 +37,7 @@ def publish_and_report(
     skipped: Mapping[str, str] | None = None,
 ) -> None:
     """Publish each changed topic, and exit with the code of any failure. ``skipped`` is given for a whole lake."""
-    from lakelog.job.republish import find_worst_error
+    from lakelog.job.commands.republish import find_worst_error
 
     for change in () if call.json else changes:
         print_change(change)
@@ -50,7 +50,7 @@ def publish_and_report(
 
 
 def _publish(call: CommandContext, lake: BaseLake, change: Reverted | Restored, *, no_publish: bool) -> Republished:
-    from lakelog.job.republish import Republished, republish
+    from lakelog.job.commands.republish import Republished, republish
     from lakelog.publishing.state import is_due
 
     name = change.topic

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, NotFound, NotReady, TopicNotFound
-from lakelog.job.settings import Settings
+from lakelog.job.config.settings import Settings
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import check_root, get_scheme
 from lakelog.storage import databricks_connect

@@ -16,12 +16,12 @@ from lakelog.cli.console.context import CommandContext
 from lakelog.cli.console.failure import convert_failure
 from lakelog.cli.console.progress import is_animated, show_lines, show_progress
 from lakelog.errors import LakelogError
-from lakelog.job.cycles import Cycle
-from lakelog.job.engines import Engines
-from lakelog.job.preparation import Caller
-from lakelog.job.progress import STEP_LABELS, RunProgress
-from lakelog.job.run import QUIET, Watcher
-from lakelog.job.settings import Settings
+from lakelog.job.config.settings import Settings
+from lakelog.job.reporting.cycles import Cycle
+from lakelog.job.running.engines import Engines
+from lakelog.job.running.preparation import Caller
+from lakelog.job.running.progress import STEP_LABELS, RunProgress
+from lakelog.job.running.run import QUIET, Watcher
 from lakelog.model.results import NOTHING, SKIPPED, Step
 from lakelog.sources.protocol import ProgressCallback
 

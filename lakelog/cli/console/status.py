@@ -15,7 +15,7 @@ from lakelog.model.text import format_count, format_size
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
-    from lakelog.job.freshness import Freshness
+    from lakelog.job.reporting.freshness import Freshness
     from lakelog.model.results import CleaningStatus, PublishedStatus, TopicStatus
 
 T = TypeVar("T")
@@ -141,7 +141,7 @@ def print_status(
 
 def describe_freshness(topic: str, freshness: Freshness | None) -> list[str]:
     """Describe a topic's last runs, and each source that has something to load."""
-    from lakelog.job.freshness import KILLED
+    from lakelog.job.reporting.freshness import KILLED
 
     if freshness is None:
         return []
@@ -206,7 +206,7 @@ def _describe_offsets(topic: TopicStatus) -> str:
 
 def describe_state(topic: TopicStatus, freshness: Freshness | None) -> str:
     """Return the most urgent thing to know about a topic."""
-    from lakelog.job.freshness import KILLED, Freshness
+    from lakelog.job.reporting.freshness import KILLED, Freshness
 
     freshness = freshness or Freshness()
     published = None if topic.published is None else topic.published.state
@@ -231,7 +231,7 @@ def describe_state(topic: TopicStatus, freshness: Freshness | None) -> str:
 
 def format_backlog(freshness: Freshness | None) -> str:
     """Format the backlog for a table cell, and say if a source could not be asked and its figure is old."""
-    from lakelog.job.backlog import describe_backlog
+    from lakelog.job.reporting.backlog import describe_backlog
 
     if freshness is None:
         return "-"

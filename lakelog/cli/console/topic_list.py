@@ -45,7 +45,7 @@ def run_on_topics(
         select: Chooses the topics of ``--all``.
     """
     from lakelog.cli.console.progress import show_progress
-    from lakelog.job.each_topic import TopicOutcomes, apply_to_topics, list_topics
+    from lakelog.job.commands.each_topic import TopicOutcomes, apply_to_topics, list_topics
 
     if all == bool(names):
         raise InvalidRequest("Specify either TOPIC or --all.")

@@ -14,7 +14,7 @@ from lakelog.api.topic import Topic
 from lakelog.cli.html import activity, growth
 from lakelog.cli.html.growth import Series
 from lakelog.errors import LakelogError, NotFound
-from lakelog.job.freshness import Freshness
+from lakelog.job.reporting.freshness import Freshness
 from lakelog.model.durations import FOREVER
 from lakelog.model.loads import Load
 from lakelog.model.names import TableRef, quote_literal

@@ -14,7 +14,7 @@ from lakelog.cli.console import output, status
 from lakelog.cli.html import charts, growth
 from lakelog.cli.html.overview import Overview, TopicView
 from lakelog.errors import InvalidRequest
-from lakelog.job import report_files
+from lakelog.job.reporting import report_files
 from lakelog.model.text import format_count, format_size
 
 # The limits for the rows of a table and for the bars of the runs chart.

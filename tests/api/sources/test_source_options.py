@@ -12,9 +12,9 @@ import pytest
 from lakelog import InvalidConfig, InvalidRequest, Topic
 from lakelog.cli import running
 from lakelog.ingest.options import FILE_OPTIONS, INPUT_OPTIONS
-from lakelog.job.parameters import parse
-from lakelog.job.settings import Settings
-from lakelog.job.source_options import parse_inputs, select_sources
+from lakelog.job.commands.parameters import parse
+from lakelog.job.config.settings import Settings
+from lakelog.job.config.source_options import parse_inputs, select_sources
 from lakelog.sources.configured import DirectorySource, Source, parse_sources
 from lakelog.sources.kafka_source import KafkaSource
 from tests.conftest import CliResult

@@ -3,9 +3,9 @@
 import pytest
 
 from lakelog import InvalidConfig
-from lakelog.job.commands import _resolve_sources
-from lakelog.job.parameters import parse
-from lakelog.job.settings import Settings
+from lakelog.job.commands.commands import _resolve_sources
+from lakelog.job.commands.parameters import parse
+from lakelog.job.config.settings import Settings
 from lakelog.model.mapping import RowMapping, find_references, split_conjuncts
 from lakelog.sources.configured import parse_sources
 

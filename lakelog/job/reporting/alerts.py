@@ -16,9 +16,9 @@ from urllib.parse import urlsplit
 
 from lakelog.errors import InvalidConfig
 from lakelog.ingest.messages.credentials import resolve_references
-from lakelog.job import lease, runs
-from lakelog.job.freshness import read_last_runs
 from lakelog.job.interrupt import Interrupted
+from lakelog.job.leases import lease, runs_table
+from lakelog.job.reporting.freshness import read_last_runs
 from lakelog.model.results import Run
 from lakelog.storage.reader import open_table
 
@@ -48,7 +48,7 @@ class Alerts:
             return
         self._failing = {}
         try:
-            last_runs = read_last_runs(open_table(spark, runs.get_runs_table(root)), IGNORED_ERRORS)
+            last_runs = read_last_runs(open_table(spark, runs_table.get_runs_table(root)), IGNORED_ERRORS)
         except Exception as error:
             logging.getLogger("lakelog").debug("cannot read the earlier runs of %s: %s", root, error)
             return

@@ -15,7 +15,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import InvalidRequest
-from lakelog.job.cycles import SHOWN_COUNTS
+from lakelog.job.reporting.cycles import SHOWN_COUNTS
 from lakelog.model.results import DONE, FAILED, Run, still_overdue_ms
 
 if TYPE_CHECKING:

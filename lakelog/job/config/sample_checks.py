@@ -11,7 +11,7 @@ from lakelog.model.hints import quote_argument
 from lakelog.model.proposals import DeleteMarker
 
 if TYPE_CHECKING:
-    from lakelog.job.sampling import Sample
+    from lakelog.job.config.sampling import Sample
 
 # How database exports spell NULL in CSV.
 NULL_WORDS = ("NULL", "null", "\\N")

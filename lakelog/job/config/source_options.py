@@ -11,7 +11,7 @@ from lakelog.ingest.options import INPUT_OPTIONS, KAFKA_OPTIONS
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping
 
 if TYPE_CHECKING:
-    from lakelog.job.settings import Settings
+    from lakelog.job.config.settings import Settings
     from lakelog.sources.protocol import Source
 
 

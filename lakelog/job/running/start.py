@@ -7,16 +7,16 @@ from dataclasses import replace
 
 from lakelog.api.base_lake import BaseLake, system_clock
 from lakelog.errors import LakelogError
-from lakelog.job import runs
-from lakelog.job.alerts import Alerts
-from lakelog.job.continuous import ContinuousRun
-from lakelog.job.engines import Engines
+from lakelog.job.config.settings import Settings
 from lakelog.job.interrupt import Interrupted
-from lakelog.job.lease import get_session
-from lakelog.job.preparation import Caller, RunOptions, add_databases, explain_failure, prepare_run
-from lakelog.job.run import build_unstarted, execute, record, write_files
-from lakelog.job.run_all import RunSummary, run_all
-from lakelog.job.settings import Settings
+from lakelog.job.leases import runs_table
+from lakelog.job.leases.lease import get_session
+from lakelog.job.reporting.alerts import Alerts
+from lakelog.job.running.continuous import ContinuousRun
+from lakelog.job.running.engines import Engines
+from lakelog.job.running.preparation import Caller, RunOptions, add_databases, explain_failure, prepare_run
+from lakelog.job.running.run import build_unstarted, execute, record, write_files
+from lakelog.job.running.run_all import RunSummary, run_all
 from lakelog.model.results import Run
 from lakelog.storage import catalog_files
 
@@ -100,6 +100,6 @@ def _report_failed_start(settings: Settings, options: RunOptions, error: Lakelog
     names = list(settings.topics) if options.topic is None else [options.topic]
     reports = [build_unstarted(settings.root or options.root, name, error, system_clock()) for name in names]
     if reports:
-        recorded = runs.record(reports[0].root, reports, None)
+        recorded = runs_table.record(reports[0].root, reports, None)
         reports = [replace(report, recorded=recorded) for report in reports]
     return RunSummary(error.exit_code, error.to_dict(), reports) if options.topic is None else reports[0]

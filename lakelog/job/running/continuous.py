@@ -13,18 +13,18 @@ from dataclasses import dataclass, replace
 
 from lakelog.api.base_lake import BaseLake, system_clock
 from lakelog.errors import Conflict, LakelogError
-from lakelog.job import lease
-from lakelog.job.alerts import Alerts
-from lakelog.job.backlog import watch_sources
-from lakelog.job.cycles import Cycle, parse_interval_ms
-from lakelog.job.engines import Engines
-from lakelog.job.held_leases import HeldLeases
+from lakelog.job.config.settings import Settings
 from lakelog.job.interrupt import Interrupted
-from lakelog.job.preparation import Caller, PreparedRun, RunOptions, add_databases, prepare_run
-from lakelog.job.recovery import FailureWatch
-from lakelog.job.run import QUIET, RunRequest, build_unstarted, write_files
-from lakelog.job.run_all import RunSummary, run_all, summarize
-from lakelog.job.settings import Settings
+from lakelog.job.leases import lease
+from lakelog.job.reporting.alerts import Alerts
+from lakelog.job.reporting.backlog import watch_sources
+from lakelog.job.reporting.cycles import Cycle, parse_interval_ms
+from lakelog.job.running.engines import Engines
+from lakelog.job.running.held_leases import HeldLeases
+from lakelog.job.running.preparation import Caller, PreparedRun, RunOptions, add_databases, prepare_run
+from lakelog.job.running.recovery import FailureWatch
+from lakelog.job.running.run import QUIET, RunRequest, build_unstarted, write_files
+from lakelog.job.running.run_all import RunSummary, run_all, summarize
 from lakelog.model.hints import configure_hint
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, INTERRUPTED, Run

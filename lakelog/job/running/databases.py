@@ -8,8 +8,8 @@ from dataclasses import replace
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.declarations import apply_declarations
 from lakelog.errors import InvalidConfig
-from lakelog.job.engines import Engines
-from lakelog.job.settings import Settings
+from lakelog.job.config.settings import Settings
+from lakelog.job.running.engines import Engines
 from lakelog.model.declarations import Applied
 from lakelog.sources.databases.planning import DatabasePlan, read_owners
 from lakelog.sources.jdbc import rebuild

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from lakelog.errors import InvalidConfig, NotReady
-from lakelog.job.settings import CONFIG_FILE, Settings, find_config_file, get_root_override, load
+from lakelog.job.config.settings import CONFIG_FILE, Settings, find_config_file, get_root_override, load
 
 if sys.version_info >= (3, 11):
     import tomllib

@@ -10,10 +10,10 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from lakelog.errors import Conflict, LakelogError
-from lakelog.job import lease
-from lakelog.job.engines import Engines
 from lakelog.job.interrupt import Interrupted, Signals
-from lakelog.job.run import RunRequest, build_unstarted, execute, record
+from lakelog.job.leases import lease
+from lakelog.job.running.engines import Engines
+from lakelog.job.running.run import RunRequest, build_unstarted, execute, record
 from lakelog.model.databases import DatabaseReport
 from lakelog.model.results import INTERRUPTED, Result, Run, Snapshot
 from lakelog.sources.protocol import ProgressCallback

@@ -8,7 +8,7 @@ from typing import NoReturn
 
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.options import INPUT_OPTIONS, InputOption
-from lakelog.job.flags import JOB_FLAGS, Flag, Flags
+from lakelog.job.commands.flags import JOB_FLAGS, Flag, Flags
 
 COMMANDS = (
     "run",

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest, LakelogError, NotReady
 from lakelog.ingest.options import KAFKA_OPTIONS
-from lakelog.job.each_topic import TopicOutcomes, apply_to_topics, find_failure, list_topics
-from lakelog.job.flags import CleanFlags, CompareFlags, MergeFlags, RunFlags, VerifyFlags
+from lakelog.job.commands.each_topic import TopicOutcomes, apply_to_topics, find_failure, list_topics
+from lakelog.job.commands.flags import CleanFlags, CompareFlags, MergeFlags, RunFlags, VerifyFlags
+from lakelog.job.commands.republish import Republished, find_worst_error, republish
+from lakelog.job.config.settings import Settings, get_root_override, load
+from lakelog.job.config.source_options import parse_inputs, select_sources
 from lakelog.job.interrupt import Signals
 from lakelog.job.placeholders import fill_topic_in_error
-from lakelog.job.republish import Republished, find_worst_error, republish
-from lakelog.job.settings import Settings, get_root_override, load
-from lakelog.job.source_options import parse_inputs, select_sources
 from lakelog.model.checks import build_report, list_failed
 from lakelog.storage.activity import print_activity, print_progress
 from lakelog.storage.crashes import translate_crash, translate_crashes
@@ -27,8 +27,8 @@ from lakelog.storage.crashes import translate_crash, translate_crashes
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
-    from lakelog.job.cycles import Cycle
-    from lakelog.job.engines import Engines
+    from lakelog.job.reporting.cycles import Cycle
+    from lakelog.job.running.engines import Engines
     from lakelog.model.loads import Reverted
     from lakelog.model.results import Restored, Result
     from lakelog.sources.configured import Source
@@ -86,10 +86,10 @@ def build_failure(error: LakelogError, topic: str | None = None, report: str | N
 
 def _run(args: Namespace, signals: Signals) -> Outcome:
     """Run every step that is due. A run that cannot start also produces a report."""
-    from lakelog.job.preparation import Caller
-    from lakelog.job.progress import RunProgress
-    from lakelog.job.run import QUIET, Watcher
-    from lakelog.job.start import start_run
+    from lakelog.job.running.preparation import Caller
+    from lakelog.job.running.progress import RunProgress
+    from lakelog.job.running.run import QUIET, Watcher
+    from lakelog.job.running.start import start_run
 
     options = RunFlags.of(vars(args)).to_options(args.topic, get_root_override(args.root))
     progress = RunProgress() if options.topic is None and options.every is None else None
@@ -158,13 +158,13 @@ def _append(work: JobContext) -> Outcome:
 
 
 def _apply(work: JobContext) -> Outcome:
-    from lakelog.job.databases import apply_settings
+    from lakelog.job.running.databases import apply_settings
 
     return Outcome(apply_settings(work.lake, work.settings, work.given.topic, dry_run=work.given.dry_run).to_json())
 
 
 def _compare(work: JobContext) -> Outcome:
-    from lakelog.job.compare import compare_topics
+    from lakelog.job.commands.compare import compare_topics
 
     args = work.given
     options = CompareFlags.of(vars(args)).to_options()
@@ -277,7 +277,7 @@ def _verify(work: JobContext) -> Outcome:
 
 
 def _doctor(work: JobContext) -> Outcome:
-    from lakelog.job.self_test import run_self_test
+    from lakelog.job.commands.self_test import run_self_test
 
     checks = list(run_self_test(work.lake, work.given.files_dir, debug=True))
     report = json.dumps(build_report(checks))

@@ -9,11 +9,11 @@ from dataclasses import dataclass, replace
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError
-from lakelog.job.databases import prepare_databases
-from lakelog.job.each_topic import TopicOutcomes
-from lakelog.job.engines import Engines
+from lakelog.job.commands.each_topic import TopicOutcomes
+from lakelog.job.config.settings import Settings
 from lakelog.job.placeholders import fill_topic_in_error
-from lakelog.job.settings import Settings
+from lakelog.job.running.databases import prepare_databases
+from lakelog.job.running.engines import Engines
 from lakelog.model.databases import Compared
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.append import append_from

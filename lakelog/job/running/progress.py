@@ -8,9 +8,9 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator
 
-from lakelog.job.engines import Engines
-from lakelog.job.run import Watcher
-from lakelog.job.steps import STEPS
+from lakelog.job.running.engines import Engines
+from lakelog.job.running.run import Watcher
+from lakelog.job.running.steps import STEPS
 from lakelog.model.results import Step
 from lakelog.model.text import format_count
 from lakelog.model.waiting import run_in_background

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
 from lakelog.errors import LakelogError
-from lakelog.job import lease, runs
-from lakelog.job.backlog import measure_backlog, watch_sources
+from lakelog.job.leases import lease, runs_table
+from lakelog.job.reporting.backlog import measure_backlog, watch_sources
 from lakelog.model.names import quote_literal
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Result
@@ -60,7 +60,7 @@ class Freshness(Result):
 def read_last_runs(table: TableReader, ignored_errors: Collection[str] = ()) -> dict[str, LastRun]:
     """Return each topic's last run. Runs that were turned away by another's lease say nothing about the topic."""
     ignored = ", ".join(map(quote_literal, [lease.RUN_IN_PROGRESS, *ignored_errors]))
-    condition = f"verb = '{runs.ROW_TYPE}' AND coalesce(error, '') NOT IN ({ignored})"
+    condition = f"verb = '{runs_table.ROW_TYPE}' AND coalesce(error, '') NOT IN ({ignored})"
     rows = table.select(f"""
         SELECT topic, max(unix_millis(ended_at)) AS ended_ms,
                max(CASE WHEN error IS NULL THEN unix_millis(ended_at) END) AS succeeded_ms
@@ -93,7 +93,7 @@ def read_freshness(
     last_runs: dict[str, LastRun] = {}
     leases: dict[str, lease.Lease] = {}
     with contextlib.suppress(LakelogError, ValueError):
-        table = open_table(lease.get_session(lake), runs.get_runs_table(lake.root))
+        table = open_table(lease.get_session(lake), runs_table.get_runs_table(lake.root))
         last_runs = read_last_runs(table)
         leases = lease.read_latest(table, [topic.name for topic in topics])
     live = {name for name, held in leases.items() if held.is_live(lake.clock())}

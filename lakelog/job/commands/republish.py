@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import LakelogError, extend_message
-from lakelog.job.each_topic import TopicOutcomes
+from lakelog.job.commands.each_topic import TopicOutcomes
 from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.storage.crashes import translate_crashes
 

@@ -11,8 +11,8 @@ from lakelog.job.placeholders import fill_topic
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
-    from lakelog.job.compare import CompareOptions
-    from lakelog.job.preparation import RunOptions
+    from lakelog.job.commands.compare import CompareOptions
+    from lakelog.job.running.preparation import RunOptions
     from lakelog.model.results import Cleaned, Merged, Repaired, Verified
 
 F = TypeVar("F", bound="Flags")
@@ -94,7 +94,7 @@ class RunFlags(Flags):
 
     def to_options(self, topic: str | None, root: str, directories: Sequence[str] = ()) -> RunOptions:
         """Build the options of a run of one topic, or of all."""
-        from lakelog.job.preparation import RunOptions
+        from lakelog.job.running.preparation import RunOptions
 
         return RunOptions(
             topic=topic,
@@ -252,7 +252,7 @@ class CompareFlags(Flags):
 
     def to_options(self) -> CompareOptions:
         """Build the options of a comparison."""
-        from lakelog.job.compare import CompareOptions
+        from lakelog.job.commands.compare import CompareOptions
 
         return CompareOptions(repair=self.repair, confirm=self.confirm, load=not self.no_load, settle=self.settle)
 

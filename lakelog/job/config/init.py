@@ -16,8 +16,8 @@ from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.ingest.staging import hazards
 from lakelog.ingest.values import numbers
-from lakelog.job import sample_checks
-from lakelog.job.sampling import Sample, choose_files
+from lakelog.job.config import sample_checks
+from lakelog.job.config.sampling import Sample, choose_files
 from lakelog.log import ledger
 from lakelog.model import proposals
 from lakelog.model.config import INFERRED, did_you_mean

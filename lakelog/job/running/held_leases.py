@@ -12,13 +12,13 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 from lakelog.errors import LakelogError
-from lakelog.job.engines import Engines
-from lakelog.job.freshness import read_last_runs
 from lakelog.job.interrupt import Signals
-from lakelog.job.lease import Lease, Reports, get_session
-from lakelog.job.run import RunRequest
-from lakelog.job.run_all import Bookkeeper
-from lakelog.job.runs import get_runs_table
+from lakelog.job.leases.lease import Lease, Reports, get_session
+from lakelog.job.leases.runs_table import get_runs_table
+from lakelog.job.reporting.freshness import read_last_runs
+from lakelog.job.running.engines import Engines
+from lakelog.job.running.run import RunRequest
+from lakelog.job.running.run_all import Bookkeeper
 from lakelog.model.results import Run
 from lakelog.storage.reader import open_table
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
 from lakelog.errors import LakelogError
-from lakelog.job.settings import Settings
+from lakelog.job.config.settings import Settings
 from lakelog.metadata.progress import read_progress
 from lakelog.model.limits import BRIEF_MAX_BYTES
 from lakelog.sources.protocol import Source

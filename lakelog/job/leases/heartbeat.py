@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from lakelog.api.base_lake import BaseLake
-from lakelog.job import runs
-from lakelog.job.lease import HUNG_AFTER_MS, Lease, get_session, read_newest
+from lakelog.job.leases import runs_table
+from lakelog.job.leases.lease import HUNG_AFTER_MS, Lease, get_session, read_newest
 from lakelog.model.names import to_local_path
 from lakelog.model.waiting import run_in_background
 from lakelog.storage.deltars.stores import explain_unwritable
@@ -39,7 +39,7 @@ def keep_alive(lake: BaseLake, lease: Lease, *, lease_ms: int) -> Iterator[None]
 
 
 def _renew_until_stopped(lake: BaseLake, lease: Lease, lease_ms: int, ended: threading.Event) -> None:
-    started, table = lake.clock(), runs.get_runs_table(lake.root)
+    started, table = lake.clock(), runs_table.get_runs_table(lake.root)
     while not ended.wait(min(MAX_INTERVAL_SECONDS, lease_ms / 8000)):
         now = lake.clock()
         if now > started + HUNG_AFTER_MS:
@@ -53,7 +53,7 @@ def _renew_until_stopped(lake: BaseLake, lease: Lease, lease_ms: int, ended: thr
             renewed = replace(lease, until=now + lease_ms)
             with table_lock(None, table):
                 if not ended.is_set():
-                    runs.append(None, table, [renewed.row()])
+                    runs_table.append(None, table, [renewed.row()])
             lease = renewed
         except BaseException as error:
             # Leases are advisory, so retry at the next heartbeat. A delta-rs panic is not an Exception.

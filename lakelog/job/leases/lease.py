@@ -25,8 +25,8 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.lake_table import RUNS_SCHEMA
 from lakelog.errors import Conflict
-from lakelog.job import runs
-from lakelog.job.holder import LeaseHolder
+from lakelog.job.leases import runs_table
+from lakelog.job.leases.holder import LeaseHolder
 from lakelog.model.records import as_datetime
 from lakelog.model.retry import MAX_ATTEMPTS, Attempts, raise_if_locked
 from lakelog.model.text import choose_hint
@@ -147,7 +147,7 @@ def acquire_free(
     Raises:
         Conflict: Every attempt hit a commit conflict on the runs table.
     """
-    spark, ref, names = get_session(lake), runs.get_runs_table(lake.root), ", ".join(run_ids)
+    spark, ref, names = get_session(lake), runs_table.get_runs_table(lake.root), ", ".join(run_ids)
     offered: dict[str, Lease] = {}
     exhausted = Conflict(
         f"{names}: could not acquire the run lease after {MAX_ATTEMPTS} commit conflicts on {ref}. No step was run."
@@ -180,7 +180,7 @@ def _try_insert(spark: SparkSession | None, table: TableReader, leases: Sequence
     rows = [lease.row() for lease in leases]
     if spark is None:
         assert isinstance(table, Table)
-        return runs.append_after(table, rows)
+        return runs_table.append_after(table, rows)
     number = "get_json_object({}.report, '$.number')"
     try:
         is_inserted = tables.merge_few_rows(
@@ -207,7 +207,7 @@ def renew_if_due(lake: BaseLake, lease: Lease, *, lease_ms: int = LEASE_MS) -> L
     now = lake.clock()
     if now < lease.until - lease_ms // 2:
         return lease
-    spark, table = get_session(lake), runs.get_runs_table(lake.root)
+    spark, table = get_session(lake), runs_table.get_runs_table(lake.root)
     last = read_newest(open_table(spark, table)).get(lease.topic)
     if last is not None and last.number > lease.number:
         raise Conflict(
@@ -218,7 +218,7 @@ def renew_if_due(lake: BaseLake, lease: Lease, *, lease_ms: int = LEASE_MS) -> L
         )
     renewed = replace(lease, until=now + lease_ms)
     try:
-        runs.append(spark, table, [renewed.row()])
+        runs_table.append(spark, table, [renewed.row()])
     except Conflict as error:
         raise_if_locked(error)
         # Leases are advisory, so retry at the next check.
@@ -264,11 +264,14 @@ def read_latest(
     """
     condition, strings = f"verb = '{ROW_TYPE}'", {}
     if recent_ms is not None:
-        condition += f" OR (verb = '{runs.ROW_TYPE}' AND ended_at >= :since)"
+        condition += f" OR (verb = '{runs_table.ROW_TYPE}' AND ended_at >= :since)"
         strings["since"] = as_datetime(recent_ms).isoformat(timespec="seconds")
     rows = [row for row in _read_newest_rows(table, condition, **strings) if row["topic"] in topics]
     leases = {row["topic"]: _parse_lease(row) for row in rows if row["verb"] == ROW_TYPE}
-    reports = {**known, **{row["run_id"]: json.loads(row["report"]) for row in rows if row["verb"] == runs.ROW_TYPE}}
+    reports = {
+        **known,
+        **{row["run_id"]: json.loads(row["report"]) for row in rows if row["verb"] == runs_table.ROW_TYPE},
+    }
     if others := [lease for lease in leases.values() if lease.run not in reports]:
         reports |= _read_reports(table, others)
     return {
@@ -280,9 +283,9 @@ def read_latest(
 def _read_reports(table: TableReader, leases: Sequence[Lease]) -> dict[str, Any]:
     """Return the reports of those of the leases' runs that have ended, by run id."""
     # The time only serves to skip files. The margin allows for a clock that was set back during a run.
-    since = as_datetime(min(lease.since for lease in leases) - runs.LEASE_RETENTION_MS)
+    since = as_datetime(min(lease.since for lease in leases) - runs_table.LEASE_RETENTION_MS)
     rows = table.select(
-        f"SELECT run_id, report FROM t WHERE verb = '{runs.ROW_TYPE}' AND ended_at >= :since"  # noqa: S608
+        f"SELECT run_id, report FROM t WHERE verb = '{runs_table.ROW_TYPE}' AND ended_at >= :since"  # noqa: S608
         f" AND run_id IN ({', '.join(f':run{index}' for index in range(len(leases)))})",
         since=since.isoformat(timespec="seconds"),
         **{f"run{index}": lease.run for index, lease in enumerate(leases)},
@@ -292,18 +295,20 @@ def _read_reports(table: TableReader, leases: Sequence[Lease]) -> dict[str, Any]
 
 def compact_if_due(lake: BaseLake) -> None:
     """Compact the runs table if it has many files, and drop the rows that are past ``run.retention.ms``."""
-    spark, table = get_session(lake), runs.get_runs_table(lake.root)
+    spark, table = get_session(lake), runs_table.get_runs_table(lake.root)
 
-    def find_expiry() -> runs.Expiry:
+    def find_expiry() -> runs_table.Expiry:
         settings = {item["name"]: item for item in lake.describe()}
         setting, now = settings["run.retention.ms"], lake.clock()
         # Earlier releases kept every report, so their lakes lose none until they opt in.
         has_opted_in = setting["origin"] != "default" or int(settings["maintenance.interval.ms"]["value"]) > 0
         retention = int(setting["value"]) if has_opted_in else -1
         kept = [lease.run for lease in read_newest(open_table(spark, table)).values()]
-        return runs.Expiry(0 if retention < 0 else max(0, now - retention), now - runs.LEASE_RETENTION_MS, kept)
+        return runs_table.Expiry(
+            0 if retention < 0 else max(0, now - retention), now - runs_table.LEASE_RETENTION_MS, kept
+        )
 
-    runs.compact_if_due(spark, table, find_expiry)
+    runs_table.compact_if_due(spark, table, find_expiry)
 
 
 def get_session(lake: BaseLake) -> SparkSession | None:

@@ -14,9 +14,9 @@ from lakelog.api.base_lake import BaseLake
 from lakelog.api.lake_table import LakeTable
 from lakelog.api.topic import Topic
 from lakelog.errors import LakelogError, TopicNotFound
-from lakelog.job import lease, runs
-from lakelog.job.holder import LeaseHolder
 from lakelog.job.interrupt import SHUTDOWN_TIMEOUT_SECONDS
+from lakelog.job.leases import lease, runs_table
+from lakelog.job.leases.holder import LeaseHolder
 from lakelog.model.waiting import wait_in_steps
 from lakelog.storage import catalog_files
 from lakelog.storage.deltars.stores import explain_uncoordinated, is_object_store
@@ -175,7 +175,7 @@ class Engines:
     def list_running_elsewhere(self, topics: Collection[str]) -> list[str]:
         """List those of the topics whose lease another process holds."""
         lake = self.cheapest
-        leases = lease.read_latest(open_table(lease.get_session(lake), runs.get_runs_table(lake.root)), topics)
+        leases = lease.read_latest(open_table(lease.get_session(lake), runs_table.get_runs_table(lake.root)), topics)
         here = LeaseHolder.here()
         return [name for name, held in leases.items() if held.holder != here and held.is_live(lake.clock())]
 

@@ -12,16 +12,16 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.base_lake import BaseLake, system_clock
 from lakelog.errors import InvalidRequest, LakelogError, TopicNotFound, extend_message
-from lakelog.job import report_files
-from lakelog.job.cycles import Cycle
-from lakelog.job.engines import Engines, open_native
+from lakelog.job.config.settings import Settings
+from lakelog.job.config.source_options import select_sources
 from lakelog.job.interrupt import Signals
 from lakelog.job.placeholders import fill_topic_in_error
-from lakelog.job.run import QUIET, RunRequest, Watcher
-from lakelog.job.run_all import RunSummary
-from lakelog.job.settings import Settings
-from lakelog.job.source_options import select_sources
-from lakelog.job.workload import is_little_work
+from lakelog.job.reporting import report_files
+from lakelog.job.reporting.cycles import Cycle
+from lakelog.job.running.engines import Engines, open_native
+from lakelog.job.running.run import QUIET, RunRequest, Watcher
+from lakelog.job.running.run_all import RunSummary
+from lakelog.job.running.workload import is_little_work
 from lakelog.model.arguments import is_int
 from lakelog.model.durations import parse_duration_ms
 from lakelog.model.snapshot_id import check_name
@@ -191,7 +191,7 @@ def _prepare_databases(
     settings: Settings, engines: Engines, topic: str | None, caller: Caller, warn: Callable[[str], None]
 ) -> tuple[Settings, list[DatabasePlan]]:
     """Create the topics of new tables, and add the sources of the databases' topics to the settings."""
-    from lakelog.job.databases import prepare_databases
+    from lakelog.job.running.databases import prepare_databases
 
     settings, plans = prepare_databases(settings, engines, None if topic is None else [topic], caller.inform)
     for plan in plans:

@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import unquote
 
 from lakelog.errors import InvalidConfig
-from lakelog.job.draft import ConfigDraft
+from lakelog.job.config.draft import ConfigDraft
 from lakelog.sources.jdbc.connection import JdbcConnection
 
 # The variables from which each database's own client takes its password.

@@ -21,13 +21,14 @@ from typing import Any
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
 from lakelog.errors import Damaged, LakelogError, NotReady
-from lakelog.job import heartbeat, lease, report_files, runs
-from lakelog.job.backlog import find_backlog_after_run
-from lakelog.job.engines import Engines
 from lakelog.job.interrupt import Interrupted, Signals
-from lakelog.job.lease import LEASE_MS, Lease
-from lakelog.job.provenance import get_versions, has_versions, hash_configuration, read_topic_state
-from lakelog.job.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext, StepResult
+from lakelog.job.leases import heartbeat, lease, runs_table
+from lakelog.job.leases.lease import LEASE_MS, Lease
+from lakelog.job.reporting import report_files
+from lakelog.job.reporting.backlog import find_backlog_after_run
+from lakelog.job.running.engines import Engines
+from lakelog.job.running.provenance import get_versions, has_versions, hash_configuration, read_topic_state
+from lakelog.job.running.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext, StepResult
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, Result, Run, Step
 from lakelog.publishing import state as publishing
@@ -167,10 +168,10 @@ def record(engines: Engines, results: Sequence[Run], signals: Signals) -> list[R
     """Store reports in one commit, which also releases their leases. Return them with ``recorded`` filled in."""
     lake, has_ended = engines.cheapest, signals.session_ended()
     spark = None if has_ended else lease.get_session(lake)
-    recorded = runs.record(lake.root, results, spark, urgent=has_ended)
+    recorded = runs_table.record(lake.root, results, spark, urgent=has_ended)
     if isinstance(recorded, str) and spark is not None and signals.late is not None:
         # Ctrl-C also kills the JVM, so try again without Spark.
-        recorded = runs.record(lake.root, results, None)
+        recorded = runs_table.record(lake.root, results, None)
     if recorded is True and signals.received is None and signals.late is None:
         lease.compact_if_due(lake)
     return [replace(result, recorded=recorded) for result in results]
@@ -211,7 +212,7 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     state.work = work
     work.audited = request.audited
     log = work.reader.log
-    commit_cache.watch(log.spark, log.silver, log.table, runs.get_runs_table(lake.root))
+    commit_cache.watch(log.spark, log.silver, log.table, runs_table.get_runs_table(lake.root))
     _load_previous_schedule(work, state.lease)
     has_same_tables = _has_idle_tables(work)
     state.configuration = work.inspect(lambda topic: hash_configuration(topic, request.sources))

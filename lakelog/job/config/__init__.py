@@ -1,0 +1,1 @@
+"""``lakelog.toml``: reading it, and drafting it for ``init`` and ``replicate``."""

@@ -1,0 +1,1 @@
+"""The runs table, and the leases that it holds."""

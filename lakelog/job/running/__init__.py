@@ -1,0 +1,1 @@
+"""Runs: their preparation, their steps, and several topics or cycles in one process."""

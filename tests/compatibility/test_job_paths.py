@@ -1,0 +1,19 @@
+"""The modules that were directly in ``lakelog.job`` are still importable from there."""
+
+import importlib
+
+import pytest
+
+from lakelog.aliases import MOVED_MODULES
+
+
+@pytest.mark.parametrize("old", [name for name in MOVED_MODULES if name.startswith("lakelog.job.")])
+def test_both_paths_give_the_same_module(old):
+    assert importlib.import_module(old) is importlib.import_module(MOVED_MODULES[old])
+
+
+def test_names_import_as_before():
+    from lakelog.job import runs
+    from lakelog.job.commands import commands, run_command
+
+    assert (runs.__name__, run_command) == ("lakelog.job.leases.runs_table", commands.run_command)
