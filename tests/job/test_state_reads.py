@@ -22,7 +22,7 @@ from tests.job.catalogs import Orders, act_as_another_process, count_started_job
 pytestmark = pytest.mark.long
 ALL_WORK = ["append", "merge", "publish"]
 # The Spark jobs of a run in a warm session: with a file of changes, and with nothing new.
-BUDGETS = {"catalog": (45, 10), "path": (30, 0)}
+BUDGETS = {"catalog": (25, 5), "path": (16, 0)}
 
 
 @pytest.fixture(autouse=True)
