@@ -327,6 +327,7 @@ def illegal(name: str) -> str:
         "compaction.strategy.column": "",
         "quality.suites": "",
         "scratch.directory": "",
+        "inferred.columns": "",
     }.get(name, "no such value")
 
 

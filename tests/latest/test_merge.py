@@ -14,6 +14,7 @@ from lakelog.latest.merge import get_end_positions
 from lakelog.latest.offset_filters import build_bitmap_filter
 from lakelog.metadata.progress import read_progress, read_stored_progress
 from lakelog.metadata.tail import read_log_end
+from lakelog.model import limits
 from lakelog.model.records import round_offset_down
 from lakelog.storage import table_properties, tables
 from lakelog.storage.statement import override_conf
@@ -40,7 +41,9 @@ def list_data_files(lake: Lake, version: int) -> dict[str, set[str]]:
 
 
 @pytest.mark.parametrize("vectors", [pytest.param(False, marks=pytest.mark.long), True])
-def test_merge_rewrites_only_changed_files(lake: Lake, vectors: bool) -> None:
+def test_merge_rewrites_only_changed_files(lake: Lake, vectors: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    # A tiny table would be written whole.
+    monkeypatch.setattr(limits, "REWRITTEN_TABLE_BYTES", 0)
     topic = lake.create_topic(
         "t", key="STRING", value="payload STRING, version BIGINT", config={**COLUMN, "deletion.vectors": vectors}
     )
