@@ -82,7 +82,7 @@ def test_small_and_large_plans_agree(lake, tmp_path, monkeypatch, shape):
 def test_nested_values_and_old_times_survive_the_small_plans(lake, spark, tmp_path):
     values = {
         "times": "map('a', array(TIMESTAMP'1500-03-01 01:02:03.000004', NULL), 'b', NULL)",
-        "amounts": "map(named_struct('a', 1), 1234567890123456789012345678.0123456789BD)",
+        "amounts": "map(7, 1234567890123456789012345678.0123456789BD)",
         "nested": "named_struct('x', named_struct('d', DATE'0001-01-01', 'b', X'00FF'), 'y', array(array(1), NULL))",
         "`a.b`": "float('NaN')",
     }
