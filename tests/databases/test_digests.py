@@ -131,3 +131,5 @@ def test_cursor_table_is_compared_by_digests(postgres, spark, here, clock, monke
     assert taken["compared"] == {"inserted": 0, "updated": 1, "deleted": 1, "missed": 1}
     assert taken["verified_at"].startswith("2023-11-15")
     assert len(read_rows("items")) == 49
+    # The runs that the table's digest spares do not count that row again.
+    assert [lake.run()[0].counts.get("missed") for _ in range(2)] == [None, None]

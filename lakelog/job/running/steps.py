@@ -161,7 +161,8 @@ def _digest_sources(work: RunContext) -> str | None:
 def _clear(source: Mapping[str, Any]) -> dict[str, Any]:
     """Turn the report of a source into that of another append that finds nothing new."""
     known = source["known"] + (source["files"] if source["kind"] == "file" else 0)
-    return {**source, "files": 0, "octets": 0, "records": 0, "offsets": {}, "batches": [], "known": known}
+    cleared = {"files": 0, "octets": 0, "records": 0, "offsets": {}, "batches": [], "compared": {}}
+    return {**source, **cleared, "known": known}
 
 
 def _build_append_result(reports: Sequence[Mapping[str, Any]], error: LakelogError | None) -> StepResult:
