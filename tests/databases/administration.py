@@ -2,7 +2,7 @@
 
 SCHEMA = """
 CREATE TYPE state AS ENUM ('new'); CREATE DOMAIN states AS state[]; CREATE TYPE place AS (town text, states states);
-CREATE TABLE items (id int PRIMARY KEY, n int, home place, body text);
+CREATE TABLE items (id int PRIMARY KEY, n int, home place, body text, serial uuid NOT NULL DEFAULT gen_random_uuid());
 INSERT INTO items SELECT i, 0, '(Ulm,{new})', 'small' FROM generate_series(1, 9) i;
 CREATE TABLE events (id int, day int, n int, PRIMARY KEY (id, day)) PARTITION BY LIST (day);
 CREATE TABLE day1 PARTITION OF events FOR VALUES IN (1);
@@ -14,6 +14,12 @@ EVENTS = {
         "events",
         """ALTER TABLE events DETACH PARTITION day1; UPDATE day1 SET n = {n};
         ALTER TABLE events ATTACH PARTITION day1 FOR VALUES IN (1)""",
+    ),
+    "table edited as a partition": (
+        "items",
+        """CREATE TABLE parent (LIKE items) PARTITION BY HASH (id);
+        ALTER TABLE parent ATTACH PARTITION items FOR VALUES WITH (MODULUS 1, REMAINDER 0); UPDATE parent SET n = {n};
+        ALTER TABLE parent DETACH PARTITION items; DROP TABLE parent""",
     ),
     "new partition truncated": (
         "events",
@@ -55,6 +61,12 @@ EVENTS = {
         "items",
         """ALTER PUBLICATION lakelog SET TABLE events, items (id); UPDATE items SET n = {n};
         ALTER PUBLICATION lakelog SET TABLE events, items""",
+    ),
+    "replica identity changed": (
+        "items",
+        """CREATE UNIQUE INDEX other_key ON items (serial); ALTER TABLE items REPLICA IDENTITY USING INDEX other_key;
+        UPDATE items SET id = -{n} WHERE id = (SELECT max(id) FROM items);
+        ALTER TABLE items REPLICA IDENTITY DEFAULT; DROP INDEX other_key""",
     ),
     "values converted": ("items", "ALTER TABLE items ALTER n TYPE int USING n + 1"),
     "column added with a default": ("items", "ALTER TABLE items ADD extra{n} int DEFAULT {n}"),

@@ -5,6 +5,7 @@ import json
 import os
 import random
 import re
+import warnings
 
 import pytest
 
@@ -74,7 +75,10 @@ def test_each_event_is_noticed_and_ordinary_work_is_not(each_postgres):
         SELECT pg_create_logical_replication_slot('s', 'pgoutput')"""
     )
     ordinary = """UPDATE items SET n = 1; UPDATE events SET n = 1; VACUUM FREEZE ANALYZE; CREATE INDEX ON items (n);
-        CREATE TABLE day0 PARTITION OF events FOR VALUES IN (0); ALTER PUBLICATION lakelog ADD TABLE other"""
+        CREATE TABLE day0 PARTITION OF events FOR VALUES IN (0); ALTER PUBLICATION lakelog ADD TABLE other;
+        GRANT SELECT ON ALL TABLES IN SCHEMA public TO PUBLIC; ALTER TABLE items SET (autovacuum_enabled = off);
+        ALTER TABLE other ADD FOREIGN KEY (id) REFERENCES items; ALTER TABLE items ADD CHECK (id != 0);
+        REINDEX TABLE CONCURRENTLY items; UPDATE items SET n = 0; UPDATE events SET n = 0"""
     assert list_noticed(f"CREATE TABLE other (id int PRIMARY KEY); {ordinary}") == set()
     server.execute("DROP TABLE other")
     for number, (event, (table, statements)) in enumerate(EVENTS.items(), 2):
@@ -171,6 +175,66 @@ def test_safety_net_repairs_and_reports_wrong_rows(postgres, spark, cli, here, c
     (verified,) = re.findall(r"lakelog_source_verified_timestamp_seconds\{.*\} (.*)", format_metrics(report))
     assert float(verified) == clock.now / 1000
     assert "last proven equal to its table at 2023-11-15 22:13:20 UTC" in run(cli, "status items").out
+
+
+@pytest.mark.long
+def test_check_is_not_repeated_by_the_next_run_or_an_overlapping_one(postgres, spark, here, clock, monkeypatch):
+    monkeypatch.setattr(digests, "find_next_turn", lambda source, after: after + 24 * HOUR)
+    postgres.execute("CREATE TABLE items (id int PRIMARY KEY, n int); INSERT INTO items VALUES (1, 0)")
+    configure(here, postgres)
+    lake = Lake(spark, "./lake", clock=clock)
+    lake.run()
+    scans, find = [], digests.find_differing
+
+    def time_out(*arguments):
+        scans.append("failed")
+        raise Conflict("canceling statement due to statement timeout")
+
+    def find_during_another_run(*arguments):
+        scans.append("done")
+        scope = find(*arguments)
+        postgres.execute("INSERT INTO items VALUES (2, 0)")
+        lake.run()
+        return scope
+
+    monkeypatch.setattr(digests, "find_differing", time_out)
+    clock.tick(24 * HOUR)
+    with pytest.warns(UserWarning, match="items could not be compared"):
+        lake.run()
+    lake.run()
+    assert scans == ["failed"]
+
+    monkeypatch.setattr(digests, "find_differing", find_during_another_run)
+    clock.tick(HOUR)
+    lake.run()
+    postgres.execute("GRANT SELECT ON items TO PUBLIC; UPDATE items SET n = 1; UPDATE items SET n = 2")
+    (report,) = lake.run()
+    assert scans == ["failed", "done"]
+    # A full read would have appended only each row's last state.
+    assert report.counts["appended"] == 4
+    assert read_rows("items") == [(1, 2), (2, 2)]
+    assert report.backlog[0]["verified_at"].startswith("2023-11-15T23:13:20")
+
+
+@pytest.mark.long
+def test_quarantined_row_is_reported_once_a_day(postgres, spark, here, clock):
+    rule = {"type": "expect_rows_to_satisfy", "kwargs": {"name": "positive", "expression": "_tombstone OR n > 0"}}
+    (here / "expectations/items").mkdir(parents=True)
+    (here / "expectations/items/append.json").write_text(json.dumps({"name": "items.append", "expectations": [rule]}))
+    postgres.execute("CREATE TABLE items (id int PRIMARY KEY, n int); INSERT INTO items VALUES (1, 1), (2, -1)")
+    settings = 'settings = {"quality.suites" = "expectations", "quality.on.failure" = "quarantine"}'
+    configure(here, postgres, f'user = "cdc"\n{settings}')
+    lake = Lake(spark, "./lake", clock=clock)
+    missed = []
+    for hours in (0, 24, 2, 22):
+        clock.tick(hours * HOUR)
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            (report,) = lake.run()
+        missed.append(report.counts.get("missed", 0))
+    assert missed == [0, 1, 0, 1]
+    assert any("0 could be repaired" in str(warning.message) for warning in caught)
+    assert read_rows("items") == [(1, 1)]
 
 
 @pytest.mark.long

@@ -21,6 +21,8 @@ INSERT, UPDATE, DELETE = "insert", "update", "delete"
 RELOAD = "reload"
 # The last row, whose ``position`` is the end of the last transaction and whose ``relation`` is the number of messages.
 END = "end"
+# The flag of a column that is part of the replica identity.
+IN_IDENTITY = 1
 COLUMNS = "relation BIGINT, position BIGINT, operation STRING, texts ARRAY<STRING>, unchanged ARRAY<INT>"
 # Stands for a large value that an update did not change. PostgreSQL leaves those out of its log.
 UNCHANGED: Any = object()
@@ -103,10 +105,11 @@ def _choose_converter(declared: str, base: str | None) -> Callable[[str], str] |
 class _Relation:
     """Where a table's wanted columns are in its tuples, according to its last Relation message."""
 
-    def __init__(self, layout: Layout, names: Sequence[str]) -> None:
+    def __init__(self, layout: Layout, names: Sequence[str], identity: Collection[str]) -> None:
         self.key = layout.key
         self.codec = layout.codec
-        self.places = [names.index(name) for name in layout.names] if set(names) >= set(layout.names) else None
+        is_usable = set(names) >= set(layout.names) and all(layout.names[index] in identity for index in layout.key)
+        self.places = [names.index(name) for name in layout.names] if is_usable else None
         bases = map((layout.bases or {}).get, layout.names)
         converters = enumerate(map(_choose_converter, layout.declared, bases))
         self.converters = [(index, convert) for index, convert in converters if convert]
@@ -187,12 +190,15 @@ class Decoder:
         # The names of the schema and the table, the replica identity and the number of columns come first.
         offset = message.index(0, message.index(0, 5) + 1) + 4
         names = []
+        identity = set()
         while offset < len(message):
             end = message.index(0, offset + 1)
             names.append(message[offset + 1 : end].decode(self._layouts[oid].codec, "replace"))
             # Each name is preceded by a flag, and followed by its type and the type's modifier.
+            if message[offset] & IN_IDENTITY:
+                identity.add(names[-1])
             offset = end + 9
-        self._relations[oid] = _Relation(self._layouts[oid], names)
+        self._relations[oid] = _Relation(self._layouts[oid], names, identity)
 
     def _decode_row(self, oid: int, kind: bytes, message: bytes, described: int | None) -> Sequence[Change]:
         """``described`` is the relation of the previous message. That is how a partition's first change names it."""

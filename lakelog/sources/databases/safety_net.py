@@ -2,7 +2,7 @@
 
 A table's entry in the slot's index has the progress: when the last pass ended (``verified``), and of the present pass
 the share that is ``done`` and the ``next`` key, as SQL. A large table with an integer or UUID key is checked range by
-range as the period passes. Any other is checked as a whole at its turn.
+range as the period passes. Any other is checked as a whole at its turn. No check begins before ``postponed``.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from lakelog.model.databases import Compared
+from lakelog.model.durations import parse_duration_ms
 from lakelog.sources.jdbc import digests
 from lakelog.sources.jdbc.comparison import Comparison
 from lakelog.sources.jdbc.reading import JdbcTableReader
@@ -18,10 +19,14 @@ if TYPE_CHECKING:
     from lakelog.api.topic import Topic
 
 RANGE_ROWS = 1_000_000
+# A check that fails or is killed would otherwise scan the table again in each run, and so would runs that overlap it.
+ATTEMPTS_PER_PERIOD = 24
 
 
 def find_due_share(reader: JdbcTableReader, entry: dict[str, Any], rows: int, now: int) -> float | None:
     """Return the share of a table of about this many rows that must be checked by now, or None if it has been."""
+    if 0 < entry.get("postponed", 0) - now <= _get_period(reader):
+        return None
     verified = entry.get("verified")
     if verified is None or not verified <= now < (due := digests.find_due_time(reader.source, verified)):
         return 1
@@ -30,14 +35,27 @@ def find_due_share(reader: JdbcTableReader, entry: dict[str, Any], rows: int, no
     return share if share > entry.get("done", 0) else None
 
 
+def claim(reader: JdbcTableReader, entry: dict[str, Any], now: int) -> None:
+    """Keep other runs from beginning the check that is due, until it has had time to finish."""
+    entry["postponed"] = now + _get_period(reader) // ATTEMPTS_PER_PERIOD
+
+
+def _get_period(reader: JdbcTableReader) -> int:
+    return parse_duration_ms(reader.source.compare_every) or 0
+
+
 class Check:
     """One step of a table's pass, up to ``share``. Creating it compares the digests, and reads the rows that differ.
 
     Those may differ by changes that are on their way. Before `finish`, the slot must be read to its new end.
+
+    Attributes:
+        progress: What `finish` has to change in the table's entry.
     """
 
     def __init__(self, topic: Topic, reader: JdbcTableReader, entry: dict[str, Any], rows: int, share: float) -> None:
-        self._entry, self._share, self._now = entry, share, topic.clock()
+        self.progress: dict[str, Any] = {}
+        self._share, self._now, self._period = share, topic.clock(), _get_period(reader)
         self._next = entry.get("next")
         scope = self._choose_range(topic, reader, round(rows * (share - entry.get("done", 0))))
         if scope != digests.NO_KEYS:
@@ -70,16 +88,18 @@ class Check:
         return self._comparison is not None and self._comparison.count > 0
 
     def finish(self) -> Compared | None:
-        """Repair the rows that still differ and report them, and record the progress unless some could not be."""
+        """Repair the rows that still differ and report them, and note the progress unless some could not be."""
         result = None
         if self._comparison is not None and self.has_suspects:
             self._comparison.drop_arrived()
             result = self._comparison.repair(self._comparison.finish(), confirm=True)
-        if result is not None and result.repaired is not None and result.failure is not None:
-            return result
-        self._entry.update(done=self._share, next=self._next)
-        if self._share == 1:
-            restart(self._entry, self._now)
+        if result is not None and result.failure is not None:
+            # The topic would reject the same rows again.
+            self.progress.update(postponed=self._now + self._period)
+        elif self._share == 1:
+            restart(self.progress, self._now)
+        else:
+            self.progress.update(done=self._share, next=self._next, postponed=0)
         return result
 
 
@@ -90,4 +110,4 @@ def _is_ordered_alike(pair: digests.Pair) -> bool:
 
 def restart(entry: dict[str, Any], verified: int | None) -> None:
     """Begin a new pass. If it is not known when the table was last equal, all of it is due at once."""
-    entry.update(verified=verified, done=0, next=None)
+    entry.update(verified=verified, done=0, next=None, postponed=0)

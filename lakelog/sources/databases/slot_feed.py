@@ -270,20 +270,38 @@ class SlotReader(PostgreSQLReader):
 
     def _verify(self, topics: set[str]) -> None:
         """Let the safety net check what is due. A table that is locked, or whose check fails, waits for a later run."""
-        checks = []
+        lake = self.lakes.start_spark()
+        due = []
         for load in self._loads.values():
-            rows = load.logged.estimated_rows
-            share = safety_net.find_due_share(load.reader, load.entry, rows, self.lakes.cheapest.clock())
+            share = safety_net.find_due_share(load.reader, load.entry, load.logged.estimated_rows, lake.clock())
             if share and load.topic in topics and load.is_current and not load.logged.is_locked:
-                with self._warn_if_unchecked(load):
-                    topic = self.lakes.start_spark().topic(load.topic)
-                    checks.append((load, safety_net.Check(topic, load.reader, load.entry, rows, share)))
+                safety_net.claim(load.reader, load.entry, lake.clock())
+                due.append((load, share))
+        self._index.overwrite(lake)
+        checks = []
+        for load, share in due:
+            with self._warn_if_unchecked(load):
+                rows = load.logged.estimated_rows
+                checks.append((load, safety_net.Check(lake.topic(load.topic), load.reader, load.entry, rows, share)))
         is_settled = not any(check.has_suspects for _, check in checks) or self._catch_up(topics)
         for load, check in checks:
             with self._warn_if_unchecked(load):
                 if load.is_current and (is_settled or not check.has_suspects) and (found := check.finish()):
                     self._report_repair(load, found)
-        self._index.overwrite(self.lakes.start_spark())
+        if checks and self._reload_index():
+            for load, check in checks:
+                load.entry.update(check.progress)
+            self._index.overwrite(lake)
+
+    def _reload_index(self) -> bool:
+        """Adopt what other runs have stored during a check. Return whether each table still has its generation."""
+        del self._index
+        for load in self._loads.values():
+            entry = self._state.get("tables", {}).get(str(load.logged.oid), {})
+            if entry.get("generation") != load.entry["generation"]:
+                return False
+            load.entry = entry
+        return True
 
     @contextlib.contextmanager
     def _warn_if_unchecked(self, load: _Load) -> Iterator[None]:
@@ -291,29 +309,37 @@ class SlotReader(PostgreSQLReader):
             yield
         # One table must not stop the others.
         except Exception as error:
-            self._warn(f"{load.topic} could not be compared with its table, and the next run tries again. {error}")
+            self._warn(f"{load.topic} could not be compared with its table, and a later run tries again. {error}")
 
     def _catch_up(self, topics: set[str]) -> bool:
         """Append the changes that have come during this command, and return whether the topics now have them all."""
         server, logged, _ = self._slot.read_catalog()
         known = [load.logged for load in self._loads.values()]
-        if not all(table.oid in logged and table.is_defined_like(logged[table.oid]) for table in known):
+        is_unaltered = all(table.oid in logged and table.is_defined_like(logged[table.oid]) for table in known)
+        if not is_unaltered or not self._reload_index():
             return False
         for load in self._loads.values():
             # The rows that were looked up are older than these changes.
             load.layout = load.layout._replace(moved=None)
-        return self._follow_within_limit(server, topics)
+        try:
+            return self._follow_within_limit(server, topics)
+        except Conflict:
+            # Another run is reading the slot. What this one has appended can still be published.
+            return False
 
     def _report_repair(self, load: _Load, found: Compared) -> None:
         if wrong := found.missing + found.different + found.extra:
             load.repaired = {"inserted": found.missing, "updated": found.different, "deleted": found.extra}
             load.repaired["missed"] = wrong
-            outcome = "They were repaired." if found.failure is None else f"{found.repaired} were repaired."
+            outcome = (
+                "They were repaired. The table was changed without a trace in the log, the server was restored, or the"
+                " topic was changed by something else, such as an erasure of a key that the table still has."
+                if found.failure is None
+                else f"{found.repaired:,} could be repaired. The topic rejects the others, as with a failed check."
+            )
             self._warn(
                 f"{load.topic} had {format_count(wrong, 'wrong row')} ({found.missing:,} missing, {found.extra:,}"
-                f" extra, {found.different:,} different), such as the key {found.examples[0]['key']}. {outcome} The"
-                " table was changed without a trace in the log, the server was restored, or something else wrote to"
-                " the topic."
+                f" extra, {found.different:,} different), such as the key {found.examples[0]['key']}. {outcome}"
             )
 
     def _follow_within_limit(self, server: Server, topics: set[str]) -> bool:

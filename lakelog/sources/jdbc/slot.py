@@ -58,7 +58,8 @@ SERVER_QUERY = """
     FROM (SELECT) one LEFT JOIN pg_replication_slots s ON s.slot_name = '{name}'
     LEFT JOIN pg_publication p ON p.pubname = '{name}'"""
 # It must not wait for a lock on any table, as pg_partition_tree and pg_publication_tables would. The xmin of a catalog
-# row changes with each statement that alters it, even if a later one undoes that.
+# row changes with each statement that alters it, even if a later one undoes that. That of pg_class is left out, because
+# each GRANT changes it. The table's row type shows a move to another schema, and the log shows its replica identity.
 TABLES_QUERY = """
     WITH locked AS (SELECT relation FROM pg_locks WHERE mode = 'AccessExclusiveLock' AND relation IS NOT NULL)
     SELECT c.oid::bigint AS oid, quote_ident(n.nspname) || '.' || quote_ident(c.relname) AS name,
@@ -78,9 +79,9 @@ TABLES_QUERY = """
         (greatest(c.reltuples, 0) * (c.relkind = 'r')::int + coalesce(leaves.estimated_rows, 0))::bigint
             AS estimated_rows,
         c.oid IN (TABLE locked) OR coalesce(leaves.is_locked, false) AS is_locked,
-        CASE WHEN member.id IS NOT NULL THEN md5(concat_ws(' ', c.xmin, c.relfilenode, p.xmin, member.id, (
+        CASE WHEN member.id IS NOT NULL THEN md5(concat_ws(' ', c.relfilenode, p.xmin, member.id, (
             WITH RECURSIVE used(type, version) AS (
-                SELECT c.reltype, '' UNION SELECT part.* FROM used,
+                SELECT oid, xmin::text FROM pg_type WHERE oid = c.reltype UNION SELECT part.* FROM used,
                     LATERAL (SELECT * FROM pg_type WHERE oid = used.type OFFSET 0) t, LATERAL (
                     SELECT t.typelem, '' UNION ALL SELECT t.typbasetype, ''
                     UNION ALL SELECT atttypid, concat(t.oid, '.', attnum, ':', xmin) FROM pg_attribute
@@ -106,16 +107,15 @@ TABLES_QUERY = """
     CROSS JOIN LATERAL (SELECT CASE WHEN pg_relation_is_publishable(c.oid)
         THEN coalesce(listed.oid, whole_schema.objid, CASE WHEN p.puballtables THEN p.oid END) END AS id) member
     CROSS JOIN LATERAL (
-        WITH RECURSIVE tree(oid) AS (
-            SELECT inhrelid FROM pg_inherits WHERE inhparent = c.oid AND c.relkind = 'p'
-            UNION ALL SELECT inhrelid FROM tree JOIN pg_inherits ON inhparent = tree.oid)
+        WITH RECURSIVE tree(oid, attached) AS (
+            SELECT inhrelid, xmin::text FROM pg_inherits WHERE inhparent = c.oid AND c.relkind = 'p'
+            UNION ALL SELECT inhrelid, concat(attached, ':', i.xmin)
+            FROM tree JOIN pg_inherits i ON inhparent = tree.oid)
         SELECT bool_and(leaf.relkind = 'r' AND leaf.relpersistence = 'p') AS is_logged,
             bool_and(leaf.relreplident = 'd' OR leaf.relreplident = 'f' AND NOT EXISTS (
                 SELECT FROM pg_attribute WHERE attrelid = leaf.oid AND attgenerated != '')) AS have_identity,
             sum(greatest(leaf.reltuples, 0)) AS estimated_rows, bool_or(leaf.oid IN (TABLE locked)) AS is_locked,
-            json_object_agg(leaf.oid, concat(leaf.xmin, ':', leaf.relfilenode, ':', (
-                SELECT parent.xmin FROM pg_inherits i JOIN pg_class parent ON parent.oid = i.inhparent
-                WHERE i.inhrelid = leaf.oid))) AS versions,
+            json_object_agg(leaf.oid, concat(attached, ':', leaf.relfilenode)) AS versions,
             array_agg(leaf.oid::text) FILTER (WHERE CASE WHEN member.id IS NOT NULL AND leaf.relfilenode = leaf.oid
                 AND leaf.oid NOT IN (TABLE locked)
                 THEN pg_relation_size(leaf.oid) = 0 END) AS empty
