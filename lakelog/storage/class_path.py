@@ -19,10 +19,15 @@ def add_jar(spark: SparkSession, jar: Path) -> None:
 
     ``ADD JAR`` does not reach the scheduler, which then cannot read a task's exception of such a class and reports
     ``UnknownReason`` in its place.
+
+    If the user has added the library with ``ADD JAR``, only this thread lacks it. A copy in the scheduler's loader
+    would then mix the classes of two loaders.
     """
+    library = jar.name.rpartition("-")[0]
+    is_added = any(f"/{library}-" in row[0] for row in spark.sql("LIST JARS").collect())
     jvm: Any = spark._jvm
     loader = jvm.java.lang.Thread.currentThread().getContextClassLoader()
-    while loader is not None:
+    while loader is not None and not is_added:
         if loader.getClass().getName() == APPLICATION_LOADER:
             loader.addURL(jvm.java.net.URL(jar.as_uri()))
         loader = loader.getParent()
