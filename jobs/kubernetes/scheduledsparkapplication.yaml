@@ -38,6 +38,7 @@ spec:
       spark.sql.session.timeZone: UTC
       spark.sql.execution.arrow.pyspark.enabled: "true"
       spark.sql.codegen.cache.maxEntries: "1000"
+      spark.databricks.delta.snapshotPartitions: "2"
       spark.ui.showConsoleProgress: "false"
       spark.redaction.regex: (?i)secret|password|token|access[.]?key|credential|jaas
     driver:
@@ -85,6 +86,7 @@ spec:
       spark.sql.session.timeZone: UTC
       spark.sql.execution.arrow.pyspark.enabled: "true"
       spark.sql.codegen.cache.maxEntries: "1000"
+      spark.databricks.delta.snapshotPartitions: "2"
       spark.ui.showConsoleProgress: "false"
       spark.redaction.regex: (?i)secret|password|token|access[.]?key|credential|jaas
     driver:
