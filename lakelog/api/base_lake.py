@@ -112,9 +112,6 @@ class BaseLake:
     def topic(self, name: str) -> Topic:
         """Open an existing topic.
 
-        Args:
-            name: The topic name.
-
         Raises:
             TopicNotFound: The topic does not exist. The message lists the existing topics.
             Damaged: The topic is registered, but its log cannot be read.
@@ -149,9 +146,6 @@ class BaseLake:
                 the database's log position.
             order_by: The value columns that decide which record of a key is the latest, such as ``updated_at``. Short
                 for ``compaction.strategy=column`` on them. By default, the last record appended wins.
-
-        Returns:
-            The new topic.
 
         Raises:
             InvalidRequest: The name is invalid or taken. An interrupted creation of that topic is completed first.
@@ -303,11 +297,7 @@ class BaseLake:
         raises `InvalidRequest` on a local disk, or raises `Conflict` elsewhere.
 
         Args:
-            directory: The export directory.
             name: The new topic's name. Defaults to the exported topic's name.
-
-        Returns:
-            The new topic.
 
         Raises:
             NotFound: The directory is not a complete export (NOT_AN_EXPORT).
@@ -334,13 +324,6 @@ class BaseLake:
 
         The deletion is recorded in the log first, so that running appends fail and the next write completes an
         interrupted deletion. If another process deletes and recreates the topic meanwhile, the new topic is kept.
-
-        Args:
-            name: The topic name.
-            dry_run: Only report what would be deleted.
-
-        Returns:
-            The tables that were deleted, or would be.
 
         Raises:
             TopicNotFound: The topic does not exist.
@@ -404,9 +387,7 @@ class BaseLake:
         an error from `Topic.snapshot`, repeat the call. Topics that already have the snapshot keep it.
 
         Args:
-            name: The snapshot name. See `Topic.snapshot` for the arguments.
-            keep: How long to keep the snapshots.
-            note: A free-text description.
+            name: The snapshot name. See `Topic.snapshot` for it, ``keep`` and ``note``.
             at: A time. Snapshot the state of that time instead of merging. A topic that did not exist then is skipped
                 with a warning.
 
@@ -443,7 +424,6 @@ class BaseLake:
         Args:
             name: The snapshot name, or a time (a datetime or ISO 8601 text, UTC unless it has a zone).
             log: What to do with log records after the snapshot. See `Topic.restore`.
-            dry_run: Only report what would change.
 
         Returns:
             One result per topic that was not skipped. ``repeated`` is True for those that were left alone.
@@ -495,12 +475,8 @@ class BaseLake:
         A lake in an older format is read-only until it is upgraded. Stop writers that run an older lakelog first,
         because they reject an upgraded lake. The call is idempotent and resumes an interrupted upgrade.
 
-        Returns:
-            The format version and a description of each change.
-
         Raises:
             NotFound: The root is not a lake.
-            Conflict: Concurrent writers caused repeated commit conflicts. Retry.
 
         Cost: two commits on each table of each topic, and one for the lake.
         """

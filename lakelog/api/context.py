@@ -98,13 +98,7 @@ class TopicContext:
         )
 
     def refresh(self) -> None:
-        """Reload the topic's types and configuration. Starts no Spark job.
-
-        Raises:
-            TopicNotFound: The topic does not exist, or its table does not belong to lakelog.
-            InvalidConfig: A newer version of lakelog wrote the topic.
-            Damaged: A table property has an invalid value.
-        """
+        """Reload the topic's types and configuration. See `Topic.refresh`."""
         if self.session is None:
             stored = reader.read_properties_without_spark(self.bronze)
         else:

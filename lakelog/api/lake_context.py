@@ -34,11 +34,7 @@ class LakeContext:
 
     @property
     def spark(self) -> SparkSession:
-        """The Spark session.
-
-        Raises:
-            NotReady: The lake was opened without a session (NEEDS_SPARK).
-        """
+        """The Spark session."""
         if self.session is None:
             raise build_needs_spark_error("This operation", self.root)
         return self.session
@@ -53,11 +49,7 @@ class LakeContext:
         return self.table.properties() is not None
 
     def list_topics(self) -> list[str]:
-        """Return the sorted names of the lake's topics. Starts no Spark job.
-
-        Raises:
-            NotFound: The root is not a lake.
-        """
+        """Return the sorted names of the lake's topics. Starts no Spark job."""
         return list(self.table.topics())
 
     def open_registered(self, name: str) -> Topic:

@@ -131,6 +131,10 @@ class Topic(Discoverable):
     Spark session, small appends and most reads work, and return `Rows` in place of DataFrames. The other methods raise
     `NotReady` (NEEDS_SPARK).
 
+    With ``dry_run``, a method reports what it would do and changes nothing. Any method can raise `InvalidRequest` for
+    an invalid argument, `TopicNotFound` once the topic is deleted, `Conflict` after too many commit conflicts, and
+    `NotFound` (SNAPSHOT_NOT_FOUND) for a snapshot or version that does not exist, has expired or has lost its files.
+
     Methods by task:
         Load data: append, sync, load, merge, publish
         Query: latest, get, get_many, history, deleted, changes, diff, to_pandas, to_polars, to_arrow, register, rows,
@@ -260,14 +264,12 @@ class Topic(Discoverable):
         """Change settings or widen the value type.
 
         After the ordering rule of a non-empty topic changes, merges are rejected until ``merge(rebuild=True)`` runs.
+        The result's ``warnings`` say so.
 
         Args:
             settings: New values by setting name. None removes a setting.
             value: The new value type: the current one with added fields or wider types. Existing records read NULL
                 for added fields. A wider type enables Delta type widening, which some readers do not support.
-
-        Returns:
-            The topic's description. Its ``warnings`` report a required rebuild.
 
         Raises:
             InvalidConfig: A setting is unknown, invalid or fixed, or the type is not a widening.
@@ -280,12 +282,7 @@ class Topic(Discoverable):
 
     @_requires_spark
     def require_whole_for(self, lake_defaults: Mapping[str, str]) -> None:
-        """Check that the topic can work under new lake-wide defaults.
-
-        Raises:
-            LogIncomplete: The defaults change the ordering rule, but the log no longer contains every record.
-            InvalidConfig: The defaults are invalid for this topic.
-        """
+        """Check that the topic can work under new lake-wide defaults."""
         configuration.validate_lake_defaults(self._context, lake_defaults)
 
     # ---- writing ----
@@ -333,6 +330,7 @@ class Topic(Discoverable):
 
         Times without a zone are UTC. The default partition is ``pmod(xxhash64(key), partitions)`` and the default
         timestamp is now. The topic's ``unknown.columns`` setting decides what happens to columns that it lacks.
+        The arguments that are not listed say how files are written, like the same options of ``lakelog append``.
 
         An append runs four to six small Spark jobs, plus a sort if it touches several partitions. Lists, cached
         DataFrames, Parquet files and simple selections from them are read twice. A file that grows or becomes invalid
@@ -346,18 +344,8 @@ class Topic(Discoverable):
         reads the batch once more (twice without a token) and runs one MERGE.
 
         Args:
-            source: The records.
-            format: ``ndjson``, ``csv`` or ``parquet``. By default, the file extension decides.
-            delimiter: The CSV delimiter. If omitted, a comma, semicolon, tab or pipe is detected.
-            encoding: The CSV encoding, by its Python name, such as ``cp1252``. If omitted, a byte order mark decides.
             null: The unquoted CSV text that means NULL. By default an empty field is NULL and ``""`` is an empty
                 string, but an empty field is not accepted as the whole value unless the row is flagged as a delete.
-            skip_lines: The number of lines above the CSV header. By default, titles and comments are detected.
-            columns: The columns of CSV files that have no header, in order.
-            date_format: The Spark pattern of dates in CSV and JSON files, such as ``dd/MM/yyyy``.
-            timestamp_format: The Spark pattern of timestamps, such as ``dd/MM/yyyy HH:mm:ss``.
-            decimal_comma: Numbers in text have a decimal comma, as in ``19,90``.
-            thousands_separator: The character that groups digits, such as the comma in ``1,250.50``.
             file_order: ``"given"`` loads files in the order of ``source``, and ``"path"`` sorts them by path. The
                 default is by path, with a warning if that changes their order.
             expected_offset: Partition to its required log end offset (KIP-27); -1 is unconditional. Records may also
@@ -386,8 +374,6 @@ class Topic(Discoverable):
             ExpectedOffsetMismatch: An expected offset does not match. The error names the first such record, the
                 offset it would get, and where the log already has the same records.
             GateFailed: Quality rules rejected the batch or could not be evaluated (GATE_BROKEN).
-            Conflict: There were too many commit conflicts. Retry.
-            TopicNotFound: The topic was deleted.
             Damaged: Another program changed the log, or its history is unreadable. Only after this error or
                 OUTCOME_UNKNOWN may the batch have been written; a token or expected offsets make a retry safe.
 
@@ -452,17 +438,14 @@ class Topic(Discoverable):
         """Treat the source as the whole table: append its new and changed rows, and delete the keys that it lacks.
 
         The differences from the latest table and the unmerged records are written in one commit, which the next merge
-        applies. The same dump again writes nothing. The dump and the table are each read and sorted once.
+        applies. The same dump again writes nothing. The dump and the table are each read and sorted once. The arguments
+        that are not listed are those of `append`.
 
         Args:
             source: One row per key, in any form that `append` accepts except messages.
             confirm: Accept a dump that is empty or deletes more than ``sync.max.delete.ratio`` of the rows.
             dry_run: Only count the differences.
-            token: As in `append`.
-            epoch: As in `append`.
-            select: As in `append`.
             where: As in `append`. The keys of other rows are deleted.
-            delete_when: As in `append`.
             **file_options: ``format``, ``delimiter`` and the other options of `append` for reading files.
 
         Raises:
@@ -512,29 +495,16 @@ class Topic(Discoverable):
     ) -> Loaded:
         """Write large ordered files in chunks. An interrupted load resumes and writes each record exactly once.
 
-        The files are read once and cached in memory or on local disk. Each chunk is one commit.
+        The files are read once and cached in memory or on local disk. Each chunk is one commit. The arguments that are
+        not listed are those of `append`.
 
         Args:
             source: A path or a list of paths.
-            format: As in `append`.
-            delimiter: As in `append`.
-            encoding: As in `append`.
-            null: As in `append`.
-            skip_lines: As in `append`.
-            columns: As in `append`.
-            date_format: As in `append`.
-            timestamp_format: As in `append`.
-            decimal_comma: As in `append`.
-            thousands_separator: As in `append`.
-            file_order: As in `append`.
             identity: Identifies the input across attempts, for example by name, size and digest. The result of
                 `lakelog.ingest.identity.identify_files` also detects files that change while they are read.
             chunk: Records per commit.
             tell: Called with (records done, total records) after each chunk.
-            problems: The number of invalid records that an error lists.
             select: As in `append`. Use the same mapping in every attempt.
-            where: As in `append`.
-            delete_when: As in `append`.
 
         Returns:
             The offsets and chunk counts of the whole load, including earlier attempts.
@@ -589,15 +559,11 @@ class Topic(Discoverable):
             if_due: Merge only if the unmerged records have reached ``merge.due.records`` or ``merge.due.ms``.
                 Otherwise the result has no version, and counts them as ``remaining``.
 
-        Returns:
-            The new version of the latest table (None if there was nothing to merge) and record counts by outcome.
-
         Raises:
             Refused: The latest table was built under another ordering rule. Merge with ``rebuild=True``.
             LogIncomplete: A rebuild needs records that are no longer in the log.
             VersionMismatch: The latest table is not at ``expected_version``.
             GateFailed: The topic's expectations reject the result, or could not be evaluated.
-            Conflict: Too many commit conflicts with other merges. Retry later.
 
         Example:
             >>> merged = orders.merge()
@@ -658,7 +624,6 @@ class Topic(Discoverable):
             ``_offset``, ``_timestamp`` and ``_version``.
 
         Raises:
-            NotFound: The snapshot does not exist, or the version has expired (``snapshot.retention.ms``).
             Damaged: The table was changed outside lakelog. Earlier versions can still be read.
             Refused: With ``fresh``, the merge suite has yet to validate some records (NOT_VALIDATED), or the table
                 needs a rebuild (RULE_CHANGED).
@@ -818,9 +783,6 @@ class Topic(Discoverable):
 
         Args:
             at: A datetime or ISO 8601 text, UTC unless it has a zone.
-
-        Raises:
-            InvalidRequest: ``at`` is not a time.
         """
         when = parse_version_or_time(at)
         if not isinstance(when, datetime.datetime):
@@ -918,12 +880,8 @@ class Topic(Discoverable):
         """Validate the fetch position of a replica of one partition, as in KIP-630.
 
         Args:
-            partition: The partition number.
             offset: The next offset the replica would read.
             epoch: The epoch of the last record it read.
-
-        Returns:
-            VALID, DIVERGING with the offset to rewind to, or SNAPSHOT with the snapshot to load.
 
         Raises:
             InvalidRequest: The partition does not exist, or the epoch is newer than the topic's.
@@ -941,10 +899,6 @@ class Topic(Discoverable):
         A consumer needs a snapshot if a tombstone at or after its position has expired. Under a versioned ordering
         rule that also applies at the log start, because a late record that lost to the tombstone may remain.
 
-        Returns:
-            VALID, DIVERGING with the position to rewind to, or SNAPSHOT with the snapshot to load (call `bootstrap`
-            if none is named).
-
         Raises:
             InvalidRequest: The position belongs to another topic, lacks partitions, or has a newer epoch.
         """
@@ -955,16 +909,11 @@ class Topic(Discoverable):
     def bootstrap(self, snapshot: Point = None) -> Bootstrap:
         """Return the starting state for a new consumer.
 
-        Args:
-            snapshot: A snapshot name, version or time. Defaults to the current latest table.
-
-        Returns:
-            One version of the latest table and the log position that follows it, with no gap or overlap.
+        ``snapshot`` is a snapshot name, version or time, and defaults to the current latest table.
 
         Raises:
             Conflict: The topic is being restored or repaired. Retry later.
             OffsetOutOfRange: The log no longer contains all changes after the snapshot.
-            NotFound: The snapshot does not exist.
             Refused: The snapshot was taken under another ordering rule (RULE_CHANGED).
             Damaged: The latest table does not match the log.
         """
@@ -982,14 +931,10 @@ class Topic(Discoverable):
             group: The group name, 1 to 255 printable characters.
             position: A readable position that covers every partition.
 
-        Returns:
-            The stored position and its expiry time.
-
         Raises:
             OffsetOutOfRange: The position is beyond the log end, or the log no longer contains all later changes.
             FencedEpoch: A restore removed records that the group has read.
             InvalidRequest: The group name is invalid, or the position belongs to another topic.
-            Conflict: Too many commit conflicts with other consumers. Retry later.
         """
         positions.validate_group_name(group)
         return consumers.commit_position(self._context, group, position)
@@ -1029,13 +974,9 @@ class Topic(Discoverable):
                 interrupted export.
             snapshot: A snapshot name, version or time. Defaults to the current latest table.
 
-        Returns:
-            The exported offsets and the numbers of rows, records, files and bytes.
-
         Raises:
             InvalidRequest: The directory contains other files (NOT_EMPTY).
             OffsetOutOfRange: The log no longer contains all changes after the snapshot.
-            NotFound: The snapshot or its files do not exist (SNAPSHOT_NOT_FOUND).
             Refused: The snapshot was taken under another ordering rule (RULE_CHANGED).
             Conflict: The topic is being restored or repaired, or a key was erased during the export.
 
@@ -1063,14 +1004,10 @@ class Topic(Discoverable):
             note: a free-text description.
             at: a version of the latest table, or a time. Snapshot that state instead of merging.
 
-        Returns:
-            The snapshot. ``created`` is False if it already existed.
-
         Raises:
             InvalidRequest: ``name`` or ``keep`` is invalid. Nothing was merged.
             Refused: the name is in use (SNAPSHOT_EXISTS), or the state is below the log start offset
                 (SNAPSHOT_BELOW_LOG_START).
-            NotFound: the version has expired, or its files were removed.
             Damaged: the version belongs to another topic.
             LakelogError: `merge` failed. No snapshot was taken.
 
@@ -1087,10 +1024,7 @@ class Topic(Discoverable):
         return snapshots.take_snapshot(self._context, name, lifetime_ms=lifetime_ms, note=note, at=at)
 
     def loads(self, *, limit: int | None = None) -> list[Load]:
-        """List the appends that are in the log, newest first, with their files and the versions that merged them.
-
-        Args:
-            limit: The maximum number of loads.
+        """List up to ``limit`` appends in the log, newest first, with their files and the versions that merged them.
 
         Cost: one read of the log's control rows, and the history of the latest table.
         """
@@ -1144,9 +1078,6 @@ class Topic(Discoverable):
         Args:
             name: a snapshot name or id, or ``latest`` or ``earliest`` for the last or first of `snapshots`.
 
-        Raises:
-            NotFound: there is no such snapshot (SNAPSHOT_NOT_FOUND).
-
         Cost: one read of the snapshot registry.
         """
         self.refresh()
@@ -1159,14 +1090,10 @@ class Topic(Discoverable):
         Args:
             name: a snapshot name or id, ``latest`` or ``earliest``. Pass a `Snapshot` to delete exactly that one, and
                 never a newer snapshot with the same name or end offsets.
-            dry_run: report what would be deleted without changing anything.
 
         Returns:
             The deleted snapshot. ``warning`` is set if no other snapshot covers the records removed from the log.
             `Topic.verify` then cannot recompute the latest table until a new snapshot is taken.
-
-        Raises:
-            NotFound: there is no such snapshot (SNAPSHOT_NOT_FOUND).
 
         Cost: a registry read and one small commit. If the snapshot is a separate table, the next `maintain` drops it.
         """
@@ -1178,12 +1105,6 @@ class Topic(Discoverable):
 
         Named snapshots expire when their ``keep`` period ends, others according to ``snapshot.retention.ms`` and
         ``snapshot.retention.count``. The `latest_snapshot` is always kept. The log start offset does not move.
-
-        Args:
-            dry_run: report what would be deleted without changing anything.
-
-        Returns:
-            The deleted snapshots.
 
         Cost: that of `latest_snapshot`, plus one small commit if any snapshot has expired.
         """
@@ -1205,7 +1126,6 @@ class Topic(Discoverable):
 
         Raises:
             InvalidRequest: ``since`` is after ``until``.
-            NotFound: A point does not exist or is no longer readable (SNAPSHOT_NOT_FOUND).
 
         Example:
             >>> orders.changes(since=7).groupBy("_change_type").count().show()
@@ -1256,16 +1176,10 @@ class Topic(Discoverable):
 
         Args:
             to: a `Snapshot`, a snapshot name or id, a version of the latest table, or a time.
-            log: ``truncate`` or ``keep``.
-            dry_run: report what would change without changing anything.
             unless_there: do nothing, and set ``repeated`` in the result, if the topic was already restored to this
                 target and nothing has been appended since.
 
-        Returns:
-            The resulting epoch and end offsets, the ranges truncated or left to replay, and the fenced groups.
-
         Raises:
-            NotFound: the snapshot does not exist, or its files were removed (SNAPSHOT_NOT_FOUND).
             Refused: the snapshot was built with a different ordering rule (RULE_CHANGED).
             OffsetOutOfRange: with ``keep``, the log starts after the snapshot's end.
             LogIncomplete: with ``keep``, later deletes were removed from the log, or it diverges from the snapshot.
@@ -1314,7 +1228,6 @@ class Topic(Discoverable):
         version is retained for ``tombstone.version.retention.ms``.
 
         Args:
-            dry_run: return the plan without changing anything, like `plan_cleaning`.
             force: ignore the dirty ratio. The active segment and ``min.compaction.lag.ms`` are still respected.
             max_bytes: the maximum size of dirty segments to clean, dirtiest partition first. At least one segment is
                 cleaned. Previously cleaned segments do not count, but are rewritten if they have superseded records.
@@ -1326,7 +1239,6 @@ class Topic(Discoverable):
             partition has ``error`` set and does not stop the others; the next clean retries it.
 
         Raises:
-            InvalidRequest: ``max_bytes`` is not a positive integer.
             Conflict: every attempt hit a commit conflict, or the ordering rule changed concurrently.
 
         Example:
@@ -1346,12 +1258,6 @@ class Topic(Discoverable):
     def roll(self) -> Rolled:
         """Close every non-empty active segment so that it can be cleaned. The next append starts a new segment.
 
-        Returns:
-            The base offset of the next segment in each rolled partition.
-
-        Raises:
-            Conflict: every attempt hit a commit conflict. Nothing was changed.
-
         Cost: one commit with a small file per partition. Concurrent appends retry.
         """
         self._context.prepare_write()
@@ -1366,18 +1272,12 @@ class Topic(Discoverable):
 
         Args:
             to_snapshot: A snapshot name or id, ``latest`` or ``earliest``.
-            dry_run: Report what would be deleted and what still needs it, without changing anything.
-
-        Returns:
-            The log start offsets before and after, and the numbers of records and bytes deleted.
 
         Raises:
-            NotFound: The snapshot does not exist (SNAPSHOT_NOT_FOUND).
             OffsetOutOfRange: A restore removed records that the snapshot contains.
             Refused: A kept snapshot or a consumer group needs the records (LOG_HELD), or the snapshot was taken under
                 another ordering rule (RULE_CHANGED).
             Damaged: Records are missing from the log and no snapshot covers them.
-            Conflict: Too many commit conflicts. Retry later.
 
         Cost: a merge and a scan of the offsets below the new start. Only files that span it are rewritten.
         """
@@ -1390,12 +1290,7 @@ class Topic(Discoverable):
         New records are merged first. No rows are removed from the latest table.
 
         Args:
-            partition: the partition number.
             offset: the new log start offset, or -1 for the log end. An offset below the current start has no effect.
-            dry_run: validate the request and report what would be removed, without changing anything.
-
-        Returns:
-            The old and new log start offsets, and the number of records removed.
 
         Raises:
             InvalidRequest: there is no such partition.
@@ -1436,10 +1331,6 @@ class Topic(Discoverable):
 
         Args:
             key: the key as it appears in a record. For a STRUCT key, a dict of all fields.
-            dry_run: report what would be removed without changing anything.
-
-        Returns:
-            The receipt, which identifies the key only by its digest.
 
         Raises:
             InvalidRequest: the key does not match the topic's key type.
@@ -1485,9 +1376,6 @@ class Topic(Discoverable):
         Args:
             config: the settings to evaluate, such as ``{"compaction.strategy": "timestamp"}``.
 
-        Returns:
-            How many keys would change, be deleted or come back, with examples.
-
         Raises:
             InvalidRequest: a setting is not an ordering setting.
             InvalidConfig: a setting has an invalid value.
@@ -1506,9 +1394,6 @@ class Topic(Discoverable):
         ``snapshot.retention.ms`` are copied to separate tables. VACUUM never removes a file that a snapshot needs,
         even if the table's retention was changed. The lake's system tables (``_lakelog/runs`` and others) are also
         compacted once they have many files. Work that is already done is skipped.
-
-        Returns:
-            What was compacted, expired, copied, dropped and vacuumed.
 
         Raises:
             Conflict: another writer changed the same files. Completed steps are kept; call again to continue.
@@ -1529,11 +1414,7 @@ class Topic(Discoverable):
         Args:
             sample: The share of keys to recompute, above 0 and at most 1. The same keys are chosen each time.
 
-        Returns:
-            The problems found, including the first keys that differ.
-
         Raises:
-            InvalidRequest: ``sample`` is out of range.
             Damaged: A table file is missing or corrupt.
 
         Cost: reads the log's history, scans the log twice and joins the result with the latest table.
@@ -1549,12 +1430,6 @@ class Topic(Discoverable):
         be detected, and the latest table is rebuilt. If only the latest table is wrong, it is rebuilt. A truncated log
         is replayed from the oldest usable snapshot. Interrupted operations are finished, except a restore whose
         snapshot is gone or whose log has changed: that restore is abandoned.
-
-        Args:
-            dry_run: Report the problems and the planned steps, and write nothing.
-
-        Returns:
-            What was found and what was repaired.
 
         Raises:
             Damaged: The log contains records from another writer, or a table file is missing or corrupt.
@@ -1612,10 +1487,7 @@ class Topic(Discoverable):
 
     @_requires_spark
     def write_page(self, path: str) -> None:
-        """Write the 100 most recent verdicts to a self-contained HTML page that works offline.
-
-        Args:
-            path: A local file.
+        """Write the 100 most recent verdicts to a local file, as a self-contained HTML page that works offline.
 
         Raises:
             InvalidRequest: The file cannot be written.
@@ -1632,9 +1504,6 @@ class Topic(Discoverable):
 
         Args:
             path: A local directory. Defaults to the ``quality.suites`` setting.
-
-        Returns:
-            The files written and kept, the profile, and the names of omitted rules.
 
         Raises:
             InvalidRequest: No directory is given or configured, or it is not local and writable.
@@ -1708,25 +1577,18 @@ class Topic(Discoverable):
         ``overwrite``.
 
         If the append fails, the records remain in quarantine. The next requeue recovers from an interruption, and no
-        record is lost or appended twice.
+        record is lost or appended twice. The filters that are not listed are those of `quarantined`.
 
         Args:
-            rule: Only records that violate this rule.
-            key: Only records with this key (a dict for a STRUCT key).
             partition: Only records of this partition.
             first: Only records that a restore removed from this offset or later.
             end: Only records that a restore removed from below this offset.
-            source: Only records with this ``source`` in `quarantined`, such as a file or a restore.
-            token: Only records from the append with this idempotency token.
             fix: SQL expressions by target column: a key or value field, ``_timestamp``, ``_headers``, ``_tombstone``
                 or ``_partition``. Expressions can reference all of these and ``_raw``.
             corrected: Replacement records in any form that `append` accepts. Supply one per selected record, in the
                 order of ``lakelog quarantine list``.
             overwrite: Allow overwriting newer records of the same keys.
             dry_run: Only report the record count and the keys that would be overwritten.
-
-        Returns:
-            The record count, the new offsets and the overwritten keys.
 
         Raises:
             Refused: Newer records would be overwritten (WOULD_OVERWRITE). The error lists their keys.
@@ -1765,21 +1627,10 @@ class Topic(Discoverable):
         """Permanently discard quarantined records. Without filters, all records are dropped.
 
         Their content is cleared. The violated rules and the reason stay visible in ``quarantined(closed=True)``.
-        Records claimed by a concurrent requeue are skipped and not counted.
+        Records claimed by a concurrent requeue are skipped and not counted. The filters are those of `requeue`.
 
         Args:
             reason: Why the records are dropped. It is stored with them.
-            rule: Only records that violate this rule.
-            key: Only records with this key (a dict for a STRUCT key).
-            partition: Only records of this partition.
-            first: Only records that a restore removed from this offset or later.
-            end: Only records that a restore removed from below this offset.
-            source: Only records with this ``source`` in `quarantined`.
-            token: Only records from the append with this idempotency token.
-            dry_run: Only count the records.
-
-        Returns:
-            The number of dropped records and the reason.
 
         Raises:
             InvalidRequest: The reason is empty.

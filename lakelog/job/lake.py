@@ -28,7 +28,8 @@ class Lake(BaseLake):
     Without a Spark session, as in ``Lake("./lake")``, the lake starts no JVM. This requires the ``native`` extra. It
     supports `topics`, `topic`, `describe`, `snapshots`, `sql` with DuckDB, small appends of Python records or Arrow
     tables on a local disk, and the read methods of topics, which then return `Rows` instead of DataFrames. Every other
-    method raises `NotReady` (NEEDS_SPARK) before it validates its arguments.
+    method raises `NotReady` (NEEDS_SPARK) before it validates its arguments. With ``dry_run``, a method reports what it
+    would do and changes nothing.
 
     Args:
         spark: The Spark session: your cluster's, or one from `local_session`. To open the lake without Spark, pass
