@@ -126,7 +126,6 @@ def register_views(
     """Load views of a topic into memory and register them with DuckDB.
 
     Args:
-        db: The connection.
         topic: A freshly opened topic.
         at: The snapshot, version or timestamp at which to read the latest table.
         names: The views to register.

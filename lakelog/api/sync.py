@@ -119,11 +119,8 @@ def sync_rows(
     """Sync the rows of a source. Return the append, if there was one, and the differences, unless it was a repeat.
 
     Args:
-        context: The topic.
         rows: One row per key.
         mapping: How the rows become records.
-        token: As in `Topic.append`.
-        epoch: As in `Topic.append`.
         confirm: Turn off the guard against mass deletes.
         advice: What to do if the guard against mass deletes stops the sync.
         narrow: Restricts the comparison to some keys, such as `restrict_to_listed_keys`. The guard is then off.

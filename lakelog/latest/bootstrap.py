@@ -51,7 +51,6 @@ def bootstrap(
     """Return the rows and log position of a snapshot or of the current latest table.
 
     Args:
-        log: the topic's log.
         end: the log end, read after ``merged``.
         merged: the current merge progress.
         place: the state to start from.

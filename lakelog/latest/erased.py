@@ -139,7 +139,6 @@ def purge_deleted_rows(spark: SparkSession, table: TableRef) -> None:
     The table's protocol decides, because a platform can enable them, and they outlast the property that did.
 
     Raises:
-        Conflict: Retries ran out.
         InvalidRequest: The catalog forbids it (CATALOG_RESTRICTED).
     """
     with tables.translate_errors(table), small_statement(spark):

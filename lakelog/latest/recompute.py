@@ -66,7 +66,6 @@ def compare_with_log(
     """Compare the latest table with a recomputation from the merged part of the log.
 
     Args:
-        log: The topic's log.
         merged: The merge progress. The latest table is read at its version.
         end: The log end. The log is read at its version, which must include everything merged.
         base: A snapshot to start from. Defaults to the start of the log.
@@ -281,7 +280,6 @@ def compute_winners(
     """Select each key's winning record from the base and the log up to ``ends``.
 
     Args:
-        log: The topic's log.
         ends: The exclusive end offset of each partition.
         base: A snapshot to start from.
         share: The fraction of keys to include.

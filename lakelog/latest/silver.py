@@ -114,7 +114,6 @@ def sync_properties(
     """Update the table's Delta properties to match the settings, for example after a lake default has changed.
 
     Args:
-        spark: The session.
         table: The latest table.
         settings: The topic settings.
         kept_ms: How long snapshots need removed files to be retained.
@@ -146,7 +145,6 @@ def find_retention_at(commits: Sequence[Row], version: int, stored: Mapping[str,
 
     Args:
         commits: The table's history, newest first, from `history.read_commits`.
-        version: The table version.
         stored: The table's current properties.
     """
     changes = [(int(row["version"]), row) for row in commits if _may_change_retention(row)]
@@ -274,7 +272,6 @@ def carry_over_deletes(
     """Reconcile a rebuild's winners with the deletes that only the latest table still knows about.
 
     Args:
-        log: The topic's log.
         rows: Those deletes, from `read_cleaned_deletes`.
         below: The log end of each partition. Deletes at or beyond it belong to a discarded history.
         changes: The log's winners, with their ``rank``.

@@ -116,7 +116,6 @@ def verify(log: TopicLog, snapshots: Snapshots, share: float = 1.0) -> Verified:
     """Check every commit and offset, the state of both tables, and the rows of the latest table.
 
     Args:
-        log: The topic.
         snapshots: Its live snapshots. If the log is incomplete, the oldest one after which it is complete replaces the
             missing records. If deletes newer than every snapshot have left the log, that is not a problem, but nothing
             is recomputed (see ``unproved``): silver is checked only for missing files and duplicate keys.

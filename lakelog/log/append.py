@@ -291,9 +291,6 @@ def fence_batch(log: TopicLog, batch: str, *, now: int) -> bool:
 
     Returns:
         False if the batch is already committed.
-
-    Raises:
-        Conflict: Every attempt hit a commit conflict.
     """
     exhausted = Conflict(
         f"{log.table}: gave up after {bronze.ATTEMPTS} commit conflicts. Nothing was written. Retry later."

@@ -56,12 +56,8 @@ def load(
     """Write a request in chunks, skipping records that an earlier run committed.
 
     Args:
-        log: The topic's log.
-        name: The topic name.
         request: The records, in the same order on every run.
         identity: Identifies the input across runs. An `InputIdentity` also detects files that change while being read.
-        chunk: Records per chunk.
-        now: The current time in milliseconds.
         on_progress: Called with (records written, total records) after each chunk.
         problems: Maximum number of invalid records to list in an error.
         gate: A quality gate, which accepts or rejects the entire request.

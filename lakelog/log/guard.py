@@ -131,13 +131,10 @@ def insert(
     `find_committed_version` to find out.
 
     Args:
-        log: The topic's log.
         rows: The rows to insert, with exactly the log's columns.
         tails: The expected tail of each affected partition.
         token: A token that must not be in the log yet.
-        now: The append time in milliseconds.
         count: The expected number of rows.
-        user_metadata: The commit metadata.
         of_state: Check only the state rows, not the log end. Used for state changes.
 
     Returns:
@@ -214,11 +211,9 @@ def find_committed_version(
     """Return the version that committed a batch even though `insert` raised, or None if it was not committed.
 
     Args:
-        log: The topic's log.
         pieces: The offsets assigned in each partition.
         token: The append's token.
         batch_id: The batch ID stored in each row.
-        user_metadata: The commit metadata.
         error: The exception that the insert raised.
 
     Raises:

@@ -45,7 +45,6 @@ def fetch_records(log: TopicLog, end: LogEnd, position: Position, max_records: i
     """Return the records from ``position`` up to ``end`` as a lazy DataFrame.
 
     Args:
-        log: the topic's log.
         end: the pinned log end.
         position: a position that is valid for this log.
         max_records: the maximum number of records, divided evenly among the partitions with unread records.

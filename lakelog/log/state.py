@@ -53,11 +53,9 @@ def change_state(
     """Write new state rows in one commit. Appends in flight conflict with it.
 
     Args:
-        log: The topic's log.
         end: The known log end, whose state rows must still be current.
         states: The new state of each partition.
         operation: The operation name for the commit metadata.
-        now: The current time in milliseconds.
         more: Additional control rows to commit.
         of_state: Require only the state to be unchanged. If false, the log end must be unchanged too.
 
@@ -129,11 +127,7 @@ def require_complete_log(log: TopicLog, name: str, end: LogEnd, *, remedy: str =
 
 
 def complete_intent(log: TopicLog, intent: Intent, *, now: int, known: LogEnd | None = None) -> None:
-    """Mark a pending operation as complete, unless another writer already has. ``known`` is a cached log end.
-
-    Raises:
-        Conflict: Every attempt hit a commit conflict.
-    """
+    """Mark a pending operation as complete, unless another writer already has. ``known`` is a cached log end."""
     attempts = Attempts(
         log.name, f"{intent.operation} finished, but could not be marked complete", "The next write will complete it."
     )

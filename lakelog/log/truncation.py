@@ -72,13 +72,11 @@ def truncate_tail(
     withdrawn, and reinstated if a later restore brings the records back.
 
     Args:
-        log: The topic's log.
         end: The known log end, whose state rows must still be current.
         states: The new state of each partition.
         cuts: How to truncate each partition.
         more: Additional control rows to commit.
         epochs: The epoch of the last restored record in each partition.
-        now: The current time in milliseconds.
 
     Returns:
         False if the state has changed. In that case nothing was written, and the caller should read it again.

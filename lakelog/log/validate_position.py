@@ -22,9 +22,7 @@ def validate_fetch(
     """Validate a replica's offset and epoch in one partition, like a Fetch request under KIP-630.
 
     Args:
-        log: the topic's log.
         end: the current log end.
-        partition: the partition number.
         offset: the next offset to read.
         epoch: the epoch of the last record read.
         snapshots: lists the topic's live snapshots. Called only if needed.

@@ -32,7 +32,6 @@ def plan_ledger_changes(
     """Plan a restore's changes to the tokens and the ledger.
 
     Args:
-        log: The topic's log.
         points: The restore point of each partition.
         new_epoch: The epoch that the restore starts.
 
@@ -60,7 +59,6 @@ def describe_orphaned_tokens(log: TopicLog, spans: Mapping[int, tuple[int, int]]
     """Describe the tokens and ledger entries whose records are missing from the log.
 
     Args:
-        log: The topic's log.
         spans: For each partition, an uncleaned offset range in which records are missing.
         now: The current time in milliseconds. Expired tokens are omitted.
 

@@ -55,11 +55,9 @@ def change_settings(
     settings that it also stores. After an interruption between the two, the next merge updates the latest table.
 
     Args:
-        log: The topic.
         stored: Its stored settings.
         settings: Name to new value; None removes the setting.
         lake: The lake's defaults.
-        now: The time in milliseconds.
 
     Raises:
         InvalidConfig: A setting is unknown, invalid or fixed, or ``snapshot.retention.ms`` is too short for a
@@ -91,7 +89,6 @@ def widen(log: TopicLog, value: DataType, *, now: int) -> None:
 
     Raises:
         InvalidConfig: The type is not wider, or its columns clash with the key's. Nothing was changed.
-        Conflict: Every attempt hit a commit conflict.
     """
     plan_type_changes(log.types.value, value)
     list_flat_columns(log.types.key, value)

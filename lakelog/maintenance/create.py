@@ -137,9 +137,6 @@ def recover_latest_table(log: TopicLog, *, now: int) -> bool:
 
     Returns:
         Whether the latest table now belongs to this topic. False if it is missing or has no such version.
-
-    Raises:
-        Conflict: every attempt hit a commit conflict.
     """
     exhausted = Conflict(
         f"{log.silver}: could not recover the latest table of {log.name} after {MAX_ATTEMPTS} commit conflicts."

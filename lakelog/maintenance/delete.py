@@ -97,9 +97,6 @@ def drop(spark: SparkSession, root: str, name: str, deleted: str | None) -> None
     left to the caller.
 
     Args:
-        spark: the session.
-        root: the lake root.
-        name: the topic name.
         deleted: the topic's UUID, or None if its log was missing or unreadable. If the log now has a different UUID,
             the name has been reused, and the new topic is left alone.
 

@@ -36,7 +36,6 @@ def finish(log: TopicLog, end: LogEnd, *, now: int) -> None:
     Raises:
         InvalidConfig: the operation was started by a newer lakelog and is unknown to this version.
         TopicNotFound: the operation was a deletion, and the topic is now gone.
-        Conflict: every attempt hit a commit conflict.
     """
     intent = end.intent
     if intent is None:

@@ -55,7 +55,6 @@ def find_missing_ranges(log: TopicLog, end: LogEnd, problems: Sequence[Problem])
     """Locate the records missing from a manually modified log.
 
     Args:
-        log: the topic's log.
         end: the log end according to its rows.
         problems: the result of `inspection.classify_problems`.
     """

@@ -116,14 +116,11 @@ def truncate(
         log: the topic's log, merged at least up to the snapshot.
         snapshot: a live snapshot.
         holders: reads the snapshots and consumer groups that depend on the log.
-        dry_run: report what would be removed without changing anything.
-        now: the time in milliseconds.
 
     Raises:
         OffsetOutOfRange: a restore truncated records that the snapshot contains. Nothing was changed.
         Refused: a snapshot or consumer group still needs the records (LOG_HELD). Nothing was changed.
         Damaged: see `require_covered`.
-        Conflict: every attempt hit a commit conflict.
 
     Cost: scans the offsets below the new start and writes two small files per partition. Entire segments are dropped
     without being read; only files that span the new start are rewritten.
@@ -297,11 +294,7 @@ def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> int:
 
 
 def remove_below(log: TopicLog, end: LogEnd, identity: str) -> int:
-    """Remove the rows below the log start offsets, entire segments first. Return the record count. Idempotent.
-
-    Raises:
-        Conflict: every attempt hit a commit conflict.
-    """
+    """Remove the rows below the log start offsets, entire segments first. Return the record count. Idempotent."""
     attempts = Attempts(
         log.name,
         "the log start has moved, but the records below it could not be removed",

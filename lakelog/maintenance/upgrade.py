@@ -28,9 +28,6 @@ def upgrade(log: TopicLog, *, now: int) -> list[str]:
 
     Returns:
         A description of each change made.
-
-    Raises:
-        Conflict: every attempt hit a commit conflict.
     """
     changes = []
     if _write_state_rows(log, now=now):

@@ -240,7 +240,6 @@ def read_progress(
     """Read the merge progress from silver's newest commit, or from its control rows if that commit is not a merge.
 
     Args:
-        log: The topic's log.
         from_rows: Ignore the commit metadata and read the control rows.
         passing_over: Versions that must not be taken for manual changes.
         silver: The table, if the caller has already opened it.

@@ -154,7 +154,6 @@ def find_entry(topic: str, candidates: Sequence[SnapshotEntry], text: str, *, an
     """Find an entry by name or id, or the ``latest`` or ``earliest`` one.
 
     Args:
-        topic: the topic name.
         candidates: the topic's entries.
         text: the name or id.
         any_point: mention in the error that a version or a time is also accepted.
@@ -183,9 +182,6 @@ def find_entry(topic: str, candidates: Sequence[SnapshotEntry], text: str, *, an
 def add(spark: SparkSession, root: str, entry: SnapshotEntry) -> bool:
     """Insert an entry unless its key exists. Return whether this call inserted it.
 
-    Raises:
-        Conflict: every attempt conflicted with another write to the registry.
-
     Cost: one small MERGE. The first call creates the table.
     """
     return _merge_entries(spark, root, [entry], "WHEN NOT MATCHED THEN INSERT *")
@@ -195,8 +191,6 @@ def update(spark: SparkSession, root: str, *changed: SnapshotEntry, when: str, c
     """Update existing entries, preserving concurrent changes to other columns. ``kept_until`` can only increase.
 
     Args:
-        spark: the session.
-        root: the lake root.
         changed: the new values. Entries that were deleted concurrently are skipped.
         when: a SQL condition on the stored row (``t``) and the new row (``s``).
         columns: the columns to update.

@@ -133,7 +133,6 @@ def read_log_end(
     """Read the end offset and state of the log's partitions.
 
     Args:
-        log: The topic's log.
         partitions: The partitions to read. Defaults to all.
         known: A cached result, reused if the table version and latest batch are unchanged.
         pin: Read the rows at exactly the returned version. Otherwise they may include later commits.
@@ -192,7 +191,6 @@ def scan_log_end(log: TopicLog, damage: Damaged | None = None, *, at: int | None
     """Find the log end from the last record or batch row, ignoring commit metadata. Used for repairs.
 
     Args:
-        log: The topic's log.
         damage: The error being repaired. It is raised again if the rows do not determine the log end.
         at: The table version. Defaults to the latest.
     """

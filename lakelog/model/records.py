@@ -258,7 +258,6 @@ def build_size_sql(path: str, data_type: DataType) -> str:
 
     Args:
         path: The column's SQL name.
-        data_type: The column's type.
     """
     from pyspark.sql.types import StructType
 

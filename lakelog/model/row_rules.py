@@ -100,9 +100,7 @@ def build_rule_columns(
     """Build the columns that rules can reference.
 
     Args:
-        types: The topic's types.
         available: The input columns: ``key``, ``value`` and any of the source columns in `METADATA_COLUMNS`.
-        now: The time of the operation in milliseconds.
         any_row: Any non-null integer column. See `records.build_constant`.
         prefix: The prefix of the input columns' names.
     """
@@ -127,9 +125,7 @@ def evaluate_rules(
 
     Args:
         rows: Records with ``key`` and ``value`` columns.
-        types: The topic's types.
         rules: At most `MAX_ROW_RULES` rules.
-        now: The time of the operation in milliseconds.
         any_row: Any non-null integer column. See `records.build_constant`.
         unless: A column that is not NULL for malformed records, which are not evaluated.
     """

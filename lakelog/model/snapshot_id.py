@@ -81,7 +81,6 @@ def find_expired(
     Args:
         snapshots: The topic's snapshots.
         newest: The key of the latest snapshot on the log's current history, which is always kept.
-        now: The current time in milliseconds.
         retention_ms: ``snapshot.retention.ms``.
         count: ``snapshot.retention.count``.
     """

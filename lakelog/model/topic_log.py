@@ -17,7 +17,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class TopicLog:
-    """A topic's identity, session, tables, types and configuration. ``table`` is the log (bronze)."""
+    """A topic's identity, session, tables, types and configuration. ``table`` is the log (bronze).
+
+    Internal functions take it as ``log``, often with ``now``, the time of the operation in epoch milliseconds.
+    """
 
     name: str
     root: str

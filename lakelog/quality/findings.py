@@ -23,7 +23,6 @@ def build_row_finding(check: Check, *, checked: int, failing: int, aside: bool) 
     """Build the finding for a row rule.
 
     Args:
-        check: The rule.
         checked: The number of rows to which the rule applies. The rule passes if there are none.
         failing: The number of rows that violate it.
         aside: Whether the failing rows were quarantined.
@@ -72,7 +71,6 @@ def build_gate_error(verdict: Verdict, *, what: str, remedy: str, **details: Any
     """Build the error for a failed run: GATE_FAILED, or GATE_BROKEN if a rule could not be evaluated.
 
     Args:
-        verdict: The run's verdict.
         what: A clause that states the effect on the data.
         remedy: Advice for the user.
         details: Additional fields for the error.

@@ -204,9 +204,6 @@ class AppendGate:
         """Validate a staged batch and quarantine its failing records.
 
         Args:
-            batch: The staged batch.
-            token: The idempotency token.
-            end: The log end.
             since: Uses of the token before this time (milliseconds) belong to another batch.
 
         Returns:

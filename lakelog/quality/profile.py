@@ -158,7 +158,6 @@ def propose_suites(
     """Propose a suite for each stage.
 
     Args:
-        topic: The topic name.
         columns: The result of `list_columns`.
         stats: The result of `profile_table`.
         defaults: Each stage's default suite, which applies in addition to the topic's.

@@ -75,12 +75,10 @@ def add_truncated(log: TopicLog, leave: Mapping[int, int], *, before: int, sourc
     """Copy the log records that a restore will truncate into the quarantine. Idempotent for the same ``source``.
 
     Args:
-        log: The topic.
         leave: The first offset to copy in each partition.
         before: The epoch that the restore starts. Only earlier epochs are copied, so that a slow caller does not
             copy records appended after the truncation.
         source: A unique label for the restore.
-        now: The current time in milliseconds.
     """
     if not leave:
         return
@@ -134,16 +132,12 @@ def add_rejected(
     changed. Under a token, records that no longer fail are removed, unless they are claimed or closed.
 
     Args:
-        log: The topic.
         screened: The result of evaluating the row rules.
         batch: The batch ID under which the accepted records will be appended.
         attempt: The ID of this attempt.
-        token: The idempotency token.
         digest: The content digest that identifies a batch without a token.
         ends: Each partition's log end offset before the append.
-        epoch: The log epoch.
         earlier: The batch ID of an earlier attempt. Under a token it is fenced, so it must differ from ``batch``.
-        now: The current time in milliseconds.
     """
     _ensure_table(log)
     ordered = not log.rule.versioned
@@ -220,7 +214,6 @@ def find_attempts(log: TopicLog, *, token: str | None, digest: str | None, since
     """Return the batch IDs of possible earlier attempts of an append, newest first.
 
     Args:
-        log: The topic.
         token: The idempotency token. Batches with closed records match too, so that those records stay closed.
         digest: The content digest, used without a token. It cannot distinguish a retry from a new, identical batch,
             so batches with claimed or closed records do not match.
@@ -249,7 +242,6 @@ def read_rows(log: TopicLog, *, closed: bool = False, at: int | None = None) -> 
     """Return the open records lazily, with `METADATA_COLUMNS`, `BOOKKEEPING_COLUMNS` and the topic's current types.
 
     Args:
-        log: The topic.
         closed: Return the closed records instead.
         at: The table version to read.
     """
@@ -292,11 +284,7 @@ def _create_empty_frame(log: TopicLog) -> DataFrame:
 
 
 def claim(log: TopicLog, selected: DataFrame, token: str) -> int:
-    """Claim the unclaimed records among ``selected`` for a requeue, and return how many it now holds.
-
-    Raises:
-        Conflict: Concurrent writers caused repeated commit conflicts.
-    """
+    """Claim the unclaimed records among ``selected`` for a requeue, and return how many it now holds."""
     update_rows(
         log,
         selected,

@@ -221,7 +221,6 @@ def requeue(
     If the append fails, its error propagates and the records remain in quarantine.
 
     Args:
-        log: The topic.
         select: Reads the current state of the selected records.
         correction: How to correct them.
         append: The topic's append function. It must skip the gate for an empty batch.

@@ -38,9 +38,7 @@ def find_conflicting_keys(log: TopicLog, corrected: DataFrame, end: LogEnd) -> l
       position is unknown, the entire log is.
 
     Args:
-        log: The topic.
         corrected: Quarantine rows with ``old_partition``, as produced by `requeue.Correction`.
-        end: The log end.
 
     Cost: one small Spark job for the batches, and one scan of the latest table's keys and the unmerged log. With
     barriers, scans the entire log.

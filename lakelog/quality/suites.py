@@ -164,7 +164,6 @@ def parse_suite(topic: str, stage: str, files: Sequence[tuple[str, str]], column
     """Parse suite files into one suite.
 
     Args:
-        topic: The topic name.
         stage: One of `STAGES`.
         files: (path, text) pairs, with the default suite first.
         columns: The topic's columns. A rule may spell them as input files may: ``Unit Price`` for ``unit_price``.

@@ -108,7 +108,6 @@ def plan_truncations(log: TopicLog, target: RestoreTarget, end: LogEnd, *, damag
     emptied and restarts at that offset, like a Kafka replica that loads a snapshot.
 
     Args:
-        log: the topic's log.
         target: the state to restore.
         end: the current log end.
         damaged: the log was restored manually, so only its rows can be trusted.
@@ -239,7 +238,6 @@ def build_result(
     """Build the result of a restore, without the row counts that `add_dry_run_counts` adds.
 
     Args:
-        log: the topic's log.
         target: the state to restore.
         truncations: the planned truncation of each partition.
         end: the log end before the restore.

@@ -108,13 +108,11 @@ def begin(
     """Commit the intent to every partition. If the log changed concurrently, write nothing and return None.
 
     Args:
-        log: the topic's log.
         target: the state to restore.
         cuts: the truncation of each partition; empty for ``keep``.
         end: the log end that the plan is based on.
         mode: ``truncate`` or ``keep``.
         damaged: also repair a manual RESTORE or DELETE: rewrite lost batch rows and mark missing records as removed.
-        now: the time in milliseconds.
         more: batch rows to rewrite in the same commit.
     """
     epoch = None if mode == KEEP else 1 + (epochs.find_highest_epoch(log, end) if damaged else end.epoch)
@@ -136,7 +134,6 @@ def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
 
     Raises:
         Damaged: the snapshot's files were removed.
-        Conflict: every attempt hit a commit conflict.
     """
     plan = RestorePlan.from_intent(intent)
     if plan.epoch is not None and end.epoch < plan.epoch:

@@ -30,7 +30,6 @@ def compute_retention_ms(ages: dict[int, int], entries: Sequence[SnapshotEntry],
     Args:
         ages: the age of each table version in milliseconds, by Delta's clock.
         entries: the snapshots. Those stored as separate tables are ignored.
-        now: the time in milliseconds.
     """
     spans = [
         ages.get(entry.version, 0) + max((entry.kept_until or now) - now, 0) for entry in entries if entry.copy is None

@@ -46,14 +46,10 @@ def take_snapshot(
     """Register a silver state as a snapshot.
 
     Args:
-        log: the topic's log.
         state: the merge progress at ``version``.
-        version: the table version.
         end: the current log end.
         name: the snapshot name, or None for a snapshot that retention may remove.
         keep: how long to keep the name, in milliseconds. Defaults to ``snapshot.retention.ms``.
-        note: a free-text description.
-        now: the time in milliseconds.
         automatic: whether a merge triggered the snapshot.
         earlier: ``version`` is a past version, so check that its files still exist.
         entries: the topic's snapshots, if the caller has just read them.
@@ -110,7 +106,6 @@ def require_name_available(
     """Check before merging that ``name`` is unused, or already names the state that the merge will produce.
 
     Args:
-        log: the topic's log.
         name: a name that has passed `check_name`.
         entries: the topic's snapshots.
         end: reads the log end. It is called after the registry read, so no registered snapshot is ahead of it.

@@ -24,7 +24,6 @@ def require_unmoved(
     Loading that input again would bring back reverted files and outdated rows.
 
     Args:
-        topic: The target topic.
         source: A source that has no ledger entry yet.
         declared: The ledger keys of the topic's sources in lakelog.toml. Empty if ``source`` is not among them.
         end: The end of the topic's log.

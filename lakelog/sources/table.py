@@ -251,8 +251,6 @@ def ingest(topic: Topic, source: TableSource, *, on_progress: ProgressCallback =
     """Append the changes of a table since the last call, one append per version.
 
     Args:
-        topic: The destination.
-        source: The table.
         on_progress: Called with (versions done, total versions) after each append.
 
     Raises:

@@ -30,7 +30,6 @@ def build_records(changes: Changes, table: DataFrame, types: Types, mapping: Row
     Args:
         changes: The removed and added rows.
         table: The whole table after the change.
-        types: The topic's types.
         mapping: The source's mapping. It is used to find keys; the append applies it to the result.
 
     Cost: One Spark job that joins the removed and added keys. If some are not added back, the append also scans the

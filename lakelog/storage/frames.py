@@ -35,7 +35,6 @@ def create_local_frame(spark: SparkSession, ddl: str, rows: Sequence[tuple[Any, 
     """Build a local relation from a few rows. Unlike a list of tuples, it needs no Spark job or Python worker.
 
     Args:
-        spark: The session.
         ddl: ``name TYPE, …`` using INT, BIGINT, STRING, BOOLEAN and TIMESTAMP.
         rows: The values, in column order.
     """

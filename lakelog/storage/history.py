@@ -116,10 +116,7 @@ def optimize(
     """Compact small files and return the numbers of files (removed, added).
 
     Args:
-        spark: The session.
-        table: The table.
         where: A predicate on partition columns and literals. Defaults to all partitions.
-        user_metadata: The commit metadata.
 
     Raises:
         Conflict: Another writer changed the same files. The table is unchanged.

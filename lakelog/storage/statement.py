@@ -86,7 +86,6 @@ def small_statement(spark: SparkSession, rows: int | None = 0) -> Iterator[None]
     """Run statements over few rows without code generation, and as `plan_once` does. Threads may overlap.
 
     Args:
-        spark: The session.
         rows: How many rows the statements process. Leave it out for metadata. If it is None, which means unknown, or
             above `INTERPRETED_MAX_ROWS`, the session's settings apply.
     """

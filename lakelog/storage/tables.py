@@ -291,7 +291,6 @@ def merge(
 
     Args:
         source: The source rows, with a broadcast hint if they are few.
-        table: The target table.
         on: The join condition, including literal partition values of ``t``.
         clauses: The WHEN clauses.
         scatter: Repartition by the table's partition columns before writing. Unnecessary for a single partition.

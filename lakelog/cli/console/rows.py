@@ -29,7 +29,6 @@ def print_frame(rows: DataFrame, form: str, *, limit: int | None = None, whole: 
     """Print a DataFrame.
 
     Args:
-        rows: The rows to print.
         form: ``table``, ``json`` (one object per line), ``csv`` or ``excel-csv``.
         limit: The maximum number of rows. None means 100 for a table and no limit otherwise.
         whole: Print a single JSON object with ``columns`` and ``rows``.

@@ -58,7 +58,6 @@ def read_each_topic(
     """Call a function on each topic and return the results, with an `TopicFailure` for each topic that fails.
 
     Args:
-        lake: The lake.
         names: The topics to read. Empty means all topics.
         read: The function to call.
         engine: The value of ``--engine``.

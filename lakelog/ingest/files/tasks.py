@@ -115,7 +115,6 @@ def map_files(
     passes each one in memory, which limits them to 2 GB.
 
     Args:
-        spark: The session.
         paths: Files, directories or patterns, as Spark accepts them.
         read: Takes a file's URI and its decompressed byte stream, and yields batches that match ``schema``.
         schema: The output columns as DDL.

@@ -42,9 +42,6 @@ class RecordDecoder:
 
     Args:
         form: The format of the values.
-        key_type: The topic's key type.
-        value_type: The topic's value type.
-        options: The decode options.
         lines: Each value is a line of a file.
         mirrored: Records keep the offsets of their messages, so a message can become at most one record.
     """

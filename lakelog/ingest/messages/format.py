@@ -22,7 +22,6 @@ class MessageFormat(ABC):
     values, deleting a previous key and counting skipped messages are shared by all formats.
 
     Args:
-        options: The decode options.
         key_columns: The names of the topic's key columns, if it has a struct key.
         columns: The names of the topic's value columns, as far as they are known.
         warn: Called with a sentence about the message that is being read.

@@ -22,7 +22,6 @@ class EventReader:
 
     Args:
         form: The format of the values.
-        options: The decode options.
         key_columns: The names of the topic's key columns.
         columns: The names of its value columns.
         warn: Called with a sentence about the message that is being read.

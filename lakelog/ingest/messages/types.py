@@ -63,7 +63,6 @@ class TypeCollector:
 
     Args:
         form: The format of the values.
-        options: The decode options.
         declared: The topic's columns. They resolve what a value without a schema leaves open, and give the spelling.
         lines: Each value is a line of a file.
         key_columns: The names of the topic's key columns.

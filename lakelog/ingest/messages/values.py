@@ -44,7 +44,6 @@ class MessageConverters(Converters):
     """Converts plain JSON, and raises `InvalidMessage`.
 
     Args:
-        options: The decode options.
         warn: Called with a warning about the message that is being converted.
     """
 

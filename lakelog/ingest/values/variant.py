@@ -39,7 +39,6 @@ def convert_variant(
 
     Args:
         json: The VARIANT column.
-        data_type: The declared type.
         where: The name of the value in error messages.
         document: The JSON text that contains the value.
         fields: For a struct, the object's fields under their declared names, from `columns.build_match_sql`.

@@ -58,7 +58,6 @@ def select_sources(
 
     Args:
         settings: The loaded lakelog.toml.
-        topic: The topic's name.
         locations: The values of ``--from``.
         inputs: The result of `parse_inputs`. An option overrides that setting in each source that has it.
         needed: Require at least one source.

@@ -62,14 +62,11 @@ def plan(
     """Plan a clean without writing. Unreadable partitions are skipped and reported in `CleaningPlan.errors`.
 
     Args:
-        log: the topic's log.
         end: the pinned log end.
         rows: the latest table, from `winners`.
         merged: the next offset to merge in each partition. Segments with unmerged records are skipped.
         starts: the log start offsets after retention, if it has not been applied yet.
-        force: ignore the dirty ratio.
         max_bytes: the limit on dirty bytes; see `apply_byte_limit`.
-        now: the time in milliseconds.
 
     Cost: two metadata queries, one small Spark job over silver's flags, and a scan of the candidate segments. If a
     file is unreadable, the reads are repeated for each partition.
@@ -183,8 +180,6 @@ def execute(
     """Execute a plan. A failure in one partition does not stop the others.
 
     Args:
-        log: the topic's log.
-        planned: the plan.
         rows: the latest table that the plan is based on.
         require_rule: raises if the ordering rule has changed since planning. If records will be removed, it is called
             before any write, and again after the log is marked as cleaned, which blocks rule changes and rebuilds.

@@ -36,9 +36,7 @@ def confirm_nothing_due(
     """Return the empty plan of a clean that rolls idle segments, or None if that clean may have work.
 
     Args:
-        log: The topic's log.
         read_dependents: Reads what can block retention. It is called only if retention would delete something.
-        now: The time in milliseconds.
         horizon_ms: How far to look ahead.
     """
     silver, config = open_silver(log), log.config

@@ -76,9 +76,6 @@ def explain(
         log: the topic's log under the rule to evaluate.
         configured: the topic's log under its current rule.
         end: the pinned log end.
-        state: the merge progress.
-        key: the key to explain.
-        now: the time in milliseconds.
     """
     logs = segments.read(configured, end).logs
     decisions = {index: decide(partition_log, configured.config, now=now) for index, partition_log in logs.items()}

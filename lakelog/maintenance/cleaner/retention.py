@@ -81,12 +81,10 @@ def advance_log_start(
     The first commit includes a truncation intent, so the next write finishes an interrupted removal.
 
     Args:
-        log: the topic's log.
         end: the log end that ``starts`` is based on. The offsets are valid only for this state: after a restore, they
             may be past the log end or refer to different records.
         starts: the start offset of each partition. If none advances, only leftover records are removed.
         merged: the next offset to merge in each partition, read after ``end``.
-        now: the time in milliseconds.
 
     Returns:
         The number of records removed.

@@ -84,12 +84,10 @@ def count_removals(
     """Count what compaction would remove from the given segments.
 
     Args:
-        log: the topic's log.
         rows: the latest table, from `winners`.
         end: the log end. The log is read at its version.
         to: the end of the cleanable range of each selected partition. Other partitions only lose expired tombstones.
         segments: the candidate segments of each partition.
-        now: the time in milliseconds.
 
     Returns:
         The counts for each (partition, segment) that loses records, and the error of each unreadable partition.
@@ -167,13 +165,11 @@ def rewrite(
     aborts it. Appends to active segments are not affected.
 
     Args:
-        log: the topic's log.
         rows: the latest table, from `winners`.
         end: the log end, including the state written by this clean.
         run: the (partition, segment) pairs to rewrite.
         to: the end of the cleanable range of each selected partition. Segments that start below it lose superseded
             and unkeyed records. All segments lose expired tombstones.
-        now: the time in milliseconds.
 
     Returns:
         The new bronze version.

@@ -63,8 +63,6 @@ def count_tombstone_changes(
     Args:
         rows: the result of `read_winners`.
         to: the end of the cleanable range of each selected partition.
-        partitions: the number of partitions.
-        now: the time in milliseconds.
         forget_ms: how long the versions of deleted keys are retained. Negative means forever.
 
     Returns:

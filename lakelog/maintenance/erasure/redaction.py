@@ -73,11 +73,7 @@ def find(log: TopicLog, quoted: Sequence[str]) -> Redactions:
 
 
 def redact(log: TopicLog, quoted: Sequence[str]) -> None:
-    """Redact the verdicts and reports that may quote a key. Idempotent.
-
-    Raises:
-        Conflict: every attempt hit a commit conflict.
-    """
+    """Redact the verdicts and reports that may quote a key. Idempotent."""
     redactions = find(log, quoted)
     if redactions.verdicts:
         rows = frames.create_local_frame(
@@ -107,7 +103,6 @@ def count_files(log: TopicLog, quoted: Sequence[str], at: int) -> dict[str, int]
     """Count the current and old data files of verdicts and runs that may quote a key. Catalog tables are skipped.
 
     Args:
-        log: the topic's log.
         quoted: the digests of the key's text forms.
         at: the time of the erasure in milliseconds. Later rows can only quote new records, and are ignored.
     """

@@ -61,16 +61,11 @@ def finish(log: TopicLog, intent: Intent, *, now: int, planned: Changes | None =
     has the load, and accepts writes again.
 
     Args:
-        log: The topic's log.
         intent: The revert.
-        now: The time in milliseconds.
         planned: The changes that were computed before the intent was written.
 
     Returns:
         The changes, if this call committed them.
-
-    Raises:
-        Conflict: Every attempt hit a commit conflict.
     """
     committed, abandoned = None, f"{intent.id} abandoned"
     attempts = Attempts(log.name, "could not finish the revert", "Try again; the next write will resume it.")

@@ -58,13 +58,11 @@ def copy_log(
     Args:
         old: The topic to copy.
         state: Its pinned tables.
-        name: The name of the new topic.
         reshaping: The new columns and types.
         partitions: The new partition count.
         settings: The new topic's configuration.
         properties: Further table properties, including the stored settings.
         validate: Called with the planned topic, before any record is read.
-        now: The time in milliseconds.
     """
     selected = reshape.select_columns(old, _read_records(old, state), reshaping.mapping)
     types, rule = reshape.choose_types(old, selected, reshaping), OrderingRule.from_config(settings)

@@ -43,13 +43,11 @@ def export(
     The export is registered (`export_registry`) before any file is written, so that an erasure can find it.
 
     Args:
-        log: the topic's log.
         directory: a path or URI that both Spark and pyarrow can write to.
         place: the snapshot to export.
         merged: the merge progress at the snapshot.
         stored: the silver rows at the snapshot.
         end: the pinned log end.
-        now: the time in milliseconds.
 
     Raises:
         InvalidRequest: the directory is not empty.

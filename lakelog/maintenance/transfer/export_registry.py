@@ -49,11 +49,7 @@ def get_table(root: str) -> TableRef:
 
 
 def register(log: TopicLog, directory: str, *, now: int) -> None:
-    """Register an export before it is written, with one small MERGE. The first call creates the table.
-
-    Raises:
-        Conflict: every attempt hit a commit conflict.
-    """
+    """Register an export before it is written, with one small MERGE. The first call creates the table."""
     row = (log.uuid, log.name, directory, as_datetime(now))
     clauses = "WHEN MATCHED THEN UPDATE SET t.exported_at = s.exported_at WHEN NOT MATCHED THEN INSERT *"
     _open_table(log).merge(log.spark, [row], on="t.uuid = s.uuid AND t.directory = s.directory", clauses=clauses)

@@ -49,13 +49,8 @@ def load(
     which `create.recover_latest_table` then recovers.
 
     Args:
-        spark: the session.
-        root: the lake root.
-        name: the name of the new topic.
-        directory: the export directory.
         metadata: the export's manifest.
         defaults: the lake's default settings.
-        now: the time in milliseconds.
 
     Raises:
         InvalidRequest: the topic already exists.

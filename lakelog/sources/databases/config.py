@@ -150,7 +150,6 @@ def parse_database(
     """Parse a section.
 
     Args:
-        name: The database's name.
         section: Its table.
         file: The file to name in errors.
         folder: The base of relative paths.

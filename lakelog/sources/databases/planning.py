@@ -95,7 +95,6 @@ class DatabasePlan:
     """The topics of one database.
 
     Args:
-        database: The database.
         lakes: The lake.
         owners: The result of `read_owners`. New topics are added to it, so that other databases see them.
         declared: The topics that lakelog.toml declares by name.

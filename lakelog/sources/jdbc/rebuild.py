@@ -51,7 +51,6 @@ def rebuild_topic(
     """Rename and convert columns, and reload ``topic``. An earlier value that the new type cannot hold becomes NULL.
 
     Args:
-        topic: The topic.
         renamed: The new names of some columns.
         retyped: The new types of some columns, by their present names.
         reason: What has changed, for errors.

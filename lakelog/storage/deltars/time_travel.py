@@ -17,9 +17,7 @@ def open_table_at(ref: TableRef, point: int | datetime.datetime, *, now: int) ->
     """Open a table at a version or timestamp that is not protected by a snapshot.
 
     Args:
-        ref: The table.
         point: The version or timestamp.
-        now: The current time in milliseconds.
 
     Raises:
         NotFound: The version does not exist, or is a past version older than the retention (SNAPSHOT_NOT_FOUND).
