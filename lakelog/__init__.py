@@ -13,7 +13,7 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING, Any
 
-from lakelog import aliases
+from lakelog import aliases, errors
 
 if TYPE_CHECKING:
     from lakelog.api.commit_log import CommitLog
@@ -87,77 +87,20 @@ if TYPE_CHECKING:
     from lakelog.sources.streaming import BatchAppender
     from lakelog.storage.session import local_session
 
+# The module of each exported name, except for those in `errors` and `model.results`.
 _HOMES = {
-    "api.commit_log": ("CommitLog",),
-    "job.lake": ("Lake",),
-    "sources.streaming": ("BatchAppender",),
-    "api.topic": ("Topic",),
-    "errors": (
-        "Conflict",
-        "Damaged",
-        "ExpectedOffsetMismatch",
-        "FencedEpoch",
-        "GateFailed",
-        "Invalid",
-        "InvalidConfig",
-        "InvalidRecords",
-        "InvalidRequest",
-        "LakelogError",
-        "LogIncomplete",
-        "NotFound",
-        "NotReady",
-        "OffsetOutOfRange",
-        "Refused",
-        "TopicNotFound",
-        "VersionMismatch",
-    ),
-    "ingest.inputs.inference": ("types_like",),
-    "latest.bootstrap": ("Bootstrap",),
-    "log.read": ("Fetched",),
-    "model.databases": ("Compared",),
-    "model.loads": ("Load", "Reverted"),
-    "model.ordering": ("OrderingRule",),
-    "model.results": (
-        "Adopted",
-        "Appended",
-        "Cleaned",
-        "CleaningStatus",
-        "Committed",
-        "Dropped",
-        "Erased",
-        "Explained",
-        "Exported",
-        "Finding",
-        "GroupLag",
-        "Holder",
-        "Initialized",
-        "Lag",
-        "Loaded",
-        "Maintained",
-        "Merged",
-        "PartitionStatus",
-        "Position",
-        "Published",
-        "PublishedStatus",
-        "RecordsDeleted",
-        "Repaired",
-        "Requeued",
-        "Restored",
-        "Rolled",
-        "Snapshot",
-        "SnapshotDeleted",
-        "TopicDeleted",
-        "TopicDescription",
-        "Synced",
-        "TopicStatus",
-        "Truncated",
-        "Upgraded",
-        "Validated",
-        "Verdict",
-        "Verified",
-        "WhatIf",
-    ),
-    "storage.session": ("local_session",),
+    "BatchAppender": "sources.streaming",
+    "Bootstrap": "latest.bootstrap",
+    "CommitLog": "api.commit_log",
+    "Compared": "model.databases",
+    "Fetched": "log.read",
+    "Lake": "job.lake",
+    "Load": "model.loads",
+    "OrderingRule": "model.ordering",
+    "Reverted": "model.loads",
+    "Topic": "api.topic",
+    "local_session": "storage.session",
+    "types_like": "ingest.inputs.inference",
 }
 __version__ = "0.3.0"
 __all__ = [
@@ -232,10 +175,10 @@ __all__ = [
 
 
 def __getattr__(name: str) -> Any:
-    for home, names in _HOMES.items():
-        if name in names:
-            return getattr(importlib.import_module(f"lakelog.{home}"), name)
-    raise AttributeError(f"module 'lakelog' has no attribute {name!r}")
+    if name not in __all__:
+        raise AttributeError(f"module 'lakelog' has no attribute {name!r}")
+    home = _HOMES.get(name, "errors" if hasattr(errors, name) else "model.results")
+    return getattr(importlib.import_module(f"lakelog.{home}"), name)
 
 
 def __dir__() -> list[str]:
