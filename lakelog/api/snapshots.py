@@ -107,7 +107,7 @@ def delete_snapshot(context: TopicContext, name: str | Snapshot, *, dry_run: boo
 
 def _check_sole_coverage(context: TopicContext, entry: SnapshotEntry, end: LogEnd) -> str | None:
     """Return a warning if this is the only snapshot that covers records removed from the log."""
-    states = {index: tail.state for index, tail in end.tails.items()}
+    states = end.states()
     removal = next((other.missing_description for other in states.values() if other.needs_snapshot), None)
     if removal is None:
         return None

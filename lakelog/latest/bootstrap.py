@@ -78,11 +78,10 @@ def bootstrap(
 
 def _require_usable(log: TopicLog, end: LogEnd, merged: Progress, place: SnapshotPosition) -> None:
     """Raise `OffsetOutOfRange` unless the log contains all changes after the snapshot."""
-    states = {index: tail.state for index, tail in end.tails.items()}
-    if find_usable_snapshots(states, end.ends(), [place]):
+    if find_usable_snapshots(end.states(), end.ends(), [place]):
         return
     remedy = "Bootstrap from the current latest table instead."
-    if not find_usable_snapshots(states, end.ends(), [describe_progress(merged)]):
+    if not find_usable_snapshots(end.states(), end.ends(), [describe_progress(merged)]):
         remedy = "A key was erased from unmerged records. Merge, then bootstrap from the latest table."
     raise OffsetOutOfRange(
         f"{log.name}: cannot bootstrap from {place}: the log no longer contains all later changes. {remedy}",

@@ -95,7 +95,7 @@ class Snapshots:
         end, progress = view.end, view.held
         if not end.needs_snapshot:
             return BaseSnapshot()
-        states = {index: tail.state for index, tail in end.tails.items()}
+        states = end.states()
         usable = [
             snapshot
             for snapshot in positions.find_usable_snapshots(states, end.ends(), self.live)
@@ -263,7 +263,7 @@ def _check_snapshot_coverage(
     end: LogEnd, snapshots: Sequence[SnapshotPosition], lost: Sequence[SnapshotPosition]
 ) -> list[str]:
     """Report records that are missing from the log and are not covered by a readable snapshot."""
-    states = {index: tail.state for index, tail in end.tails.items()}
+    states = end.states()
     incomplete = [state for state in states.values() if state.needs_snapshot]
     if not incomplete or positions.find_covering_snapshots(states, end.ends(), snapshots):
         return []

@@ -133,9 +133,7 @@ def require_within(log: TopicLog, end: LogEnd, partition: int | None, offset: in
 
 def list_usable_snapshots(end: LogEnd, snapshots: SnapshotLoader) -> list[SnapshotPosition]:
     """Return the snapshots after which the log contains every change, oldest first."""
-    return positions.find_usable_snapshots(
-        {index: tail.state for index, tail in end.tails.items()}, end.ends(), snapshots()
-    )
+    return positions.find_usable_snapshots(end.states(), end.ends(), snapshots())
 
 
 def _classify_partition(log: TopicLog, position: Position, index: int, end: LogEnd) -> PositionCheck:

@@ -34,8 +34,7 @@ def choose_snapshot(
     that covers all ``missing`` offset ranges, or else the newest, which covers the most.
     """
     newest = None
-    states = {index: tail.state for index, tail in end.tails.items()}
-    for snapshot in positions.find_usable_snapshots(states, end.ends(), snapshots):
+    for snapshot in positions.find_usable_snapshots(end.states(), end.ends(), snapshots):
         with contextlib.suppress(NotFound, Refused, Damaged):
             candidate = plan.resolve_target(log, snapshot.point)
             if not _matches_log(log, candidate, end):

@@ -92,7 +92,7 @@ def require_covered(log: TopicLog, end: LogEnd, dependents: LogDependents) -> No
     As in Kafka, nothing more is deleted in that state. ``cleanup.policy=delete`` is exempt, since it removes records
     without a snapshot by design.
     """
-    states = {index: tail.state for index, tail in end.tails.items()}
+    states = end.states()
     incomplete = next((partition for partition in states.values() if partition.needs_snapshot), None)
     if (
         incomplete is not None
@@ -130,7 +130,7 @@ def truncate(
         end = read_log_end(log, pin=True)
         if not dry_run:
             state.require_writable(log, end)
-        planned = _plan(log, end, snapshot, holders())
+        planned = _add_counts(log, end, _plan(log, end, snapshot, holders()))
         if dry_run or planned.from_offsets == planned.to_offsets:
             return planned if dry_run else replace(planned, dry_run=False)
         _raise_if_blocked(log, planned)
@@ -151,7 +151,7 @@ def truncate(
 def _require_consistent(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, dependents: LogDependents) -> None:
     """Check that earlier removals are covered by a snapshot, and that the log has not diverged from ``snapshot``."""
     require_covered(log, end, dependents)
-    if not positions.is_on_history({index: tail.state for index, tail in end.tails.items()}, end.ends(), snapshot):
+    if not positions.is_on_history(end.states(), end.ends(), snapshot):
         raise OffsetOutOfRange(
             f"{log.name}: {snapshot} contains records that a restore removed from the log. Nothing was changed."
             " Truncate to a snapshot of the current log.",
@@ -163,25 +163,7 @@ def _require_consistent(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, 
 
 def require_truncatable(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, dependents: LogDependents) -> None:
     """Run the checks of `truncate` without any I/O."""
-    states = {index: tail.state for index, tail in end.tails.items()}
-    _require_consistent(log, end, snapshot, dependents)
-    starts = compute_new_starts(states, snapshot)
-    blocking = find_blockers(states, end.ends(), starts, dependents, versioned=log.rule.versioned)
-    _raise_if_blocked(
-        log,
-        Truncated(
-            log.name,
-            str(snapshot.point),
-            end.starts(),
-            starts,
-            0,
-            0,
-            0,
-            blocking,
-            True,
-            _format_blocked_message(log.name, snapshot, blocking),
-        ),
-    )
+    _raise_if_blocked(log, _plan(log, end, snapshot, dependents))
 
 
 def _format_blocked_message(topic: str, snapshot: SnapshotPosition, blocking: Sequence[str]) -> str | None:
@@ -208,24 +190,21 @@ def _raise_if_blocked(log: TopicLog, planned: Truncated) -> None:
 
 
 def _plan(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, dependents: LogDependents) -> Truncated:
+    """Plan a truncation without any I/O, and so without the counts."""
     _require_consistent(log, end, snapshot, dependents)
-    states = {index: tail.state for index, tail in end.tails.items()}
-    starts = compute_new_starts(states, snapshot)
-    parts, blocking = (
-        _find_segments_below(log, end, starts),
-        find_blockers(states, end.ends(), starts, dependents, versioned=log.rule.versioned),
-    )
-    return Truncated(
-        log.name,
-        str(snapshot.point),
-        end.starts(),
-        starts,
-        sum(part.records for part in parts),
-        sum(part.octets for part in parts),
-        sum(part.whole for part in parts),
-        blocking,
-        True,
-        _format_blocked_message(log.name, snapshot, blocking),
+    starts = compute_new_starts(end.states(), snapshot)
+    blocking = find_blockers(end.states(), end.ends(), starts, dependents, versioned=log.rule.versioned)
+    refusal = _format_blocked_message(log.name, snapshot, blocking)
+    return Truncated(log.name, str(snapshot.point), end.starts(), starts, 0, 0, 0, blocking, True, refusal)
+
+
+def _add_counts(log: TopicLog, end: LogEnd, planned: Truncated) -> Truncated:
+    parts = _find_segments_below(log, end, planned.to_offsets)
+    return replace(
+        planned,
+        records=sum(part.records for part in parts),
+        octets=sum(part.octets for part in parts),
+        segments=sum(part.whole for part in parts),
     )
 
 

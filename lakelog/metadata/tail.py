@@ -72,6 +72,10 @@ class LogEnd:
         """The storage format: 1 if any partition's state has no sequence number, otherwise 2."""
         return 2 if all(tail.state.sequence for tail in self.tails.values()) else 1
 
+    def states(self) -> dict[int, PartitionState]:
+        """Return the state of each partition."""
+        return {index: tail.state for index, tail in self.tails.items()}
+
     def starts(self) -> dict[int, int]:
         """Return the log start offset of each partition."""
         return {index: tail.state.start for index, tail in sorted(self.tails.items())}

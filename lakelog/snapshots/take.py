@@ -295,7 +295,7 @@ def _is_due(log: TopicLog, state: Progress, end: LogEnd, *, merged_at: int, move
 
 def find_newest(entries: Sequence[SnapshotEntry], end: LogEnd) -> SnapshotEntry | None:
     """Return the snapshot with the highest id among those that the log has not diverged from."""
-    states = {index: tail.state for index, tail in end.tails.items()}
+    states = end.states()
     candidates = [
         entry
         for entry in entries

@@ -59,12 +59,11 @@ def apply_blockers(
     log: TopicLog, end: LogEnd, requested: Mapping[int, int], dependents: LogDependents
 ) -> RetentionPlan:
     """Accept the requested start offsets, except where a snapshot or consumer group still needs the records."""
-    states = {index: tail.state for index, tail in end.tails.items()}
     starts, blocked = end.starts(), dict[int, list[str]]()
     for index, start in sorted(requested.items()):
-        if start > states[index].start:
+        if start > end.tails[index].state.start:
             blockers = truncate.find_blockers(
-                states, end.ends(), {**end.starts(), index: start}, dependents, versioned=log.rule.versioned
+                end.states(), end.ends(), {**end.starts(), index: start}, dependents, versioned=log.rule.versioned
             )
             if blockers:
                 blocked[index] = blockers
@@ -117,11 +116,10 @@ def advance_log_start(
         states = {index: tail.state.truncate_below(starts[index], intent) for index, tail in known.tails.items()}
         changed = state.change_state(log, known, states, "intent", now=now)
         known = read_log_end(log, pin=True)
-        current_states = {index: tail.state for index, tail in known.tails.items()}
         # The commit may have succeeded although its response was lost, and another writer may have finished the work.
         if changed or all(
             current in (states[index], states[index].next(current.batch, intent=None))
-            for index, current in current_states.items()
+            for index, current in known.states().items()
         ):
             return truncate.finish(log, known, intent, now=now)
 

@@ -189,7 +189,7 @@ def _find_returning_records(log: TopicLog, end: LogEnd, target: Target, at: int)
 
     Cost: none unless the log was compacted. Otherwise one scan each of the latest table and the log's offsets.
     """
-    states = {index: tail.state for index, tail in end.tails.items()}
+    states = end.states()
     ranges = [
         (
             row.partition,

@@ -60,7 +60,7 @@ def export(
             " Try again later. If it was interrupted, the next write will finish it."
         )
     merge.require_same_log(log, merged, end)
-    if not find_usable_snapshots({index: tail.state for index, tail in end.tails.items()}, end.ends(), [place]):
+    if not find_usable_snapshots(end.states(), end.ends(), [place]):
         raise OffsetOutOfRange(
             f"{log.name}: {place} cannot be exported: the log no longer contains all later changes. Nothing was"
             " exported. Merge, then export the latest table or a newer snapshot.",
