@@ -309,6 +309,12 @@ def build_not_null_sql(path: str, data_type: DataType) -> str:
     return f"({' OR '.join(conditions or ['false'])})"
 
 
+def measure_record(types: Types, headers: Column) -> Column:
+    """Compute a record's size in bytes, from the columns ``key`` and ``value`` and its headers."""
+    size = F.expr(f"{build_size_sql('key', types.key)} + {build_size_sql('value', types.value)}")
+    return size + sum_header_bytes(headers)
+
+
 def sum_header_bytes(headers: Column) -> Column:
     """Compute the total size of header names and values in bytes."""
 

@@ -24,7 +24,12 @@ from lakelog.ingest.staging.invalid_records import build_invalid_records_error, 
 from lakelog.ingest.staging.screening import Group, Screening
 from lakelog.model.config import LONG_MAX, TopicConfig
 from lakelog.model.expected_offsets import UNCONDITIONAL
-from lakelog.model.records import build_lookup, build_not_null_sql, build_size_sql, build_timestamp, sum_header_bytes
+from lakelog.model.records import (
+    build_lookup,
+    build_not_null_sql,
+    build_timestamp,
+    measure_record,
+)
 from lakelog.model.row_rules import VIOLATIONS, RowRules, evaluate_rules
 from lakelog.model.segments import PartitionBatch
 from lakelog.model.spark_functions import F
@@ -49,9 +54,7 @@ def validate_records(log: TopicLog, request: DataFrame, now: int, keep: Sequence
     """
     config = log.config
     append_time = build_timestamp(now, "row_order")
-    size = F.expr(
-        f"{build_size_sql('key', log.types.key)} + {build_size_sql('value', log.types.value)}"
-    ) + sum_header_bytes(F.col("headers"))
+    size = measure_record(log.types, F.col("headers"))
     key_required = F.lit(config.policy("compact"))
     problem = F.when(
         key_required & F.col("key").isNull(), "INVALID_RECORD\thas no key, and the log is compacted by key"

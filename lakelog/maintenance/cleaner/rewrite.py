@@ -29,7 +29,7 @@ from lakelog.metadata.segments import query_with_fallback
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.cleaning_policy import Segment, merge_offset_ranges
 from lakelog.model.limits import SINGLE_TASK_MAX_BYTES
-from lakelog.model.records import build_lookup, build_size_sql, sum_header_bytes
+from lakelog.model.records import build_lookup, measure_record
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
@@ -111,9 +111,7 @@ def _count_in_segments(
     )
     stored = stored.withColumn("value", widen_column(F.col("value"), stored.schema["value"].dataType, log.types.value))
     barrier = F.col("tombstone") & log.rule.version().isNull() if log.rule.barriers else F.lit(False)
-    size = F.expr(
-        f"{build_size_sql('key', log.types.key)} + {build_size_sql('value', log.types.value)}"
-    ) + sum_header_bytes(F.col("headers"))
+    size = measure_record(log.types, F.col("headers"))
     records = stored.select(
         "partition",
         "segment",

@@ -29,7 +29,7 @@ from lakelog.model import derived
 from lakelog.model.config import TopicConfig
 from lakelog.model.log_state import PartitionState
 from lakelog.model.ordering import OrderingRule
-from lakelog.model.records import build_lookup, build_size_sql, build_timestamp, sum_header_bytes
+from lakelog.model.records import build_lookup, build_timestamp, measure_record
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, history, tables
@@ -156,11 +156,10 @@ def _read_records(old: TopicLog, state: TopicState) -> DataFrame:
 def _summarize_partitions(new: TopicLog, rows: DataFrame) -> dict[int, dict[str, Any]]:
     """Return the fields of each partition's batch row that describe its records."""
     original = F.col(ORIGINAL)
-    size = F.expr(f"{build_size_sql('key', new.types.key)} + {build_size_sql('value', new.types.value)}")
     timestamp = F.unix_millis(original["timestamp"])
     summaries = rows.groupBy("partition").agg(
         F.count("*").alias("records"),
-        F.sum(size + sum_header_bytes(original["headers"])).alias("octets"),
+        F.sum(measure_record(new.types, original["headers"])).alias("octets"),
         F.min_by(timestamp, original["offset"]).alias("first"),
         F.max(timestamp).alias("largest"),
     )
