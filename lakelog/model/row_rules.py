@@ -118,20 +118,17 @@ def build_rule_columns(
     return [column.alias(name) for name, column in {**fields, **metadata, **time}.items()]
 
 
-def evaluate_rules(
-    rows: DataFrame, types: Types, rules: RowRules, now: int, *, any_row: str = "partition", unless: str | None = None
-) -> DataFrame:
+def evaluate_rules(rows: DataFrame, types: Types, rules: RowRules, now: int, *, unless: str | None = None) -> DataFrame:
     """Evaluate the rules and add the `VIOLATIONS` column, the bitmask of each row's violations.
 
     Args:
-        rows: Records with ``key`` and ``value`` columns.
+        rows: Records with ``key``, ``value`` and ``partition`` columns.
         rules: At most `MAX_ROW_RULES` rules.
-        any_row: Any non-null integer column. See `records.build_constant`.
         unless: A column that is not NULL for malformed records, which are not evaluated.
     """
     wide = rows.select(
         *[F.col(quote_identifier(name)).alias(f"{ORIGINAL_PREFIX}{name}") for name in rows.columns],
-        *build_rule_columns(types, rows.columns, now, any_row, prefix=ORIGINAL_PREFIX),
+        *build_rule_columns(types, rows.columns, now, "partition", prefix=ORIGINAL_PREFIX),
     )
     zero = F.lit(0).cast("bigint")
     bits = [

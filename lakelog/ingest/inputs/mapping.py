@@ -165,7 +165,7 @@ def _apply_conditions(
     auxiliary |= _find_columns(table, mapping.where, mapping.delete_when)
 
     if mapping.preset == DMS:
-        table = _apply_dms(table, mapping)
+        table = _apply_dms(table)
         auxiliary |= _find_columns(table, DMS_OPERATION)
     if mapping.delete_when:
         matches = _build_condition(table, "delete_when", mapping.delete_when)
@@ -363,7 +363,7 @@ def _mark_doubtful_deletes(table: TabularInput, condition: str, matches: Column)
     return table.with_rows(table.rows.withColumn(EXTRA + DOUBTFUL_DELETE, F.when(_is_valid(table), warning)))
 
 
-def _apply_dms(table: TabularInput, mapping: RowMapping) -> TabularInput:
+def _apply_dms(table: TabularInput) -> TabularInput:
     """Read the Op column of AWS DMS, which only full-load files may lack."""
     # A catalog may have changed the name to lower case.
     name = min(_find_columns(table, DMS_OPERATION), default=DMS_OPERATION)

@@ -151,9 +151,7 @@ def select_quarantined(results: Screening, *, ordered: bool, partitions: int) ->
     group = F.concat_ws("\t", F.coalesce("src", F.lit("")), "block", F.shiftright("row_order", 33).cast("string"))
     keys = {key: "\t".join([key[0] or "", str(key[1]), str(key[2])]) for key in results.positions}
     rejected = rows.filter(~is_accepted(rules)).withColumn("g", group)
-    first = _look_up_by_group(
-        {keys[key]: base - min_order for key, (base, min_order, _) in results.positions.items()}, rejected
-    )
+    first = _look_up_by_group({keys[key]: base - min_order for key, (base, min_order, _) in results.positions.items()})
     rejected = rejected.withColumn("record", F.col("row_order") + first)
     time = F.when(F.col("problem").isNotNull() & F.col("stamped"), F.unix_micros("timestamp")).alias("time")
     content = F.to_json(
@@ -170,10 +168,8 @@ def select_quarantined(results: Screening, *, ordered: bool, partitions: int) ->
     if not ordered:
         positioned = rejected.withColumn("position", no_position)
     elif partitions == 1:
-        before = _look_up_by_group({keys[key]: count for key, count in results.good_before.items()}, rejected)
-        min_order = _look_up_by_group(
-            {keys[key]: min_order for key, (_, min_order, _) in results.positions.items()}, rejected
-        )
+        before = _look_up_by_group({keys[key]: count for key, count in results.good_before.items()})
+        min_order = _look_up_by_group({keys[key]: min_order for key, (_, min_order, _) in results.positions.items()})
         rejected_before = F.row_number().over(Window.partitionBy("g").orderBy("row_order")) - 1
         positioned = rejected.withColumn(
             "position", (before + F.col("row_order") - min_order - rejected_before).cast("bigint")
@@ -204,7 +200,7 @@ def select_quarantined(results: Screening, *, ordered: bool, partitions: int) ->
     return positioned.select(*QUARANTINE_COLUMNS, names.alias("rules"), "record", "identity", "position")
 
 
-def _look_up_by_group(numbers: Mapping[str, int], rows: DataFrame) -> Column:
+def _look_up_by_group(numbers: Mapping[str, int]) -> Column:
     """Look up a number by the group column ``g``. Use a plain literal if all groups have the same number."""
     if len(set(numbers.values())) == 1:
         return F.lit(next(iter(numbers.values()))).cast("bigint")

@@ -346,14 +346,6 @@ def _check_data_file(folder: str, name: str, size: int) -> str:
     return "" if actual_size == size else f"{name} is corrupt: expected {size} bytes, found {actual_size}"
 
 
-def read_properties(ref: TableRef) -> dict[str, str] | None:
-    """Return a table's properties, or None if the table does not exist."""
-    try:
-        return Table(ref).properties
-    except NotFound:
-        return None
-
-
 def _to_history_row(commit: Commit) -> dict[str, Any]:
     """Convert a commit to a DESCRIBE HISTORY row with the columns that lakelog uses."""
     info = commit.info
