@@ -482,7 +482,8 @@ def _suggest_name(name: str, known: Mapping[str, Setting]) -> str:
     return did_you_mean(name, known)
 
 
-def _format_value(value: Any) -> str:
+def format_setting(value: Any) -> str:
+    """Return a setting's value as it is stored."""
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
@@ -508,7 +509,7 @@ def parse(settings: Mapping[str, Any], *, lake: bool = False) -> dict[str, str]:
                 f"There is no {'lake-wide default' if lake else 'setting'} {name!r}.{_suggest_name(name, known)}",
                 setting=name,
             )
-        text = _format_value(value)
+        text = format_setting(value)
         try:
             parsed = known[name].parse(text)
         except ValueError as error:
@@ -516,7 +517,7 @@ def parse(settings: Mapping[str, Any], *, lake: bool = False) -> dict[str, str]:
             raise InvalidConfig(f"{name}={text}: {reason}.", setting=name, value=text) from error
         if lake and known[name].table and parsed not in ("", "true", "false") and "{topic}" not in text:
             raise InvalidConfig(f"{name}={text}: a lake-wide default must contain {{topic}}.", setting=name, value=text)
-        stored[name] = known[name].resolve(_format_value(parsed))
+        stored[name] = known[name].resolve(format_setting(parsed))
     return stored
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
 from lakelog.model.names import quote_identifier
-from lakelog.model.records import build_schema, list_flat_columns
+from lakelog.model.records import HEADERS, build_schema, list_flat_columns
 from lakelog.model.row_rules import RowRule, build_rule_columns
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
     from pyspark.sql.types import DataType
 
-HEADERS = "array<struct<key:string,value:binary>>"
 # A Spark error condition and its message.
 ERROR_CONDITION = re.compile(r"\[[A-Z][A-Z0-9_.]+\] .+")
 # String literals, quoted identifiers and comments in SQL.

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.errors import InvalidRequest, NotFound, NotReady
 from lakelog.ingest.identity import BLOCK_BYTES
+from lakelog.model.arguments import is_text
 from lakelog.model.names import get_scheme, to_local_path
 from lakelog.storage.filesystem import open_filesystem
 from lakelog.storage.object_store import S3_SCHEMES
@@ -62,7 +63,7 @@ def list_files(directory: str, *, recursive: bool) -> list[File]:
         )
     except OSError as error:
         location = directory if error.filename in (None, path) else os.fsdecode(error.filename)
-        printable = location if _is_text(location) else ascii(location)
+        printable = location if is_text(location) else ascii(location)
         raise NotReady(f"{printable} cannot be read: {error.strerror or error}. Nothing was written.") from error
     return sorted(files, key=lambda file: file.name)
 
@@ -134,7 +135,7 @@ def _list_local_files(directory: str, path: str, recursive: bool) -> list[File]:
         base = os.path.join(folder, "")
         for file in names:
             full_path, name = base + file, prefix + file
-            if not _is_text(name):
+            if not is_text(name):
                 raise InvalidRequest(
                     f"{full_path!r}: the file name is not valid UTF-8. Nothing was written. Rename the file."
                 )
@@ -158,14 +159,6 @@ def _stat(path: str) -> os.stat_result | None:
 
 def _raise(error: OSError) -> None:
     raise error
-
-
-def _is_text(name: str) -> bool:
-    try:
-        name.encode()
-    except UnicodeEncodeError:
-        return False
-    return True
 
 
 def _join_path(directory: str, name: str) -> str:

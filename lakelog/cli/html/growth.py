@@ -7,18 +7,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from lakelog.model.json_values import EPOCH
+from lakelog.model.records import as_datetime
 
 # (time, value) points, oldest first.
 Series = list[tuple[datetime.datetime, float]]
 # The Delta operation metrics for bytes added and removed. Their names differ by operation.
 ADDED_METRICS = ("numOutputBytes", "numTargetBytesAdded", "numAddedBytes", "restoredFilesSize")
 REMOVED_METRICS = ("numTargetBytesRemoved", "numRemovedBytes", "removedFilesSize")
-
-
-def from_epoch_ms(ms: int) -> datetime.datetime:
-    """Convert epoch milliseconds to a UTC datetime."""
-    return EPOCH + datetime.timedelta(milliseconds=ms)
 
 
 @dataclass(frozen=True)
@@ -41,7 +36,7 @@ def build_size_series(commits: Sequence[CommitMetrics], current_size: int) -> Se
     points: Series = []
     size = current_size
     for commit in commits:
-        points.append((from_epoch_ms(commit.at), float(size)))
+        points.append((as_datetime(commit.at), float(size)))
         change = _get_size_change(commit)
         if change is None or size - change < 0:
             break

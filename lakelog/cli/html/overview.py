@@ -18,6 +18,7 @@ from lakelog.job.reporting.freshness import Freshness
 from lakelog.model.durations import FOREVER
 from lakelog.model.loads import Load
 from lakelog.model.names import TableRef, quote_literal
+from lakelog.model.records import as_datetime
 from lakelog.model.results import TopicStatus
 from lakelog.storage.reader import open_table, select_if_exists
 
@@ -103,7 +104,7 @@ def read_overview(
     topics = [_read_topic(lake, name, status, now) for name, status in statuses.items()]
     for view in topics:
         view.freshness = (freshness or {}).get(view.name)
-    return Overview(lake.root, growth.from_epoch_ms(now), topics)
+    return Overview(lake.root, as_datetime(now), topics)
 
 
 def _read_topic(lake: BaseLake, name: str, status: TopicStatus | LakelogError, now: int) -> TopicView:
@@ -180,8 +181,8 @@ def _read_snapshots(lake: BaseLake, topic: Topic, predicate: str, retention: int
                 row["name"] or row["id"],
                 row["id"],
                 row["version"],
-                growth.from_epoch_ms(created),
-                None if until >= FOREVER else growth.from_epoch_ms(until),
+                as_datetime(created),
+                None if until >= FOREVER else as_datetime(until),
                 kept,
                 row["form"],
                 bool(row["automatic"]),
@@ -228,9 +229,7 @@ def _read_consumer_groups(
             for partition in status.partitions
         )
         groups.append(
-            ConsumerGroup(
-                row["group_id"], behind, growth.from_epoch_ms(int(row["ms"])), now < int(row["ms"]) + retention_ms
-            )
+            ConsumerGroup(row["group_id"], behind, as_datetime(int(row["ms"])), now < int(row["ms"]) + retention_ms)
         )
     return groups
 

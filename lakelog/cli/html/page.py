@@ -15,6 +15,7 @@ from lakelog.cli.html import charts, growth
 from lakelog.cli.html.overview import Overview, TopicView
 from lakelog.errors import InvalidRequest
 from lakelog.job.reporting import report_files
+from lakelog.model.records import as_datetime
 from lakelog.model.text import format_count, format_size
 
 # The limits for the rows of a table and for the bars of the runs chart.
@@ -72,7 +73,7 @@ def _create_environment() -> jinja2.Environment:
         duration=output.format_duration,
         age=lambda then, now: output.format_duration((now - then) // datetime.timedelta(milliseconds=1)),
         time="{:%Y-%m-%d %H:%M:%S}".format,
-        from_epoch_ms=growth.from_epoch_ms,
+        from_epoch_ms=as_datetime,
         start_time=growth.get_start_time,
         end_time=growth.get_end_time,
         cleaning_summary=status.describe_cleaning,

@@ -12,6 +12,7 @@ from lakelog.maintenance.transfer.manifest import LOG, SILVER, Manifest
 from lakelog.metadata.log_rows import WITHDRAWN_SEGMENT
 from lakelog.metadata.progress import Progress
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.config import format_setting
 from lakelog.model.log_state import CONFIGURE, TRUNCATE
 from lakelog.model.positions import SnapshotPosition, find_usable_snapshots
 from lakelog.model.results import Exported
@@ -85,9 +86,7 @@ def export(
     written = log.spark.read.schema(rows.schema).parquet(f"{root}/{SILVER}")
     counts = (written.filter("control IS NULL").count(), records.filter("control IS NULL").count())
     settings = {
-        setting.name: _format_setting(setting.value)
-        for setting in log.config.effective()
-        if setting.origin != "default"
+        setting.name: format_setting(setting.value) for setting in log.config.effective() if setting.origin != "default"
     }
     properties = table_properties.read(log.spark, log.table) or {}
     settings |= {name.removeprefix(PREFIX): properties[name] for name in PORTABLE_PROPERTIES if name in properties}
@@ -137,10 +136,6 @@ def export(
         len(files),
         sum(file.octets for file in files),
     )
-
-
-def _format_setting(value: object) -> str:
-    return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def _read_log_tail(log: TopicLog, place: SnapshotPosition, end: LogEnd) -> DataFrame:
