@@ -123,12 +123,8 @@ def optimize(
 
     Cost: rewrites the files below Delta's target size. Does not conflict with reads or appends.
     """
-    with (
-        lock_for_commit(spark, table),
-        translate_errors(table),
-        override_conf(spark, build_tag_conf(create_commit_tag(user_metadata))),
-    ):
-        metrics = spark.sql(f"OPTIMIZE {table.sql()}{f' WHERE {where}' if where else ''}").collect()[0]["metrics"]
+    statement = f"OPTIMIZE {table.sql()}{f' WHERE {where}' if where else ''}"
+    metrics = _commit(spark, table, statement, user_metadata)[0]["metrics"]
     return int(metrics["numFilesRemoved"]), int(metrics["numFilesAdded"])
 
 
@@ -138,19 +134,17 @@ def purge(spark: SparkSession, table: TableRef) -> None:
     Raises:
         Conflict: Another writer changed the same files. The table is unchanged.
     """
-    with (
-        lock_for_commit(spark, table),
-        translate_errors(table),
-        override_conf(spark, build_tag_conf(create_commit_tag(None))),
-    ):
-        spark.sql(f"REORG TABLE {table.sql()} APPLY (PURGE)").collect()
+    _commit(spark, table, f"REORG TABLE {table.sql()} APPLY (PURGE)", None)
 
 
 def vacuum(spark: SparkSession, table: TableRef, *, user_metadata: str | None = None, lite: bool = False) -> None:
     """VACUUM a table, always with its own retention. Cost: lists all of its files, or with ``lite`` reads its log."""
-    with (
-        lock_for_commit(spark, table),
-        translate_errors(table),
-        override_conf(spark, {**LISTING_CONF, **build_tag_conf(create_commit_tag(user_metadata))}),
-    ):
-        spark.sql(f"VACUUM {table.sql()}{' LITE' if lite else ''}").collect()
+    _commit(spark, table, f"VACUUM {table.sql()}{' LITE' if lite else ''}", user_metadata, LISTING_CONF)
+
+
+def _commit(
+    spark: SparkSession, table: TableRef, statement: str, metadata: str | None, conf: dict[str, str] | None = None
+) -> list[Row]:
+    settings = {**(conf or {}), **build_tag_conf(create_commit_tag(metadata))}
+    with lock_for_commit(spark, table), translate_errors(table), override_conf(spark, settings):
+        return spark.sql(statement).collect()
