@@ -34,18 +34,12 @@ EXPLAIN_OPTIONS = re.compile(r"\(\s*(?:ANALYZE|FORMAT)\b[\w\s,]*\)", re.IGNORECA
 def query_topics(topics: Sequence[str], opened: Callable[[str], Topic], query: str, at: At) -> Rows:
     """Run a read-only query against the topics' views.
 
-    SHOW and DESCRIBE see the views of all topics and read no rows. They skip unreadable views they do not name.
+    SHOW and DESCRIBE see the views of all topics and read no rows. They skip unreadable views they do not name. See
+    `Lake.sql` for the other arguments and the errors.
 
     Args:
         topics: The names of all topics in the lake.
         opened: Opens a topic by name.
-        query: DuckDB SQL. Only the views it references are read.
-        at: The snapshot, version or timestamp at which to read latest tables. Topics without it are skipped.
-
-    Raises:
-        InvalidRequest: The statement is invalid or is not a query. Nothing was run.
-        NotFound: A referenced view does not exist, or no referenced topic has that version (SNAPSHOT_NOT_FOUND).
-        Damaged: A referenced latest table is damaged.
     """
     return views.retry_with_computed_views(
         lambda computed_views: _register_and_query(topics, opened, query, at, computed_views)
@@ -126,14 +120,10 @@ def register_views(
     """Load views of a topic into memory and register them with DuckDB.
 
     Args:
-        topic: A freshly opened topic.
-        at: The snapshot, version or timestamp at which to read the latest table.
-        names: The views to register.
         empty: Register only the schemas and read no rows.
         behind: Names of DuckDB's internal views that a topic's view must not shadow.
 
     Raises:
-        Damaged: The latest table is damaged.
         NotFound: The version does not exist. No view is registered.
     """
     topic_views = topic.read_views(names, at)
@@ -149,7 +139,6 @@ def execute_query(db: duckdb.DuckDBPyConnection, query: str, existing: Sequence[
     """Validate and execute a query on a connection whose views are already registered.
 
     Raises:
-        InvalidRequest: The statement is invalid or is not a query. Nothing was run.
         NotFound: A referenced view does not exist. The message lists the ``existing`` views.
     """
     with translate_duckdb_errors(existing, query):

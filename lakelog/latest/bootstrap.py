@@ -50,16 +50,13 @@ def bootstrap(
 ) -> Bootstrap:
     """Return the rows and log position of a snapshot or of the current latest table.
 
+    See `Topic.bootstrap` for the errors.
+
     Args:
         end: the log end, read after ``merged``.
         merged: the current merge progress.
         place: the state to start from.
         rows: reads the silver rows of a state.
-
-    Raises:
-        Conflict: a restore, repair or erasure is pending.
-        OffsetOutOfRange: the log no longer contains all changes after the snapshot.
-        Damaged: silver contains records that the log does not.
 
     Cost: at most one metadata query. The DataFrames are lazy.
     """

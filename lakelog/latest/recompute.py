@@ -281,8 +281,6 @@ def compute_winners(
 
     Args:
         ends: The exclusive end offset of each partition.
-        base: A snapshot to start from.
-        share: The fraction of keys to include.
         remembered: Let the remembered versions of deleted keys defeat older records.
         deletes_from: The offset in each partition below which tombstones may have been removed. The cleaner removes
             them from the log one commit before the latest table, so stored tombstones with a delete horizon stand in

@@ -119,7 +119,6 @@ def verify(log: TopicLog, snapshots: Snapshots, share: float = 1.0) -> Verified:
         snapshots: Its live snapshots. If the log is incomplete, the oldest one after which it is complete replaces the
             missing records. If deletes newer than every snapshot have left the log, that is not a problem, but nothing
             is recomputed (see ``unproved``): silver is checked only for missing files and duplicate keys.
-        share: The fraction of keys to recompute.
 
     Cost: The log's history, one scan of its offsets, one fold of the merged records and a full join with silver. With
     several partitions, one more shuffle of silver's keys.

@@ -79,10 +79,7 @@ class AppendOptions:
     """The conditions of an append.
 
     Attributes:
-        expected_offset: Partition to its required log end offset.
         token: The batch's idempotency token.
-        epoch: The log epoch that the writer expects.
-        problems: The number of invalid records that an error lists.
         gate: The quality checks to pass.
         as_of: A log end that must be unchanged, in offsets and state, in every partition.
         dump: Set if the records are the differences of a full dump, to the paths of its files.

@@ -55,23 +55,16 @@ def load(
 ) -> Loaded:
     """Write a request in chunks, skipping records that an earlier run committed.
 
+    See `Topic.load` for the other arguments and errors.
+
     Args:
         request: The records, in the same order on every run.
-        identity: Identifies the input across runs. An `InputIdentity` also detects files that change while being read.
-        on_progress: Called with (records written, total records) after each chunk.
         problems: Maximum number of invalid records to list in an error.
         gate: A quality gate, which accepts or rejects the entire request.
 
     Raises:
-        GateFailed: The gate rejected the request. This run wrote nothing.
-        Conflict: Validation settings changed, or retries ran out. Earlier chunks remain committed.
-        ExpectedOffsetMismatch: Another writer appended after the last chunk. Earlier chunks remain committed.
-        FencedEpoch: The log was restored during the load, which may have removed earlier chunks.
-        InvalidRecords: Some records are invalid. This run wrote nothing.
         Refused: The load's tokens expired (LOAD_EXPIRED) or belong to a different input (LOAD_DIFFERS), or the files
             changed while being read (SOURCE_CHANGED). Nothing was written.
-
-    Cost: the input is read once and cached in memory or on local disk. Each chunk is one append.
     """
     validate_int("chunk", chunk, least=1, needed=True)
     validate_int("problems", problems, least=1, needed=True)

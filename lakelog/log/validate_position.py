@@ -21,15 +21,10 @@ def validate_fetch(
 ) -> Validated:
     """Validate a replica's offset and epoch in one partition, like a Fetch request under KIP-630.
 
-    Args:
-        end: the current log end.
-        offset: the next offset to read.
-        epoch: the epoch of the last record read.
-        snapshots: lists the topic's live snapshots. Called only if needed.
+    See `Topic.fetch` for the other arguments and the errors.
 
-    Raises:
-        InvalidRequest: there is no such partition, or the epoch is higher than the topic's.
-        OffsetOutOfRange: the log no longer contains all changes from that offset, and there is no snapshot to load.
+    Args:
+        snapshots: lists the topic's live snapshots. Called only if needed.
     """
     require_partition(log.name, partition, log.partitions)
     _require_epoch(log, end, epoch)

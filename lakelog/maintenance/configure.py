@@ -56,13 +56,11 @@ def change_settings(
 
     Args:
         stored: Its stored settings.
-        settings: Name to new value; None removes the setting.
         lake: The lake's defaults.
 
     Raises:
         InvalidConfig: A setting is unknown, invalid or fixed, or ``snapshot.retention.ms`` is too short for a
             retained snapshot. Nothing was changed.
-        LogIncomplete: The ordering rule would change but the log is incomplete. Nothing was changed.
     """
     after, changes = config.apply_changes(stored, settings, lake)
     rule = OrderingRule.from_config(after)

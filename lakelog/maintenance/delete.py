@@ -33,9 +33,6 @@ def begin(log: TopicLog, *, now: int) -> None:
     """Commit the deletion intent. Concurrent appends then fail, and the next write finishes the deletion.
 
     No intent is written to a log that is unreadable or in an older format.
-
-    Raises:
-        Conflict: every attempt hit a commit conflict. Nothing was deleted.
     """
     attempts = Attempts(log.name, "could not start the deletion", "Nothing was deleted. Try again later.")
     while attempts.start_next():

@@ -112,15 +112,12 @@ def truncate(
 ) -> Truncated:
     """Advance each partition's log start offset to a snapshot's end offset, and remove the records below it.
 
+    See `Topic.truncate` for the errors.
+
     Args:
         log: the topic's log, merged at least up to the snapshot.
         snapshot: a live snapshot.
         holders: reads the snapshots and consumer groups that depend on the log.
-
-    Raises:
-        OffsetOutOfRange: a restore truncated records that the snapshot contains. Nothing was changed.
-        Refused: a snapshot or consumer group still needs the records (LOG_HELD). Nothing was changed.
-        Damaged: see `require_covered`.
 
     Cost: scans the offsets below the new start and writes two small files per partition. Entire segments are dropped
     without being read; only files that span the new start are rewritten.

@@ -71,9 +71,6 @@ def read_groups(log: TopicLog) -> list[Registration]:
 def commit(log: TopicLog, group: str, position: Position, *, now: int) -> Registration:
     """Store a group's position, replacing the previous one. Repeating a commit only updates its time.
 
-    Raises:
-        Conflict: every attempt hit a commit conflict. Nothing was written.
-
     Cost: one small MERGE. The first call creates the table.
     """
     offsets = json.dumps({str(index): offset for index, offset in sorted(position.offsets.items())})

@@ -325,11 +325,7 @@ def parse_commit_progress(newest: Row) -> Progress | None:
 
 
 def read_stored_progress(spark: SparkSession, table: TableRef, at: int | None = None) -> Progress:
-    """Read the progress from the control rows.
-
-    Raises:
-        Damaged: The control rows are missing, duplicated or invalid.
-    """
+    """Read the progress from the control rows."""
     return parse_control_rows(table, read_control_rows(spark, table, at))
 
 

@@ -215,7 +215,6 @@ def _read_tails(
 
     Args:
         bronze: The log table.
-        partitions: The partitions to read.
         hints: The expected log ends. Files before them are skipped.
         records_beyond: Let records after the last batch row extend the log instead of counting as damage.
 

@@ -183,8 +183,6 @@ def check_fetch_position(
     the log start with a different epoch than that snapshot.
 
     Args:
-        offset: The next offset to fetch.
-        epoch: The epoch of the last fetched record.
         snapshots: Returns the `find_usable_snapshots` snapshots, oldest first. Called only if needed.
     """
     if would_miss_records(state, offset, versioned=False):

@@ -253,11 +253,8 @@ MAX_INLINE_FIELDS = 8
 def build_size_sql(path: str, data_type: DataType) -> str:
     """Build a SQL expression for the size of a key or value in bytes.
 
-    Strings and binary values count their length, other atomic types a fixed width, a STRUCT the sum of its fields,
-    and a collection the length of its JSON.
-
-    Args:
-        path: The column's SQL name.
+    Strings and binary values count their length, other atomic types a fixed width, a STRUCT the sum of its fields, and
+    a collection the length of its JSON. ``path`` is the column's SQL name.
     """
     from pyspark.sql.types import StructType
 

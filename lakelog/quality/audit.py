@@ -18,15 +18,7 @@ from lakelog.storage import tables
 
 
 def audit(log: TopicLog, *, now: int) -> Verdict:
-    """Run a topic's table suite on one pinned version of its latest table. ``now`` is in epoch milliseconds.
-
-    Raises:
-        InvalidConfig: The suite is invalid.
-        NotReady: Great Expectations is not installed.
-        Damaged: The latest table is damaged.
-
-    Cost: one Spark job for all row rules, and one to three for each other rule. Each scans the table, uncached.
-    """
+    """Run a topic's table suite on one pinned version of its latest table. ``now`` is in epoch milliseconds."""
     suite = suite_loader.load_audit_suite(log)
     state = read_progress(log)
     rows = silver.read_rows(log, state.version)

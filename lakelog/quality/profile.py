@@ -41,10 +41,6 @@ def write_suites(log: TopicLog, folder: str, *, now: int) -> Initialized:
 
     The result is valid in combination with the default suites: rule names do not clash, and the lowest-priority
     rules are omitted if a stage would have too many.
-
-    Raises:
-        InvalidRequest: The directory is not local or not writable.
-        InvalidConfig: An existing default suite is invalid.
     """
     requested, folder = folder, to_local_path(folder) or ""
     if not folder:

@@ -218,21 +218,16 @@ def requeue(
 ) -> tuple[int, Mapping[int, tuple[int, int]], list[str]]:
     """Correct the selected records, append them to the log, and close them in the quarantine.
 
-    If the append fails, its error propagates and the records remain in quarantine.
+    If the append fails, its error propagates and the records remain in quarantine. See `Topic.requeue` for the errors.
 
     Args:
         select: Reads the current state of the selected records.
         correction: How to correct them.
         append: The topic's append function. It must skip the gate for an empty batch.
-        overwrite: Allow overwriting newer records of the same keys. See `requeue_conflicts.find_conflicting_keys`.
         now: The clock.
 
     Returns:
         The record count, the assigned offsets, and the keys whose newer records were overwritten.
-
-    Raises:
-        Refused: Newer records would be overwritten (WOULD_OVERWRITE). Nothing was appended.
-        Conflict: Another command resolved this requeue's claim, or the log kept changing.
     """
     erasures = erased.read_erasures(log.spark, log.root, log.uuid)
     select_all, select = select, lambda: erased.exclude_erased(select_all(), log.uuid, erasures)

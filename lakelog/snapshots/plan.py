@@ -108,8 +108,6 @@ def plan_truncations(log: TopicLog, target: RestoreTarget, end: LogEnd, *, damag
     emptied and restarts at that offset, like a Kafka replica that loads a snapshot.
 
     Args:
-        target: the state to restore.
-        end: the current log end.
         damaged: the log was restored manually, so only its rows can be trusted.
     """
     truncations, to_check, appends = {}, [], None
@@ -169,10 +167,7 @@ def find_incomplete_partitions(
 def require_replayable(log: TopicLog, target: RestoreTarget, end: LogEnd) -> None:
     """Check that the log can be replayed on top of the snapshot, as ``log="keep"`` requires.
 
-    Raises:
-        OffsetOutOfRange: the log starts after the snapshot's end.
-        LogIncomplete: records or deletes after the snapshot were removed from the log, or a restore or repair made
-            the log diverge from the snapshot.
+    See `Topic.restore` for the errors.
     """
     option = choose_hint("log='truncate'", "--log truncate")
     for index, mark in sorted(target.state.marks.items()):
@@ -238,7 +233,6 @@ def build_result(
     """Build the result of a restore, without the row counts that `add_dry_run_counts` adds.
 
     Args:
-        target: the state to restore.
         truncations: the planned truncation of each partition.
         end: the log end before the restore.
         group_offsets: the committed offsets of each consumer group.

@@ -108,7 +108,6 @@ def begin(
     """Commit the intent to every partition. If the log changed concurrently, write nothing and return None.
 
     Args:
-        target: the state to restore.
         cuts: the truncation of each partition; empty for ``keep``.
         end: the log end that the plan is based on.
         mode: ``truncate`` or ``keep``.

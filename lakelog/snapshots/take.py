@@ -47,7 +47,6 @@ def take_snapshot(
 
     Args:
         state: the merge progress at ``version``.
-        end: the current log end.
         name: the snapshot name, or None for a snapshot that retention may remove.
         keep: how long to keep the name, in milliseconds. Defaults to ``snapshot.retention.ms``.
         automatic: whether a merge triggered the snapshot.
@@ -59,8 +58,6 @@ def take_snapshot(
         ``created=False``, or replaced if silver was rebuilt since. Nothing is created below the log start offset.
 
     Raises:
-        InvalidRequest: the name is invalid.
-        Refused: the name is in use (SNAPSHOT_EXISTS), or the state to name is below the log start offset.
         NotFound: files of the past version were removed.
         Conflict: the registry changed on every attempt.
 

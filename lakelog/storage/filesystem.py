@@ -167,11 +167,7 @@ def _resolve_with_pyarrow(uri: str) -> tuple[Any, str]:
 
 
 def require_removable(spark: SparkSession, folder: str) -> None:
-    """Check that `remove` can reach a directory, without changing anything.
-
-    Raises:
-        InvalidRequest: The directory cannot be removed from this process.
-    """
+    """Check that `remove` can reach a directory, without changing anything."""
     if _resolve_mounted_path(spark, folder) is None and not has_in_memory_catalog(spark):
         _resolve_with_pyarrow(qualify_location(spark, folder))
 

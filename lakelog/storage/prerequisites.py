@@ -165,11 +165,7 @@ def get_cache_dir(environment: Mapping[str, str] = os.environ) -> Path:
 
 
 def get_delta_jar_dir() -> Path:
-    """Return the cache directory of the Delta jars for the installed pyspark and delta-spark.
-
-    Raises:
-        NotReady: A required package is missing.
-    """
+    """Return the cache directory of the Delta jars for the installed pyspark and delta-spark."""
     spark_version, delta_version = check_extras()
     return get_cache_dir() / "jars" / f"spark-{spark_version}-delta-{delta_version}"
 
@@ -184,11 +180,7 @@ def list_cached_jars(folder: Path) -> list[Path]:
 
 
 def get_kafka_jar_dir() -> Path:
-    """Return the cache directory of the Kafka connector jars for the installed pyspark.
-
-    Raises:
-        NotReady: A required package is missing.
-    """
+    """Return the cache directory of the Kafka connector jars for the installed pyspark."""
     return get_cache_dir() / "jars" / f"spark-{check_extras()[0]}-kafka"
 
 

@@ -105,7 +105,6 @@ def draw_bars(runs: Sequence[tuple[datetime.datetime, Mapping[str, float], bool]
 
     Args:
         runs: The start time, the seconds by step and whether the run succeeded, oldest first.
-        alt_text: The description for screen readers.
     """
     steps = list(dict.fromkeys(step for _, seconds, _ in runs for step in seconds))
     with _create_figure(alt_text) as (figure, axes, out):
@@ -157,7 +156,6 @@ def draw_lifetimes(
     Args:
         rows: The name, the start, the end (None for never) and whether the lifetime is guaranteed.
         now: The time to mark with a vertical line.
-        alt_text: The description for screen readers.
     """
     last = max([now, *(end for _, _, end, _ in rows if end is not None)])
     first = min([now, *(begin for _, begin, _, _ in rows)])

@@ -93,8 +93,6 @@ def summarize_rules(
     """Combine the rule results of all groups.
 
     Args:
-        rules: The rules that were evaluated.
-        rows: The request's rows with their rule results.
         groups: The group statistics, in input order.
         positions: The position range of each group, counting quarantined records too.
     """

@@ -62,7 +62,6 @@ def plan(
     """Plan a clean without writing. Unreadable partitions are skipped and reported in `CleaningPlan.errors`.
 
     Args:
-        end: the pinned log end.
         rows: the latest table, from `winners`.
         merged: the next offset to merge in each partition. Segments with unmerged records are skipped.
         starts: the log start offsets after retention, if it has not been applied yet.

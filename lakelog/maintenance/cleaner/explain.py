@@ -49,12 +49,7 @@ MAX_EXAMPLES = 20
 def override_ordering(
     log: TopicLog, stored: Mapping[str, str], settings: Mapping[str, Any], lake: Mapping[str, str]
 ) -> TopicLog:
-    """Return the topic's log with different ordering settings, without storing them.
-
-    Raises:
-        InvalidRequest: a setting is not an ordering setting.
-        InvalidConfig: a value is invalid.
-    """
+    """Return the topic's log with different ordering settings, without storing them."""
     unknown = next((name for name in settings if name not in RULE_SETTINGS), None)
     if unknown is not None:
         raise InvalidRequest(
@@ -75,7 +70,6 @@ def explain(
     Args:
         log: the topic's log under the rule to evaluate.
         configured: the topic's log under its current rule.
-        end: the pinned log end.
     """
     logs = segments.read(configured, end).logs
     decisions = {index: decide(partition_log, configured.config, now=now) for index, partition_log in logs.items()}
@@ -214,10 +208,7 @@ class _PartitionContext:
 def compare_rules(log: TopicLog, configured: TopicLog, end: LogEnd) -> WhatIf:
     """Count the keys whose latest record would differ under another ordering rule.
 
-    Args:
-        log: the topic's log under the other rule.
-        configured: the topic's log under its current rule.
-        end: the pinned log end.
+    The arguments are those of `explain`.
     """
     ends = end.ends()
     current = recompute.compute_winners(configured, ends).select(

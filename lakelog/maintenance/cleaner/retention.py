@@ -152,9 +152,7 @@ def _count_below_starts(log: TopicLog, starts: Mapping[int, int]) -> int:
 def require_deletable(log: TopicLog, end: LogEnd, dependents: LogDependents, partition: int, offset: int) -> int:
     """Validate a `delete_records` request and return the new log start offset.
 
-    Raises:
-        Refused: the policy does not include ``delete`` (POLICY_VIOLATION), or the records are needed (LOG_HELD).
-        OffsetOutOfRange: the offset is below -1 or past the log end.
+    See `Topic.delete_records` for the errors.
     """
     if not log.config.policy("delete"):
         policy = log.config.text("cleanup.policy")

@@ -43,9 +43,6 @@ def roll(log: TopicLog, predicate: Callable[[Tail], bool], *, now: int) -> dict[
     Returns:
         The base offset of the next segment in each rolled partition.
 
-    Raises:
-        Conflict: every attempt hit a commit conflict. Nothing was changed.
-
     Cost: one small file per rolled partition. Concurrent appends retry.
     """
     attempts = Attempts(log.name, "could not roll the log", "Nothing was changed. Try again later.")

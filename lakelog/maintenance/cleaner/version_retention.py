@@ -47,7 +47,6 @@ def find_versions_to_keep(
     """Return the offsets, by partition, of the versions that must be kept, or None if there are too many to list.
 
     Args:
-        end: the pinned log end.
         dirty: the first dirty offset of each partition after the clean.
         rows: the silver rows to drop, from `read_expired_versions` or `read_expired_tombstones`.
     """

@@ -41,19 +41,13 @@ def export(
 ) -> Exported:
     """Export a topic to a directory that is new, empty, or left by an interrupted export.
 
-    The export is registered (`export_registry`) before any file is written, so that an erasure can find it.
+    The export is registered (`export_registry`) before any file is written, so that an erasure can find it. See
+    `Topic.export` for the errors.
 
     Args:
-        directory: a path or URI that both Spark and pyarrow can write to.
         place: the snapshot to export.
         merged: the merge progress at the snapshot.
         stored: the silver rows at the snapshot.
-        end: the pinned log end.
-
-    Raises:
-        InvalidRequest: the directory is not empty.
-        OffsetOutOfRange: the log no longer contains all changes after the snapshot.
-        Conflict: a restore or repair is pending, or a key was erased during the export.
     """
     if end.intent is not None and end.intent.operation not in (CONFIGURE, TRUNCATE):
         raise Conflict(

@@ -46,16 +46,11 @@ def load(
 
     Silver is written first. The topic exists once the log is committed; before that, a retry starts over. Of two
     concurrent imports, only one creates the log. Without a lock, the loser may overwrite the winner's latest table,
-    which `create.recover_latest_table` then recovers.
+    which `create.recover_latest_table` then recovers. See `Lake.import_topic` for the errors.
 
     Args:
         metadata: the export's manifest.
         defaults: the lake's default settings.
-
-    Raises:
-        InvalidRequest: the topic already exists.
-        Damaged: files are missing or modified. Nothing was imported.
-        Conflict: another process is creating a topic with that name.
     """
     manifest.verify_files(directory, metadata)
     table = TableRef.of(root, name, "bronze")
