@@ -9,10 +9,11 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from lakelog.api import lifecycle, merge
 from lakelog.api.lake_context import LakeContext
+from lakelog.api.topic import Topic
 from lakelog.errors import InvalidConfig, InvalidRequest, Refused
 from lakelog.latest import adopted_keys
 from lakelog.model import config as settings
@@ -27,9 +28,6 @@ from lakelog.publishing import adoption, ownership, publish, state, target
 from lakelog.publishing.adoption import UNCHANGED, ExistingTable
 from lakelog.publishing.target import SETTING
 from lakelog.storage import frames
-
-if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
 
 
 def adopt(

@@ -7,13 +7,14 @@ import json
 import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from lakelog.api import merge, publishing
 from lakelog.api.context import TopicContext
 from lakelog.api.lake_context import LakeContext
 from lakelog.api.lifecycle import validate_partitions
 from lakelog.api.read_state import read_fresh_state
+from lakelog.api.topic import Topic
 from lakelog.errors import (
     GateFailed,
     InvalidConfig,
@@ -42,9 +43,6 @@ from lakelog.quality import quarantine, suite_loader
 from lakelog.storage import frames, table_properties
 from lakelog.storage.lock import table_lock
 from lakelog.storage.table_properties import COMMENTS, IDENTITY, PREFIX
-
-if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
 
 # Set on the log of a copy, as JSON: a digest of the ``request``, and a digest of the old log's ``end`` at that time.
 COPIED = f"{PREFIX}topic.copied"

@@ -7,9 +7,10 @@ import functools
 import os
 import warnings
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from lakelog.api.lake_context import LakeContext
+from lakelog.api.topic import Topic
 from lakelog.errors import Conflict, Damaged, InvalidConfig, InvalidRequest, NotFound, TopicNotFound
 from lakelog.ingest.inputs.inference import combine_settings, infer_topic
 from lakelog.maintenance import create, delete, intents
@@ -27,9 +28,6 @@ from lakelog.model.text import choose_hint
 from lakelog.publishing import ownership, target
 from lakelog.storage import frames, table_properties
 from lakelog.storage.table_properties import IDENTITY
-
-if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
 
 
 def create_topic(

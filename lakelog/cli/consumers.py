@@ -9,10 +9,11 @@ import typer
 from lakelog.cli.console import output, status
 from lakelog.cli.console.context import CommandContext, Engine, FormatOption, Limit, TopicArgument, register_command
 from lakelog.errors import InvalidRequest
+from lakelog.model.names import quote_identifier
+from lakelog.model.results import Committed, Lag, Position
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
-    from lakelog.model.results import Committed, Lag, Position
 
 commands = typer.Typer()
 FOLLOW_BATCH_SIZE, POLL_SECONDS = 10_000, 1.0
@@ -78,8 +79,6 @@ def _check_position(text: str, option: str) -> None:
 
 def resolve_position(topic: Topic, text: str) -> Position:
     """Resolve a position given as JSON, a time, ``start`` or ``end``."""
-    from lakelog.model.results import Position
-
     if text in ("start", "end"):
         return topic.start() if text == "start" else topic.position()
     return Position.from_json(text) if text.lstrip().startswith("{") else topic.offset_for(text)
@@ -140,7 +139,6 @@ def changes(
     """Show the change feed of the latest table."""
     from lakelog.cli.console import rows
     from lakelog.ingest.columns import list_names
-    from lakelog.model.names import quote_identifier
 
     output.validate_format(format)
     source = call.lake([topic]).topic(topic)

@@ -36,6 +36,7 @@ from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, Config, Debug, Json, Root, Yes, register_command
 from lakelog.cli.console.failure import convert_failure
 from lakelog.cli.console.help import CommandGroup
+from lakelog.cli.console.input import open_stdin
 from lakelog.cli.topics import lakes, topics
 from lakelog.errors import InvalidRequest
 from lakelog.job.interrupt import Signals
@@ -142,7 +143,6 @@ def shell(
     """
     from lakelog.cli import shell as shell_module
     from lakelog.cli.console import root as lake_root
-    from lakelog.cli.console.input import open_stdin
 
     if engine not in (None, *shell_module.ENGINES):
         raise InvalidRequest(f"--engine {engine}: must be one of {', '.join(shell_module.ENGINES)}.")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
@@ -12,11 +12,9 @@ from lakelog.cli.console.republish import announce_publish, publish_and_report
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import RestoreFlags, SnapshotFlags
 from lakelog.model.durations import parse_duration_ms
+from lakelog.model.results import Exported, Imported
 from lakelog.model.snapshot_id import check_name
 from lakelog.model.text import format_count, format_size
-
-if TYPE_CHECKING:
-    from lakelog.model.results import Exported
 
 commands = typer.Typer()
 snapshots = typer.Typer(
@@ -175,8 +173,6 @@ def import_topic(
 
     Offsets, epochs, rows and settings are preserved.
     """
-    from lakelog.model.results import Imported
-
     with output.show_spinner("importing"):
         topic = call.lake(creating=True, files=[directory]).import_topic(directory, name=name)
         result = Imported.of(topic.describe(), topic.status())

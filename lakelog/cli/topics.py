@@ -12,7 +12,7 @@ import typer
 
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, Engine, InputOptions, Inputs, TopicArgument, register_command
-from lakelog.cli.console.input import parse_settings
+from lakelog.cli.console.input import parse_settings, require_files, resolve_files
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.job.placeholders import fill_topic
@@ -75,7 +75,6 @@ def create(
 
     For a directory or a Kafka topic, `lakelog init` also sets up the source and a published table.
     """
-    from lakelog.cli.console.input import require_files, resolve_files
     from lakelog.ingest.inputs.inference import combine_settings, infer_topic
 
     check_topic_name(topic)

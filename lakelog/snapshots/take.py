@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError, Refused
 from lakelog.latest.merge import get_end_positions
@@ -21,9 +21,6 @@ from lakelog.model.snapshot_id import SnapshotId, check_name, compute_expiry, is
 from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import retention, time_travel
 from lakelog.storage import tables
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
 
 # No topic is rebuilt this often. A larger jump means that silver was lost and its generation was set to a timestamp.
 MAX_REBUILD_COUNT = 1_000_000

@@ -19,6 +19,7 @@ from lakelog.job.commands.flags import Flag, Flags
 from lakelog.job.config.source_options import parse_inputs
 from lakelog.job.interrupt import Signals
 from lakelog.job.placeholders import fill_topic_in_error
+from lakelog.storage.errors import translate_error
 from lakelog.storage.object_store import describe_concurrency_risk, get_startup_conf
 
 if TYPE_CHECKING:
@@ -194,8 +195,6 @@ def _translate_spark_error(error: Exception, topic: object) -> LakelogError | No
     """Translate a Spark error raised outside the API, such as while printing rows. Return None for other errors."""
     if not type(error).__module__.startswith(("pyspark", "py4j")):
         return None
-    from lakelog.storage.errors import translate_error
-
     name = topic if isinstance(topic, str) else None
     translation = translate_error(error, name or "The lake")
     return translation and fill_topic_in_error(translation, name)
