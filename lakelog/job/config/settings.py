@@ -48,7 +48,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError
 from lakelog.ingest.messages.credentials import REFERENCE
-from lakelog.model.config import SETTINGS, did_you_mean
+from lakelog.model.config import SETTINGS, TopicConfig, did_you_mean, parse
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.names import get_scheme, resolve_root, to_local_path
 from lakelog.model.ordering import add_order_by
@@ -70,6 +70,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.base_lake import BaseLake
+    from lakelog.api.topic import Topic
 
 CONFIG_FILE = "lakelog.toml"
 FILE_TYPES = {"root": str, "session": dict, "defaults": dict, "topics": dict, "databases": dict, "alerts": dict}
@@ -212,6 +213,18 @@ class Settings:
             + (" Create it with `lakelog apply`." if name in declared else did_you_mean(name, known))
             for name in missing
         ]
+
+    def describe_unapplied(self, topic: Topic) -> str:
+        """Return a warning if a topic lacks declared settings, as after an edit or a move of the file, or else ""."""
+        try:
+            declared = parse(self.topics[topic.name].settings) if topic.name in self.topics else {}
+        except InvalidConfig as error:
+            return f"{self.file}: topics.{topic.name}: {error}"
+        wanted, actual = TopicConfig(declared), topic.config
+        stale = ", ".join(f"{name}={actual.text(name)}" for name in declared if actual.text(name) != wanted.text(name))
+        return (
+            stale and f"{topic.name} runs with {stale}, unlike {self.file}. Run `lakelog apply`, or edit the file."
+        )
 
     def open_session(self) -> SparkSession:
         """Return the Databricks, spark-submit or active session, or start a local one with these settings."""

@@ -31,6 +31,7 @@ from lakelog.storage.log_store import LOCAL_LOG_STORE
 from lakelog.storage.session import has_launcher, is_running
 
 if TYPE_CHECKING:
+    from lakelog.api.topic import Topic
     from lakelog.sources.databases.planning import DatabasePlan
 
 
@@ -135,6 +136,12 @@ def prepare_run(
         sources |= {name: listed for name, listed in settings.sources.items() if name not in settings.topics}
     for warning in settings.check_configured_topics(engines.cheapest) if options.topic else ():
         warn(warning)
+
+    def warn_of_unapplied(topic: Topic) -> None:
+        if warning := settings.describe_unapplied(topic):
+            with engines.starting:
+                warn(warning)
+
     requests = [
         RunRequest(
             name=name,
@@ -142,6 +149,7 @@ def prepare_run(
             lookup=settings.lookup(name),
             watcher=caller.watch(engines, name),
             as_error=partial(explain_failure, settings, caller, name),
+            on_open=warn_of_unapplied,
             wait_ms=wait_ms,
         )
         for name, listed in sources.items()

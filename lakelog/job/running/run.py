@@ -73,6 +73,7 @@ class RunRequest:
             loaded from sources before.
         watcher: Progress callbacks.
         as_error: Converts whatever ended the run to a `LakelogError`.
+        on_open: Called with the topic before the first step.
         wait_ms: How long to wait for another run of the topic before failing with RUN_IN_PROGRESS.
         lease_ms: How long this run blocks others if it disappears without releasing its lease.
         run: The run's id.
@@ -85,6 +86,7 @@ class RunRequest:
     lookup: Lookup
     watcher: Watcher
     as_error: Callable[[BaseException], LakelogError]
+    on_open: Callable[[Topic], None] = lambda topic: None
     wait_ms: int = 0
     lease_ms: int = LEASE_MS
     run: str = field(default_factory=lambda: uuid.uuid4().hex)
@@ -206,6 +208,7 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     """Run the steps in order, and raise the error of the first one that fails."""
     lake, watcher, lease_ms = engines.cheapest, request.watcher, request.lease_ms
     work = _open_topic(engines, request)
+    request.on_open(work.reader)
     state.lease = state.lease or lease.acquire(
         lake, request.name, request.run, lease_ms=lease_ms, wait_ms=request.wait_ms, on_wait=watcher.waits
     )
