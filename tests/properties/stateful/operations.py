@@ -418,6 +418,15 @@ def widen(episode):
     episode.topic.configure(value=episode.ddl)
 
 
+@operation(0.6, when=lambda episode: episode.types["qty"] == "INT")
+def outgrow_inferred_type(episode):
+    """Append a value for which an inferred column has to widen."""
+    message = episode.draw_message(episode.random.choice(episode.keys), deletes=0)
+    episode.topic.configure({"inferred.columns": "qty"})
+    episode.types["qty"], episode.widened = "BIGINT", True
+    send(episode, _append, [*episode.draw_batch(), replace(message, value=message.value | {"qty": 2**40})])
+
+
 @operation(0.8, when=lambda episode: episode.model.timeline)
 def export_and_import(episode):
     model, name = episode.model, episode.create_name("t")
