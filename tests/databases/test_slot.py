@@ -247,3 +247,26 @@ def test_infinite_dates_in_a_catalog(spark, postgres, here):
         assert sorted(map(tuple, rows)) == [(2, "9999-12-31"), (3, None)]
     finally:
         spark.sql("DROP SCHEMA followed CASCADE")
+
+
+@pytest.mark.long
+def test_integers_and_dates_widen_in_place(postgres, spark, cli, here):
+    postgres.execute(
+        """CREATE TABLE items (id int PRIMARY KEY, n int, big bigint, day date);
+        INSERT INTO items VALUES (1, 1, 9223372036854775807, '2026-05-06'), (2, 2, 2, '1582-10-10')"""
+    )
+    replicate(cli, postgres)
+    identity = Lake(spark, "./lake").topic("items").uuid
+    postgres.execute(
+        """UPDATE items SET n = 7 WHERE id = 1;
+        ALTER TABLE items ALTER n TYPE numeric(12, 2), ALTER big TYPE numeric(24, 4), ALTER day TYPE timestamp;
+        INSERT INTO items VALUES (3, 0.25, 0.0625, '2026-05-07 10:30:00.5')"""
+    )
+    run_all(cli)
+    topic = Lake(spark, "./lake").topic("items")
+    assert topic.uuid == identity
+    assert topic.types.value.simpleString() == "struct<n:decimal(12,2),big:decimal(24,4),day:timestamp_ntz>"
+    assert_equal(postgres, "items", "items")
+    postgres.execute("UPDATE items SET day = day + interval '1 hour' WHERE id = 2")
+    assert list_appended(run_all(cli)[0]) == {"items": 1}
+    assert_equal(postgres, "items", "items")
