@@ -13,11 +13,13 @@ from typing import Any, cast
 from lakelog.api.context import TopicContext
 from lakelog.api.lake_table import LakeTable
 from lakelog.errors import Conflict, NotFound, TopicNotFound, build_needs_spark_error
+from lakelog.ingest.inputs.fitting import list_awaited
 from lakelog.ingest.staging.native import NativeBatch, collect_input, stage_input
 from lakelog.latest import adopted_keys, redelivery
 from lakelog.log import append, bronze, native_append, state
 from lakelog.log.append import AppendOptions
 from lakelog.log.native_view import LogView
+from lakelog.model.config import INFERRED
 from lakelog.model.delta_types import DeltaType
 from lakelog.model.mirroring import require_mirror_source
 from lakelog.model.results import Appended
@@ -137,6 +139,8 @@ def _explain_unsupported(view: LogView, options: AppendOptions) -> str | None:
     log, token = view.log, options.parsed_token
     if log.config.text(adopted_keys.SETTING) == "reject":
         return f"which has {adopted_keys.SETTING}=reject"
+    if log.config.text("unknown.columns") == "ignore" and list_awaited(log.types.value, log.config.names(INFERRED)):
+        return f"which would ignore the columns in {INFERRED} that it does not have yet"
     if load_gate_suite(log, "append") is not None:
         return "which has a quality suite for appends"
     if feature := find_unsupported_feature(view.table):

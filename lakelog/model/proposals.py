@@ -18,12 +18,13 @@ ORDER_NAMES = (
     re.compile(r"(event_)?(ts|ts_ms|time|timestamp)|as_of"),
 )
 OPERATION_NAME = re.compile(r"(cdc_|change_)?(op|operation|action)(_type|_code)?|change_type")
-DELETED_NAME = re.compile(r"(.*_)?(deleted|removed)(_at|_on|_flag)?")
+DELETED_NAME = re.compile(r"(.*_)?(deleted|removed)(_at|_on|_date|_time|_flag)?")
 MONEY_NAME = re.compile(
     r"(^|_)(amount|amt|balance|cost|discount|eur|fee|gbp|payment|price|rate|revenue|salary|tax|total|usd)s?(_|$)"
 )
 DELETE_WORDS = ("d", "del", "delete", "deleted", "remove", "removed")
 TRUE_WORDS = ("1", "t", "true", "y", "yes")
+FALSE_WORDS = ("0", "f", "false", "n", "no")
 TIME_TYPES = ("timestamp", "date")
 INTEGER_TYPES = ("bigint", "int", "smallint", "tinyint")
 
@@ -81,7 +82,7 @@ def propose_deletes(types: Mapping[str, str], rows: Rows) -> DeleteMarker | None
         elif DELETED_NAME.fullmatch(words):
             if type_name == "boolean":
                 return DeleteMarker(name, column)
-            if type_name.startswith(TIME_TYPES) or words.endswith(("_at", "_on")):
+            if type_name.startswith(TIME_TYPES) or re.search("_(at|on|date|time)$|^date_", words):
                 # Some exports quote every field, and so write an empty string for NULL.
                 has_empty = any(row.get(name) == "" for row in rows)
                 return DeleteMarker(name, f"{column} != ''" if has_empty else f"{column} IS NOT NULL")
@@ -89,6 +90,9 @@ def propose_deletes(types: Mapping[str, str], rows: Rows) -> DeleteMarker | None
                 return DeleteMarker(name, f"{column} = 1")
             if deletes := [text for text in texts if text.lower() in TRUE_WORDS]:
                 return _match_words(name, column, deletes)
+            if all(text.lower() in FALSE_WORDS for text in texts):
+                # A first export often has no delete yet. As a condition, text is true in all its usual spellings.
+                return DeleteMarker(name, column)
     return None
 
 

@@ -49,7 +49,7 @@ def count_digits(data_type: Any) -> Digits | None:
 
 def _advise_copy() -> str:
     return (
-        "Fields can be added and types widened. For any other change, copy the topic with"
+        "Declare the current type or a wider one. For any other change, copy the topic with"
         f" {copy_hint(select='COLUMNS', value='TYPE')}."
     )
 

@@ -188,7 +188,8 @@ class Listing:
     that a file other than a full-load file has been appended. ``late`` has the new files that sort before an
     appended one, with the last of those. ``is_emptied`` means that all appended files have been removed.
     ``corrected`` has the new files that replace a reverted one. ``loaded`` has the appended files that are still
-    there, if the source is so young that a run looks for dumps in it.
+    there, if the source is so young that a run looks for dumps in it. ``renamed`` has the new files that were
+    appended under another name, with that name.
     """
 
     new: list[File]
@@ -200,6 +201,7 @@ class Listing:
     is_emptied: bool = False
     corrected: Collection[str] = ()
     loaded: Sequence[File] | None = None
+    renamed: Mapping[str, str] = field(default_factory=dict)
 
 
 def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] | None = None) -> Listing:
@@ -239,11 +241,32 @@ def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] 
     new.sort(key=lambda file: rank[file.name])
     last = max((name for name, entry in entries.items() if not entry.reverted), key=rank.__getitem__, default=None)
     late = {file.name: last for file in new if last is not None and rank[file.name] < rank[last]}
-    has_changes = not all(map(source.mapping.is_full_load, entries))
     corrected = {file.name for file in new if file.name in entries}
-    is_emptied = bool(entries) and not loaded and not corrected
     first = sorted(loaded, key=lambda file: rank[file.name]) if len(entries) < dumps.FIRST_FILES else None
-    return Listing(new, len(loaded), skipped, epoch, has_changes, late, is_emptied, corrected, first)
+    # Appending the last file once more changes no row.
+    gone = entries.keys() - {last, *corrected, *(file.name for file in loaded)}
+    return Listing(
+        new=new,
+        known=len(loaded),
+        passed_over=skipped,
+        epoch=epoch,
+        has_changes=not all(map(source.mapping.is_full_load, entries)),
+        late=late,
+        is_emptied=bool(entries) and not loaded and not corrected,
+        corrected=corrected,
+        loaded=first,
+        renamed=_find_renamed(new, [entries[name] for name in gone]),
+    )
+
+
+def _find_renamed(new: Sequence[File], gone: Sequence[LedgerEntry]) -> dict[str, str]:
+    """Return the former name of each new file that has the modification time and the content of one that is gone."""
+    entries = {(entry.size, entry.modified): entry for entry in gone}
+    return {
+        file.name: entry.name
+        for file in new
+        if (entry := entries.get((file.size, file.modified))) and fingerprint_file(file).digest == entry.content
+    }
 
 
 def _is_file_of(entry: LedgerEntry, file: File | None) -> bool:
@@ -271,6 +294,12 @@ def _find_order_warnings(
 
     if any(name in listing.corrected for name in names):
         return {}
+    if moved := next((name for name in names if name in listing.renamed), None):
+        hazard = (
+            f"{moved} was already loaded as {listing.renamed[moved]}, so it brings back old rows. Move loaded files"
+            " out of the directory, or into a subdirectory whose name starts with _."
+        )
+        return apply_policy(topic.config, {hazard: 0})
     name = next((name for name in names if name in listing.late), None)
     if source.mapping.preset == DMS:
         is_late_load = listing.has_changes and any(map(source.mapping.is_full_load, names))

@@ -136,6 +136,8 @@ def test_unknown_columns(orders):
         assert_rejected(orders, source, "Adding the column .*color")
     set_property(orders.bronze.path, "unknown.columns", "ignore")
     assert [orders.append(source).records for source in sources] == [1, 1]
+    set_property(orders.bronze.path, "inferred.columns", "color")
+    assert_rejected(orders, sources[1], "would ignore the columns in inferred.columns")
 
 
 def test_inputs_and_topics_that_need_spark(orders, tmp_path):

@@ -106,6 +106,50 @@ def test_dumps_are_reported_once_and_then_synced(spark, cli):
     assert (sorted(ranks), ranks[4]) == (list(range(4, 204)), Decimal("0.5"))
 
 
+@pytest.mark.long
+def test_columns_that_were_empty_and_a_first_delete_in_json(spark, cli):
+    Path("in/1.json").write_text(
+        '{"id": 1, "n": 1, "items": [], "Closed At": null, "deleted": null}\n{"id": 2, "n": 2, "items": []}\n'
+    )
+    assert "--delete-when deleted" in succeed(cli, "init t ./in --yes")
+    succeed(cli, "run --all")
+    Path("in/2.json").write_text(
+        '{"id": 1, "n": 0.5, "items": [{"price": 19.9, "on": "2026-05-06"}], "Closed At": "2026-05-06T10:00:00Z"}\n'
+        '{"id": 2, "deleted": true}\n'
+    )
+    succeed(cli, "run --all")
+    types = dict(read_published(spark).dtypes)
+    assert (types["items"], types["closed_at"]) == ("array<struct<price:decimal(18,2),on:date>>", "timestamp")
+    assert read_published(spark).selectExpr("id", "n", "items[0].price").collect() == [
+        (1, Decimal("0.5"), Decimal("19.90"))
+    ]
+    assert "19.9" in succeed(cli, "sql 'SELECT items FROM t'")
+    succeed(cli, "revert t 2.json --yes")
+    assert sorted(read_published(spark).select("id", "n").collect()) == [(1, 1), (2, 2)]
+
+
+@pytest.mark.long
+def test_a_first_flag_an_archived_file_and_an_edited_setting(spark, cli):
+    header = "id,status,is_deleted\n"
+    Path("in/1.csv").write_text(f"{header}1,new,N\n2,new,N\n")
+    succeed(cli, "init t ./in --recursive --yes")
+    Path("in/2.csv").write_text(f"{header}1,paid,N\n2,new,Y\n")
+    assert "Warning" not in succeed(cli, "run --all")
+
+    Path("in/done").mkdir()
+    Path("in/1.csv").rename("in/done/1.csv")
+    config = Path("lakelog.toml")
+    config.write_text(config.read_text().replace('"fail"', '"warn"'))
+    stopped = cli("run --all")
+    assert stopped.code == 2
+    assert "done/1.csv was already loaded as 1.csv" in stopped.err
+    assert "t runs with input.hazards=fail, unlike" in stopped.err
+    Path("in/done").rename("in/_done")
+    succeed(cli, "apply")
+    assert "unlike" not in succeed(cli, "run --all")
+    assert read_published(spark).collect() == [(1, "paid")]
+
+
 def propose(cli, options=""):
     """Return the section of a dry run. These tests have no Spark session, so it must not need one."""
     answer = cli(f"init t ./in --key-columns id --dry-run --json {options}")
@@ -163,6 +207,14 @@ def test_every_format_is_proposed_without_java(cli, without_java):
 
     Path("in/3.csv").write_text("id,n\n1,2\n1,2\n1,2\n1,2,3\n")
     assert "3.csv, line 5: does not have as many fields" in cli("init t ./in --dry-run").err
+
+
+def test_empty_arrays_wait_for_a_type_and_empty_fields_are_reported(cli, without_java):
+    Path("in/1.json").write_text('{"id": 1, "tags": [], "geo": {"city": "Oslo", "zip": null}}')
+    section = propose(cli)
+    assert section["value"] == "geo STRUCT<city: STRING, zip: STRING>"
+    assert section["settings"]["inferred.columns"] == "tags"
+    assert "STRING was chosen for what has no value yet in geo" in cli("init t ./in --dry-run").err
 
 
 def test_ambiguous_dates_are_reported(cli, without_java):

@@ -7,6 +7,7 @@ types, so the same rules hold for every format and mapping.
 from __future__ import annotations
 
 import contextlib
+import json
 from collections.abc import Callable, Collection, Iterator
 from decimal import Decimal
 from functools import partial
@@ -20,8 +21,9 @@ from lakelog.ingest.inputs.tabular import TabularInput, flatten_type
 from lakelog.ingest.request import RecordSource
 from lakelog.ingest.values.scalars import INTEGER_LIMITS, MICROS_PER_DAY
 from lakelog.model.names import quote_identifier
+from lakelog.model.records import list_nested_types
 from lakelog.model.spark_functions import F
-from lakelog.model.widening import MAX_PRECISION, build_struct, count_digits, map_leaves, plan_type_changes
+from lakelog.model.widening import MAX_PRECISION, add_fields, build_struct, count_digits, map_leaves, plan_type_changes
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
@@ -73,11 +75,12 @@ def accept_zones(value: DataType, names: Collection[str]) -> DataType:
 def refine_new_column(value: DataType, name: str, rows: DataFrame) -> DataType:
     """Give a column that was just found in text the type that ``init`` would: exact decimals, dates and times."""
     fields = flatten_type("value", value)
-    if fields[name].typeName() not in ("double", "string"):
+    kinds = {nested.typeName() for nested in list_nested_types(fields[name])}
+    if kinds.isdisjoint(("double", "string")) or not kinds.isdisjoint(("binary", "variant")):
         return value
-    sample = rows.select(F.col("value")[name].alias("item")).dropna().distinct().limit(SAMPLE_VALUES).collect()
-    items = [Decimal(repr(item)) if isinstance(item, float) else item for (item,) in sample]
-    return build_struct(fields | {name: guess_type(name, items)}) if items else value
+    sample = rows.select(F.to_json(F.array(F.col("value")[name]))).distinct().limit(SAMPLE_VALUES).collect()
+    guessed = guess_type(name, [json.loads(text, parse_float=Decimal)[0] for (text,) in sample])
+    return build_struct(fields | {name: add_fields(guessed, fields[name])})
 
 
 def keep_widened(declared: Any, current: Any, inferred: Collection[str]) -> DataType:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest, extend_message
 from lakelog.ingest.columns import match_names
+from lakelog.ingest.inputs.drift import drop_untyped
 from lakelog.ingest.inputs.inference import split_schema
 from lakelog.ingest.inputs.mapping import apply_mapping
 from lakelog.ingest.inputs.opening import FileOptions
@@ -228,7 +229,7 @@ def _derive_types(
     warnings += [warning for name in order if name in inferred for warning in sample_checks.check_order(sample, name)]
     read = {path[0].lower() for path in find_references(condition, source.get("where"))}
     values = [name for name in inferred if name not in (*keys, *FLAT_FIELDS)]
-    awaited = [name for name in values if columns[name].typeName() == "void" and name.lower() not in read]
+    awaited = [name for name in values if drop_untyped(columns[name]) is None and name.lower() not in read]
     changing = [name for name in values if name in awaited or _can_widen(columns[name])]
     warnings += sample_checks.find_doubtful_types(sample, inferred, awaited)
     columns = {name: columns[name] for name in columns if name not in awaited}

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from lakelog.errors import InvalidRequest
 from lakelog.model.hints import quote_argument
 from lakelog.model.proposals import DeleteMarker
+from lakelog.model.records import list_nested_types
 
 if TYPE_CHECKING:
     from lakelog.job.config.sampling import Sample
@@ -63,19 +64,18 @@ def check_order(sample: Sample, name: str) -> list[str]:
 
 def find_doubtful_types(sample: Sample, names: Sequence[str], awaited: Sequence[str]) -> list[str]:
     """Return warnings for the columns that are empty, or may be STRING only because of how they are written."""
-    kinds = {name: sample.schema[name].dataType.typeName() for name in names}
     warnings = []
     if awaited:
         warnings.append(
             f"No row has a value for {', '.join(awaited)}. The table gets such a column with its first value. To have"
             f" it now, repeat the command with --replace and, for example, {_format_type_option(awaited[0], 'DATE')}."
         )
-    if empty := [name for name in names if kinds[name] == "void" and name not in awaited]:
+    if empty := [name for name in names if name not in awaited and _has_empty_part(sample, name)]:
         warnings.append(
-            f"STRING was chosen for {', '.join(empty)}, for lack of values. For another type, repeat the command with"
-            f" --replace and, for example, {_format_type_option(empty[0], 'DATE')}."
+            f"STRING was chosen for what has no value yet in {', '.join(empty)}. For another type, repeat the command"
+            " with --replace and --types."
         )
-    texts = [name for name in names if kinds[name] == "string"]
+    texts = [name for name in names if sample.schema[name].dataType.typeName() == "string"]
     for word in NULL_WORDS:
         if found := [name for name in texts if any(row.get(name) == word for row in sample.rows)]:
             warnings.append(
@@ -93,6 +93,10 @@ def find_doubtful_types(sample: Sample, names: Sequence[str], awaited: Sequence[
             " as dates, repeat the command with --replace and, for example, --date-format d/M/yyyy."
         )
     return warnings
+
+
+def _has_empty_part(sample: Sample, name: str) -> bool:
+    return any(nested.typeName() == "void" for nested in list_nested_types(sample.schema[name].dataType))
 
 
 def _has_ambiguous_dates(sample: Sample, name: str) -> bool:
