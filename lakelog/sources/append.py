@@ -35,8 +35,8 @@ def append_from(
     """
     if not sources:
         raise InvalidRequest(
-            f"{topic.name} has no sources. Name files, or list sources in lakelog.toml:"
-            f' [topics.{topic.name}] sources = ["./in"].'
+            f"{topic.name} has no sources.",
+            fix=f'Name files, or list sources in lakelog.toml: [topics.{topic.name}] sources = ["./in"].',
         )
     for source in sources[1:]:
         source.check(topic)

@@ -104,7 +104,8 @@ class DirectorySource(Source):
         if self.sync and (self.decode or self.mapping.partial or self.mapping.preset):
             raise InvalidConfig(
                 f"{self.directory}: sync reads each file as the whole table, so it cannot be combined with decode,"
-                " preset, partial or ignore_nulls. Remove one of them.",
+                " preset, partial or ignore_nulls.",
+                fix="Remove one of them.",
                 setting="sync",
             )
 
@@ -436,8 +437,9 @@ def _append(
         for file, _ in batch.values():
             if not is_unchanged(file):
                 raise Refused(
-                    f"{topic.name}: {file.path} changed while it was being read. The file was not appended. Write"
-                    " files under a name that starts with _ or ends in .tmp, rename them when complete, and run again.",
+                    f"{topic.name}: {file.path} changed while it was being read. The file was not appended.",
+                    fix="Write files under a name that starts with _ or ends in .tmp, rename them when complete, and"
+                    " run again.",
                     name="SOURCE_CHANGED",
                     source=str(source),
                     file=file.name,

@@ -118,7 +118,8 @@ def split_schema(spark: SparkSession | None, schema: StructType, key_columns: Se
     if "key" in schema.names and (not key_columns or is_struct(schema["key"].dataType)):
         if key_columns:
             raise InvalidRequest(
-                f"The source already has a struct named key. Leave out {choose_hint('key_columns', '--key-columns')}."
+                "The source already has a struct named key.",
+                fix=f"Leave out {choose_hint('key_columns', '--key-columns')}.",
             )
         _require_known(schema.names, (*RECORD_FIELDS, *KAFKA_FIELDS))
         value = _format_type(schema["value"].dataType, instant_type) if "value" in schema.names else "BINARY"
@@ -181,7 +182,8 @@ def clean_names(schema: StructType, *, nested: bool = False) -> StructType:
         name, data_type = field.name.strip(" "), field.dataType
         if sources.setdefault(fold_name(name), field.name) != field.name:
             raise InvalidRequest(
-                f"The columns {sources[fold_name(name)]!r} and {field.name!r} would have the same name. Rename one."
+                f"The columns {sources[fold_name(name)]!r} and {field.name!r} would have the same name.",
+                fix="Rename one.",
             )
         if name in ("key", "value") and "key" in schema.names and isinstance(data_type, StructType) and not nested:
             data_type = clean_names(data_type, nested=True)
@@ -209,8 +211,8 @@ def _require_known(names: Sequence[str], known: Sequence[str]) -> None:
     for name in names:
         if name not in known:
             raise InvalidRequest(
-                f"Unknown column {name} beside key.{did_you_mean(name, known)} Known here: {', '.join(known)}."
-                f" If key is an ordinary column, name the key with {choose_hint('key_columns', '--key-columns')}.",
+                f"Unknown column {name} beside key.{did_you_mean(name, known)} Known here: {', '.join(known)}.",
+                fix=f"If key is an ordinary column, name the key with {choose_hint('key_columns', '--key-columns')}.",
                 column=name,
             )
 

@@ -164,8 +164,9 @@ def open_input(
         records = [source] if isinstance(source, Mapping) else source
         return JsonLines(Request(serialize_records(spark, records, types), repeatable=True, held=True))
     raise InvalidRequest(
-        f"append does not accept {type(source).__name__}. Pass a DataFrame (Spark, pandas, polars, Arrow), a path,"
-        " a list of paths, a dict, or an iterable of dicts."
+        f"append does not accept {type(source).__name__}.",
+        fix="Pass a DataFrame (Spark, pandas, polars, Arrow), a path, a list of paths, a dict, or an iterable of"
+        " dicts.",
     )
 
 
@@ -306,7 +307,7 @@ def detect_format(paths: Sequence[str], stated: str | None, *, messages: bool = 
             extension = _find_part_extension(path)
         if extension not in FORMATS:
             option = choose_hint("format='ndjson', 'csv' or 'parquet'", "--format ndjson, csv or parquet")
-            raise InvalidRequest(f"{path}: cannot detect the format from the file name. Specify {option}.")
+            raise InvalidRequest(f"{path}: cannot detect the format from the file name.", fix=f"Specify {option}.")
         formats.add(FORMATS[extension])
     if len(formats) != 1:
         raise InvalidRequest(f"Files of one append must have one format, got {', '.join(sorted(formats)) or 'none'}.")
@@ -342,7 +343,8 @@ def escape_path(path: str) -> str:
     name = os.path.basename(path.rstrip("/"))
     if is_hidden(name) and name.strip("."):
         raise InvalidRequest(
-            f"{path}: Spark skips files whose names begin with _ or a dot, or end in ._COPYING_. Rename the file."
+            f"{path}: Spark skips files whose names begin with _ or a dot, or end in ._COPYING_.",
+            fix="Rename the file.",
         )
     escaped = escape_glob(path)
     return escaped if escaped != path and (os.path.exists(to_local_path(path) or "") or is_file(path)) else path

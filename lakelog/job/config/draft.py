@@ -94,7 +94,9 @@ class ConfigDraft:
             os.chmod(pending.name, target.stat().st_mode if target.exists() else 0o644)
             os.replace(pending.name, target)
         except OSError as error:
-            raise NotReady(f"{self.file} cannot be written: {error.strerror}. Choose another with --config.") from error
+            raise NotReady(
+                f"{self.file} cannot be written: {error.strerror}.", fix="Choose another with --config."
+            ) from error
 
 
 def format_value(value: Any) -> str:

@@ -124,9 +124,9 @@ class Settings:
         """Return the lake root. Raises `InvalidRequest` if it is not set."""
         if not self.root:
             raise InvalidRequest(
-                f"No lake root is set. Pass --root PATH, set LAKELOG_ROOT,"
-                f' or add root = "./lake" to a {CONFIG_FILE} in this'
-                " directory or above."
+                "No lake root is set.",
+                fix=f'Pass --root PATH, set LAKELOG_ROOT, or add root = "./lake" to a {CONFIG_FILE} in this directory'
+                " or above.",
             )
         return self.root
 
@@ -222,9 +222,7 @@ class Settings:
             return f"{self.file}: topics.{topic.name}: {error}"
         wanted, actual = TopicConfig(declared), topic.config
         stale = ", ".join(f"{name}={actual.text(name)}" for name in declared if actual.text(name) != wanted.text(name))
-        return (
-            stale and f"{topic.name} runs with {stale}, unlike {self.file}. Run `lakelog apply`, or edit the file."
-        )
+        return stale and f"{topic.name} runs with {stale}, unlike {self.file}. Run `lakelog apply`, or edit the file."
 
     def open_session(self) -> SparkSession:
         """Return the Databricks, spark-submit or active session, or start a local one with these settings."""
@@ -367,8 +365,9 @@ def _parse_webhook(file: Path, section: Mapping[str, Any]) -> str | None:
     webhook: str | None = section.get("webhook")
     if webhook is not None and not REFERENCE.fullmatch(webhook):
         raise InvalidConfig(
-            f'{file}: alerts.webhook is a secret and must be a reference. Use "env:NAME" for an environment variable or'
-            ' "file:/path" for a file. On Databricks, use "secret:SCOPE/KEY".',
+            f"{file}: alerts.webhook is a secret and must be a reference.",
+            fix='Use "env:NAME" for an environment variable or "file:/path" for a file. On Databricks, use'
+            ' "secret:SCOPE/KEY".',
             setting="alerts.webhook",
             file=str(file),
         )
@@ -412,7 +411,7 @@ def _parse_topic_settings(file: Path, section: Mapping[str, Any], where: str) ->
         if isinstance(value, list):
             value = ",".join(map(str, value))
         if setting in settings:
-            raise InvalidConfig(f"{file}: {where}.settings has {setting} twice. Remove one.", file=str(file))
+            raise InvalidConfig(f"{file}: {where}.settings has {setting} twice.", fix="Remove one.", file=str(file))
         if setting in SETTINGS and (SETTINGS[setting].folder or SETTINGS[setting].table):
             value = SETTINGS[setting].resolve(str(value), file.parent.resolve())
         settings[setting] = value

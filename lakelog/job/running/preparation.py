@@ -178,18 +178,20 @@ def _validate(settings: Settings, options: RunOptions) -> tuple[dict[str, Sequen
         raise InvalidRequest(f"{choose_hint('parallel=', '--parallel ')}{options.parallel!r}: must be 1 or more.")
     if options.every is not None and options.snapshot is not None:
         raise InvalidRequest(
-            "--snapshot cannot be combined with --every, because a name is taken only once. Set"
-            " max.snapshot.interval.ms for automatic snapshots."
+            "--snapshot cannot be combined with --every, because a name is taken only once.",
+            fix="Set max.snapshot.interval.ms for automatic snapshots.",
         )
     if options.every is not None and options.wait is not None:
         raise InvalidRequest(
-            "--wait cannot be combined with --every, which retries a busy topic anyway. Remove --wait."
+            "--wait cannot be combined with --every, which retries a busy topic anyway.", fix="Remove --wait."
         )
     if options.snapshot is None and options.keep is not None:
         raise InvalidRequest("--keep requires --snapshot NAME.")
     if options.snapshot is not None:
         if options.topic is not None:
-            raise InvalidRequest("--snapshot requires --all. For one topic, use `lakelog snapshot create TOPIC`.")
+            raise InvalidRequest(
+                "--snapshot requires --all.", fix="For one topic, use `lakelog snapshot create TOPIC`."
+            )
         check_name(options.snapshot)
         parse_duration_ms(options.keep, what="--keep")
     return sources, parse_duration_ms(options.wait, what=choose_hint("wait", "--wait")) or 0
