@@ -111,6 +111,7 @@ def test_full_disk_on_stderr_keeps_exit_code(command: list[str], code: int, tmp_
     assert process.returncode == code
 
 
+@pytest.mark.long
 def test_non_utf8_stdin_is_rejected(tmp_path: Path) -> None:
     def strict(*arguments: str, given: bytes) -> tuple[int, str, str]:
         """Run with strict decoding, as in locales other than C.UTF-8."""

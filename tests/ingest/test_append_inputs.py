@@ -49,6 +49,7 @@ def orders(shared_lake: Lake) -> Topic:
     )
 
 
+@pytest.mark.long
 def test_dict_records_keep_every_field(shared_lake: Lake) -> None:
     """Covers bytes, ordered headers of every type, timestamps, flags and tombstone payloads."""
     topic = shared_lake.create_topic("dicts", partitions=2)
@@ -104,6 +105,7 @@ def test_record_and_flat_frames_are_equivalent(orders: Topic, spark: SparkSessio
     assert orders.deleted().filter("order_id = 7").count() == 1
 
 
+@pytest.mark.long
 def test_kafka_source_frame_is_accepted(shared_lake: Lake, spark: SparkSession) -> None:
     """The topic, offset and timestampType columns of Spark's Kafka source are ignored."""
     topic = shared_lake.create_topic("from_kafka", partitions=2)
@@ -297,6 +299,7 @@ def test_unresolvable_source_frame_is_reported() -> None:
         parse_request(Gone.sparkSession, Gone(), None, Types(StringType(), StringType()))  # type: ignore[arg-type]
 
 
+@pytest.mark.long
 def test_variant_null_becomes_sql_null(shared_lake: Lake) -> None:
     """This matches NDJSON input. SQL would otherwise treat a VARIANT null as a value."""
     strict = shared_lake.create_topic("variants", key="STRING", value="VARIANT", config={"tombstone.strict": True})

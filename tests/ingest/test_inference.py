@@ -28,6 +28,7 @@ WANTED = (
 )
 
 
+@pytest.mark.long
 def test_csv_infers_lossless_types(lake: Lake, tmp_path: Path) -> None:
     file = tmp_path / "orders.csv"
     file.write_text(CSV)
@@ -47,6 +48,7 @@ def test_csv_infers_lossless_types(lake: Lake, tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.long
 def test_frames_and_parquet_use_their_schema(spark: SparkSession, tmp_path: Path) -> None:
     table = pyarrow.table(
         {

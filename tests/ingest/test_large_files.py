@@ -41,13 +41,9 @@ def count_tasks(topic, path):
     return opened.origin.rows.selectExpr("spark_partition_id()").distinct().count()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
-    ("name", "is_remote"),
-    [
-        ("a.csv", True),
-        *[pytest.param(name, False, marks=pytest.mark.long) for name in FILES],
-        pytest.param("a.jsonl", True, marks=pytest.mark.long),
-    ],
+    ("name", "is_remote"), [("a.csv", True), ("a.jsonl", True), *[(name, False) for name in FILES]]
 )
 def test_order_and_line_numbers_are_kept(topic, tmp_path, monkeypatch, name, is_remote):
     if is_remote:

@@ -67,6 +67,7 @@ def test_single_record_and_iterables(text: Topic, monkeypatch: pytest.MonkeyPatc
         _capture_error(text, source, kind=InvalidRequest)
 
 
+@pytest.mark.long
 def test_python_value_types(shared_lake: Lake, clock: Any) -> None:
     topic = shared_lake.create_topic("values", key="id STRING", value=FIELDS)
     zone = datetime.timezone(datetime.timedelta(hours=2))

@@ -49,6 +49,7 @@ def test_each_csv_file_has_its_own_layout(topic, tmp_path):
     }
 
 
+@pytest.mark.long
 def test_json_files_load_in_the_given_order(topic, tmp_path):
     contents = {
         "z é%20.json.gz": json.dumps(RECORDS[::-1], indent=2),

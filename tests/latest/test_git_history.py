@@ -38,6 +38,7 @@ def _merge_twice(lake: Lake, topic: Topic) -> int:
     return version
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("repository", [SHORT, LONGEST])
 def test_single_merge_matches_git_trees(repository: str, lake: Lake, tmp_path: Path) -> None:
     history = load_history(repository)

@@ -147,6 +147,7 @@ def test_field_names_allow_other_special_characters(lake: Lake, tmp_path: Path) 
     assert [[row[name] for name in names] for row in topic.latest().collect()] == [["x"] * len(names)] * 3
 
 
+@pytest.mark.long
 def test_invalid_hex_and_all_null_keys_are_rejected(lake: Lake) -> None:
     topic = lake.create_topic("octets", key="a STRING, b STRUCT<c: INT>", value="BINARY")
     before = read_versions(lake.root, "octets")

@@ -49,6 +49,7 @@ def make_records(numbers: list[int], *, deletes: float, seed: int) -> list[dict[
     ]
 
 
+@pytest.mark.long
 def test_clean_broadcasts_one_row_for_64_offsets(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
     select, broadcast = rewrite._select_winners, []
 

@@ -196,9 +196,8 @@ JSON_CASES = {
 }
 
 
-@pytest.mark.parametrize(
-    "case", ["rows", *[pytest.param(case, marks=pytest.mark.long) for case in list(JSON_CASES)[1:]]]
-)
+@pytest.mark.long
+@pytest.mark.parametrize("case", JSON_CASES)
 def test_json_lines_agree(spark, tmp_path, case):
     shape, key, value, mapping = JSON_CASES[case]
     rng = random.Random(case)

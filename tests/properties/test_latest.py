@@ -84,7 +84,7 @@ def _force_write_path(patch: pytest.MonkeyPatch, shape: Layout) -> None:
 @pytest.mark.parametrize(
     ("kind", "shape"),
     [
-        pytest.param(*case, marks=[pytest.mark.long] if index % 3 else [])
+        pytest.param(*case, marks=[pytest.mark.long] if index else [])
         for index, case in enumerate(zip(RULE_CASES, LAYOUTS, strict=True))
     ],
     ids=str,

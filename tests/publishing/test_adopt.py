@@ -14,8 +14,6 @@ from lakelog.publishing import publish
 from tests.interleaving import run_before_first_call
 from tests.publishing.tables import put, read_published, summarize
 
-pytestmark = pytest.mark.long
-
 
 def test_adopted_table_stays_as_it_is(lake, spark, tmp_path, cli):
     from delta.tables import DeltaTable as Builder
@@ -57,6 +55,7 @@ def test_adopted_table_stays_as_it_is(lake, spark, tmp_path, cli):
     assert rows == [("new", 1, 5, 1), (None, 2, None, None), ("c", 3, 4, 0), ("new", 4, 1, 1)]
 
 
+@pytest.mark.long
 def test_bad_keys_are_reported_before_anything_is_written(lake, spark, tmp_path):
     path = str(tmp_path / "sales" / "customers")
     rows = spark.sql("FROM VALUES (1, 'a'), (1, 'b'), (2, 'c'), (NULL, 'd'), (NULL, 'e') AS t(id, email)")
@@ -70,6 +69,7 @@ def test_bad_keys_are_reported_before_anything_is_written(lake, spark, tmp_path)
     assert not os.path.exists(lake.root)
 
 
+@pytest.mark.long
 def test_a_table_that_changes_meanwhile_is_not_adopted(lake, spark, tmp_path, monkeypatch):
     path = str(tmp_path / "sales" / "customers")
     spark.sql("SELECT 1L AS id, 'a' AS email").write.format("delta").save(path)
@@ -84,6 +84,7 @@ def test_a_table_that_changes_meanwhile_is_not_adopted(lake, spark, tmp_path, mo
     assert lake.adopt("customers", path, key_columns="id").rows == 2
 
 
+@pytest.mark.long
 def test_in_a_catalog_the_table_takes_the_place_of_the_view(spark, clock):
     schema = f"sales_{uuid.uuid4().hex[:8]}"
     spark.sql(f"CREATE SCHEMA {schema}")

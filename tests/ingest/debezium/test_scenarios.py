@@ -175,6 +175,7 @@ def test_run_reports_quarantined_messages_and_added_columns(lake, cli, tmp_path)
     assert "val string. If the messages have no schemas" in result.err
 
 
+@pytest.mark.long
 def test_file_errors_name_the_line_and_the_option(lake, tmp_path):
     topic, path = create_topic(lake, "offset"), tmp_path / "values.ndjson"
     path.write_text("\n\n".join(json.dumps(json.loads(line)["value"]) for line in SCENARIOS["truncate"]["lines"]))
@@ -190,6 +191,7 @@ def test_file_errors_name_the_line_and_the_option(lake, tmp_path):
     assert [count for warning, count in result.warnings.items() if "TRUNCATE was skipped" in warning] == [1]
 
 
+@pytest.mark.long
 def test_types_are_inferred_from_all_messages(spark):
     records = build_records(spark, [json.loads(line) for line in SCENARIOS["add_column"]["lines"]])
     types = records.infer_types()

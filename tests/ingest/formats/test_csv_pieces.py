@@ -84,6 +84,7 @@ def read_whole(data: bytes, settings):
     return summarize(read_batches("a.csv", io.BytesIO(data), names=names, of="a.csv", settings=settings))
 
 
+@pytest.mark.long
 def test_pieces_give_the_rows_of_the_whole_file(monkeypatch):
     built_by_arrow, build = [], csv_pieces._build_regular_batch
     monkeypatch.setattr(csv_pieces, "_build_regular_batch", lambda *args: built_by_arrow.append(1) or build(*args))

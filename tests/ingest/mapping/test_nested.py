@@ -46,6 +46,7 @@ def test_lifted_paths():
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("select", "decode"),
     [
@@ -74,6 +75,7 @@ def test_decimals_deeper_down_are_exact_or_rejected(parse):
     assert "should be decimal(20,2) but is 0.001" in rounded
 
 
+@pytest.mark.long
 def test_rows_that_where_skips_do_not_decide_the_types(parse):
     lines = [ROUTES, VANS, "{", '{"table":"stops","data":7}']
     valid, invalid = parse(lines, "name STRING", select="data.*", where="table = 'vans'")
@@ -95,6 +97,7 @@ def test_other_tables_in_other_shapes(parse, lines, select, expected):
     assert not parse.request.warnings
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("decode", [None, pytest.param("json", marks=pytest.mark.long)])
 def test_partial_update_in_an_object(parse, decode):
     lines = [

@@ -81,6 +81,7 @@ def test_nested_and_flat_json_are_mapped(parse):
     ]
 
 
+@pytest.mark.long
 def test_absent_json_field_is_null_but_a_typo_is_rejected(parse):
     tombstone = [{"key": {"id": 1}, "value": None}]
     assert parse(tombstone, select="id, about.name AS item, price", delete_when="gone") == [((1,), None, True)]

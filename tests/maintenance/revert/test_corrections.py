@@ -11,7 +11,6 @@ from lakelog.maintenance.revert.places import LoadOrder
 from lakelog.sources.directory import DirectorySource
 from tests.maintenance.revert.lakes import COLUMN, append, compact, create, without_spark
 
-pytestmark = pytest.mark.long
 SKIPPED = correction.WARNINGS[correction.SUPERSEDED]
 
 
@@ -43,6 +42,7 @@ def test_corrected_files_of_a_source_keep_later_updates_deletes_and_their_own_or
     assert source.append(topic).files == 0
 
 
+@pytest.mark.long
 def test_a_corrected_file_that_is_appended_directly_loses_ties_and_wins_with_a_higher_version(lake, tmp_path):
     topic, file = create(lake, COLUMN), tmp_path / "monday.csv"
     topic.append(write(file, "1,bad,1", "2,bad,1"))
@@ -56,6 +56,7 @@ def test_a_corrected_file_that_is_appended_directly_loses_ties_and_wins_with_a_h
     assert not LoadOrder(Appends(without_spark(topic).log)).list_uncorrected()
 
 
+@pytest.mark.long
 def test_a_corrected_file_does_not_bring_back_a_key_whose_later_delete_has_expired(lake, tmp_path, clock):
     topic, file = create(lake, {"delete.retention.ms": 0}), tmp_path / "monday.csv"
     topic.append(write(file, "1,bad,1"))
@@ -69,6 +70,7 @@ def test_a_corrected_file_does_not_bring_back_a_key_whose_later_delete_has_expir
     assert read_fresh(topic) == {2: ("fixed", 1)}
 
 
+@pytest.mark.long
 def test_a_corrected_file_is_refused_if_a_copy_has_lost_its_place(lake, tmp_path):
     topic, source = create(lake), DirectorySource(str(tmp_path / "in"))
     write(tmp_path / "in" / "01.csv", "1,bad,1")
@@ -86,6 +88,7 @@ def test_a_corrected_file_is_refused_if_a_copy_has_lost_its_place(lake, tmp_path
     assert read_fresh(copy) == {1: ("good", 1), 2: ("fixed", 1)}
 
 
+@pytest.mark.long
 def test_a_later_dump_that_changed_nothing_is_noticed_by_the_revert_and_the_correction(lake, tmp_path):
     topic, source = create(lake), DirectorySource(str(tmp_path / "in"), sync=True)
     append(topic, "first", [1])
@@ -99,6 +102,7 @@ def test_a_later_dump_that_changed_nothing_is_noticed_by_the_revert_and_the_corr
     assert (batch.records, batch.warnings) == (0, {SKIPPED: 2})
 
 
+@pytest.mark.long
 def test_corrections_that_cannot_take_their_place_are_rejected(lake, tmp_path):
     topic = create(lake)
     first, good, last = (write(tmp_path / f"{day}.csv", f"1,day{day},0") for day in (1, 2, 3))
@@ -116,6 +120,7 @@ def test_corrections_that_cannot_take_their_place_are_rejected(lake, tmp_path):
     assert read_fresh(topic) == {1: ("fixed", 30), 2: ("fixed", 10)}
 
 
+@pytest.mark.long
 def test_a_path_that_was_loaded_again_before_the_revert_does_not_overwrite_that_load_unasked(lake, tmp_path):
     topic, file = create(lake), tmp_path / "daily.csv"
     monday = topic.append(write(file, "1,bad,1", "2,bad,1"))

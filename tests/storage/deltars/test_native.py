@@ -74,6 +74,7 @@ def test_results_match_spark(spark: SparkSession, root: str) -> None:
     )
 
 
+@pytest.mark.long
 def test_status_includes_last_verdict(spark: SparkSession, root: str) -> None:
     through_spark = Lake(spark, root, clock=lambda: NOON + 5).topic("orders")
     verdict = through_spark.check()
