@@ -217,9 +217,14 @@ def test_empty_arrays_wait_for_a_type_and_empty_fields_are_reported(cli, without
     assert "STRING was chosen for what has no value yet in geo" in cli("init t ./in --dry-run").err
 
 
-def test_ambiguous_dates_are_reported(cli, without_java):
-    Path("in/1.csv").write_text("id,day\n1,02/04/2026\n")
-    assert "day, whose dates could start with the day or the month" in cli("init t ./in --dry-run").err
+def test_ambiguous_values_are_reported(cli, without_java):
+    Path("in/1.csv").write_text("id,day,qty,kg,fee\n1,02/04/2026,950,0.950,NA\n2,,1.200,1.200,1\n")
+    warnings = cli("init t ./in --dry-run").err
+    assert "day, whose dates could start with the day or the month" in warnings
+    assert "The period in qty is read as a decimal point" in warnings
+    assert "NA is loaded as text in fee" in warnings
+    Path("in/1.csv").write_text("id,qty,fee\n1,950,NA\n2,1.200,1\n")
+    assert propose(cli, "--decimal-comma --thousands-separator . --null NA")["value"] == "qty BIGINT, fee BIGINT"
 
 
 def test_sync_is_proposed_for_dumps(cli, without_java):

@@ -14,8 +14,8 @@ from lakelog.model.records import list_nested_types
 if TYPE_CHECKING:
     from lakelog.job.config.sampling import Sample
 
-# How database exports spell NULL in CSV.
-NULL_WORDS = ("NULL", "null", "\\N")
+# How databases, R, Python and spreadsheets spell NULL in CSV.
+NULL_WORDS = ("NULL", "null", "\\N", "NA", "NaN", "N/A", "n/a", "#N/A")
 # A date that starts with its day or month, and so does not sort as text.
 YEAR_LAST = re.compile(r"\d{1,2}[-/. ]\w+[-/. ]\d|([A-Za-z]+,? ){1,2}\d")
 # A number that may have a decimal comma or grouped digits.
@@ -87,6 +87,11 @@ def find_doubtful_types(sample: Sample, names: Sequence[str], awaited: Sequence[
             f"STRING was chosen for {', '.join(found)}, whose numbers have a comma. To load them as numbers, repeat the"
             " command with --replace and --decimal-comma or --thousands-separator."
         )
+    if found := [name for name in names if _may_group_thousands(sample, name)]:
+        warnings.append(
+            f"The period in {', '.join(found)} is read as a decimal point. If it groups thousands, repeat the command"
+            " with --replace, --thousands-separator . and --decimal-comma."
+        )
     if found := [name for name in texts if _has_ambiguous_dates(sample, name)]:
         warnings.append(
             f"STRING was chosen for {', '.join(found)}, whose dates could start with the day or the month. To load them"
@@ -97,6 +102,13 @@ def find_doubtful_types(sample: Sample, names: Sequence[str], awaited: Sequence[
 
 def _has_empty_part(sample: Sample, name: str) -> bool:
     return any(nested.typeName() == "void" for nested in list_nested_types(sample.schema[name].dataType))
+
+
+def _may_group_thousands(sample: Sample, name: str) -> bool:
+    """Return whether a decimal column of CSV has only numbers like 950 and 1.200, and some of each."""
+    texts = [text for row in sample.rows if isinstance(text := row.get(name), str) and text]
+    is_grouped = all(re.fullmatch(r"-?(\d{1,3}|[1-9]\d{0,2}\.\d{3})", text) for text in texts)
+    return sample.schema[name].dataType.typeName() == "decimal" and is_grouped and any(map(str.isdigit, texts))
 
 
 def _has_ambiguous_dates(sample: Sample, name: str) -> bool:
