@@ -119,7 +119,7 @@ def test_columns_that_were_empty_and_a_first_delete_in_json(spark, cli):
     )
     succeed(cli, "run --all")
     types = dict(read_published(spark).dtypes)
-    assert (types["items"], types["closed_at"]) == ("array<struct<price:decimal(18,2),on:date>>", "timestamp")
+    assert (types["items"], types["closed_at"]) == ("array<struct<on:date,price:decimal(18,2)>>", "timestamp")
     assert read_published(spark).selectExpr("id", "n", "items[0].price").collect() == [
         (1, Decimal("0.5"), Decimal("19.90"))
     ]

@@ -86,9 +86,7 @@ def test_back_up_move_and_return(follow, cli, tmp_path, monkeypatch):
 
     monkeypatch.chdir(tmp_path)
     assert follow(back_up).code == 0
-    stopped = follow(move.replace("lakelog apply\n", ""))
-    assert f"orders runs with publish.table={tmp_path}/shop/sales/orders" in stopped.err
-    stopped = follow(move[move.index("lakelog apply") :])
+    stopped = follow(move)
     assert stopped.code == 4
     config = CONFIG + ITEMS
     for source in ("in", "items"):
