@@ -9,6 +9,7 @@ from __future__ import annotations
 import bisect
 import contextlib
 import datetime
+import itertools
 import json
 import multiprocessing
 import os
@@ -38,19 +39,10 @@ from lakelog.storage.deltars.table import Table
 
 PARTS = ("latency", "cycle", "age", "idle")
 RATE, PARTITIONS, SMALL_CHANGES, BURSTS = 200, 3, 100, 5
-# The measure age reports ten times. Small files are combined every 40 cycles, so each figure is the mean of as many.
-REPORTS, WINDOW = 10, 40
+# Small files are combined every 40 cycles, so each figure of the measure age is the mean of as many.
+WINDOW = 40
 # No figure should grow beyond this ratio to its value at a tenth of the way: at cycle 200 of 2,000.
 MAX_GROWTH = 1.2
-AGE_FIGURES = (
-    "CPU seconds per cycle",
-    "Seconds per cycle",
-    "Megabytes of memory",
-    "Threads",
-    "Open files and sockets",
-    "Temporary files",
-    "Live files",
-)
 IDLE_SECONDS, TIMEOUT_SECONDS = 60, 600
 
 
@@ -69,15 +61,14 @@ class Plan:
 
 
 class Sample(NamedTuple):
-    """The state of a process and its tables after one cycle."""
+    """The cost of one cycle, and the state of the processes after it."""
 
     cpu_seconds: float
     seconds: float
     megabytes: float
-    threads: int
-    open_files: int
-    temporary_files: int
-    files: int
+    threads: float
+    open_files: float
+    temporary_files: float
 
 
 class Feed:
@@ -173,11 +164,15 @@ class Contender:
                 raise SystemExit(f"{self.process.args} stopped or is stuck:\n{self.log.read_text()[-3000:]}")
             time.sleep(0.05)
 
-    def load(self, feed: Feed, count: int) -> None:
-        """Have messages loaded as one batch, by pausing the process while they are produced."""
+    def send(self, feed: Feed, count: int) -> None:
+        """Produce messages while the process is paused, so that it finds them as one batch."""
         self.process.send_signal(signal.SIGSTOP)
         feed.send(count)
         self.process.send_signal(signal.SIGCONT)
+
+    def load(self, feed: Feed, count: int) -> None:
+        """Have messages loaded as one batch."""
+        self.send(feed, count)
         self.wait_for(feed.has_arrived)
 
 
@@ -256,32 +251,44 @@ def measure_cycle(contender: Contender, feed: Feed, count: int) -> tuple[float, 
     return contender.read_cpu_seconds() - cpu, sum(contender.list_loads()[earlier:])
 
 
+def sample_cycles(contender: Contender, feed: Feed, folder: Path) -> Iterator[Sample]:
+    """Keep a process busy. Each batch is produced as soon as the last is published, while that cycle is ending."""
+    cpu = contender.read_cpu_seconds()
+    now = time.monotonic()
+    contender.send(feed, SMALL_CHANGES)
+    while True:
+        contender.wait_for(feed.has_arrived)
+        contender.send(feed, SMALL_CHANGES)
+        earlier_cpu, cpu = cpu, contender.read_cpu_seconds()
+        earlier, now = now, time.monotonic()
+        temporary_files = sum(len(names) for _, _, names in os.walk(folder / "tmp"))
+        yield Sample(cpu - earlier_cpu, now - earlier, *contender.read_resources(), temporary_files)
+
+
 def measure_age(contender: Contender, feed: Feed, folder: Path, cycles: int) -> None:
-    """Run small cycles without a pause, and compare them with those at a tenth of the way."""
-    tables = [DeltaTable(path.parent) for path in (folder / "lake").glob("*/*/_delta_log")]
-    step = max(cycles // REPORTS, 1)
-    samples = []
-    means = []
-    for cycle in range(1, cycles + 1):
-        cpu, seconds = measure_cycle(contender, feed, SMALL_CHANGES)
-        if -cycle % step < WINDOW:
-            temporary_files = sum(len(names) for _, _, names in os.walk(folder / "tmp"))
-            live_files = sum(map(count_live_files, tables))
-            samples.append(Sample(cpu, seconds, *contender.read_resources(), temporary_files, live_files))
-        if cycle % step == 0:
-            means.append([statistics.mean(values) for values in zip(*samples, strict=True)])
-            samples.clear()
-            for name, figure, first in zip(AGE_FIGURES, means[-1], means[0], strict=True):
-                report(f"{name} at cycle {cycle}, and at cycle {step}", figure, first)
-    figures = zip(AGE_FIGURES, means[-1], means[0], strict=True)
-    grown = [name.lower() for name, last, first in figures if last > MAX_GROWTH * first]
-    sys.stdout.write(f"  More than {MAX_GROWTH} times the value at cycle {step}: {', '.join(grown) or 'nothing'}\n")
+    """Run small cycles without a pause, and compare the last with those at a tenth of the way."""
+    window = min(WINDOW, max(cycles // 10, 1))
+    samples = sample_cycles(contender, feed, folder)
+    names = [name.replace("_", " ") for name in Sample._fields]
+    print_row(["cycle", *names, "live files"])
+    means = {}
+    for cycle in range(window, cycles + 1, window):
+        means[cycle] = [statistics.mean(values) for values in zip(*itertools.islice(samples, window), strict=True)]
+        live_files = sum(len(DeltaTable(log.parent).file_uris()) for log in (folder / "lake").glob("*/*/_delta_log"))
+        print_row([cycle, *(f"{mean:.2f}" for mean in means[cycle]), live_files])
+    contender.wait_for(feed.has_arrived)
+    first = min(cycle for cycle in means if cycle >= cycles // 10)
+    figures = list(zip(names, means[max(means)], means[first], strict=True))
+    for name, last, base in figures:
+        report(f"At cycle {max(means)}, and at cycle {first}: {name}", last, base)
+    grown = [name for name, last, base in figures if last > MAX_GROWTH * base]
+    sys.stdout.write(f"  More than {MAX_GROWTH} times the value at cycle {first}: {', '.join(grown) or 'nothing'}\n")
 
 
-def count_live_files(table: DeltaTable) -> int:
-    """Count the files of a table's newest version."""
-    table.update_incremental()
-    return len(table.file_uris())
+def print_row(cells: Sequence[object]) -> None:
+    """Print a row of a table at once."""
+    sys.stdout.write("".join(f"{cell:>17}" for cell in cells) + "\n")
+    sys.stdout.flush()
 
 
 def measure_idle(folder: Path, feed: Feed, seconds: int) -> None:

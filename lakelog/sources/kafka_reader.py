@@ -9,10 +9,12 @@ from __future__ import annotations
 import contextlib
 import json
 import re
+import time
+import uuid
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import reduce
+from functools import lru_cache, reduce
 from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import (
@@ -27,6 +29,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.waiting import wait_in_steps
 from lakelog.storage import filesystem, frames, scratch
 from lakelog.storage.errors import is_unsupported
+from lakelog.storage.session import SHARES_CONSUMERS, get_conf
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, DataFrameReader, Row, SparkSession
@@ -187,8 +190,20 @@ def _build_reader(spark: SparkSession, connection: Connection, spans: TopicSpans
         for bound in (0, 1)
     )
     assigned = json.dumps({topic: list(own) for topic, own in by_topic.items()})
+    settings = connection.settings()
+    if get_conf(spark, SHARES_CONSUMERS) == "true":
+        settings.setdefault("kafka.group.id", _name_group(frozenset(settings.items()), time.monotonic() // 3600))
     reader = spark.read.format("kafka").options(**RANGE_OPTIONS)
-    return reader.options(**connection.settings(), assign=assigned, startingOffsets=starting, endingOffsets=ending)
+    return reader.options(**settings, assign=assigned, startingOffsets=starting, endingOffsets=ending)
+
+
+@lru_cache
+def _name_group(settings: frozenset[tuple[str, str]], hour: float) -> str:
+    """Return a group id in Spark's form. It changes every hour, so that new consumers read renewed certificates.
+
+    By default each query has its own id, for which Spark opens new consumers and keeps their settings for ever.
+    """
+    return f"spark-kafka-relation-{uuid.uuid4()}-executor"
 
 
 def fetch_last_messages(

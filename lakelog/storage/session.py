@@ -59,6 +59,26 @@ BRIEF_S3_CONF = {
 }
 # Whether Spark may read this process's temporary copies of small files. They are then kept until it ends.
 READS_COPIES = "spark.lakelog.readsCopies"
+# Whether reads of a Kafka topic share their consumers, instead of leaving idle ones behind.
+SHARES_CONSUMERS = "spark.lakelog.sharesConsumers"
+# Defaults for a local session that stays up.
+LASTING_SESSION = {
+    # Spark remembers its last 1,000 queries, jobs and stages even without a UI, and 250 MB of file listings.
+    "spark.sql.ui.retainedExecutions": "20",
+    "spark.sql.streaming.ui.retainedQueries": "20",
+    "spark.ui.retainedJobs": "100",
+    "spark.ui.retainedStages": "100",
+    "spark.sql.hive.filesourcePartitionFileCacheSize": "0",
+    # It frees cached rows and shuffle files only after a full garbage collection, which it forces every 30 minutes.
+    "spark.cleaner.periodicGC.interval": "2min",
+    "spark.sql.streaming.forceDeleteTempCheckpointLocation": "true",
+    # Java would slowly give a third of the heap to new objects, however few of them are in use.
+    "spark.driver.defaultJavaOptions": "-XX:NewRatio=7",
+    # A shared consumer must not serve what it fetched minutes ago, because the Kafka topic may have been recreated.
+    SHARES_CONSUMERS: "true",
+    "spark.kafka.consumer.fetchedData.cache.timeout": "1ms",
+    "spark.kafka.consumer.fetchedData.cache.evictorThreadRunInterval": "1s",
+}
 # A broadcast join keeps a memory page until the next full garbage collection. With Spark's pages of up to 64 MB, a
 # process that stays up grows to its heap limit. A task can have only 8,192 pages, so a heap above 32 GB keeps them.
 PAGE_MEGABYTES = 4
@@ -125,7 +145,7 @@ def _use_launch_environment(last_jars: Sequence[Path] = ()) -> Iterator[None]:
     """
     import pyspark
 
-    names = (*SPARK_ENV_VARIABLES, "SPARK_LAUNCHER_OPTS", "SPARK_DIST_CLASSPATH")
+    names = (*SPARK_ENV_VARIABLES, "SPARK_LAUNCHER_OPTS", "SPARK_DIST_CLASSPATH", "MALLOC_ARENA_MAX")
     saved = {name: os.environ.pop(name, None) for name in names}
     if class_path := os.pathsep.join(filter(None, [saved["SPARK_DIST_CLASSPATH"], *map(str, last_jars)])):
         os.environ["SPARK_DIST_CLASSPATH"] = class_path
@@ -133,6 +153,8 @@ def _use_launch_environment(last_jars: Sequence[Path] = ()) -> Iterator[None]:
     os.environ |= {
         "SPARK_HOME": str(Path(pyspark.__file__).parent),
         "SPARK_LAUNCHER_OPTS": saved["SPARK_LAUNCHER_OPTS"] or LAUNCHER_OPTIONS,
+        # As in Hadoop. Otherwise glibc keeps freed memory in up to eight pools for each core.
+        "MALLOC_ARENA_MAX": saved["MALLOC_ARENA_MAX"] or "4",
     }
     try:
         yield

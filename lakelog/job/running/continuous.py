@@ -31,7 +31,7 @@ from lakelog.model.results import DONE, INTERRUPTED, Run
 from lakelog.model.waiting import wait_in_steps
 from lakelog.sources.directory_watch import watch_directory
 from lakelog.storage.crashes import hide_py4j_logs
-from lakelog.storage.session import has_launcher
+from lakelog.storage.session import LASTING_SESSION, has_launcher
 
 # The pause after a failure doubles up to this many seconds.
 MAX_BACKOFF_SECONDS = 120.0
@@ -39,16 +39,6 @@ MAX_BACKOFF_SECONDS = 120.0
 AUDIT_INTERVAL_SECONDS = 3600.0
 # Delta lists a local log for each commit. With this many files, about a week of cycles, that takes seconds per cycle.
 MAX_LOG_FILES, LOG_CHECK_SECONDS = 250_000, 86_400.0
-# Defaults for a local session that stays up. Spark remembers its last 1,000 queries, jobs and stages even without a
-# UI, and frees cached rows and shuffle files only after a full garbage collection, which it forces every 30 minutes.
-LASTING_SESSION = {
-    "spark.sql.ui.retainedExecutions": "20",
-    "spark.sql.streaming.ui.retainedQueries": "20",
-    "spark.ui.retainedJobs": "100",
-    "spark.ui.retainedStages": "100",
-    "spark.cleaner.periodicGC.interval": "2min",
-    "spark.sql.streaming.forceDeleteTempCheckpointLocation": "true",
-}
 
 
 @dataclass
@@ -235,8 +225,8 @@ class ContinuousRun:
         """After a failure, return a retryable error if the session no longer works. A JVM cannot be started twice."""
         if self._engines is None:
             return None
+        self._engines.allow_restart()
         if self._engines.started is None:
-            self._engines.allow_restart()
             return None
         try:
             self._engines.started.spark.sql("SELECT 1").collect()

@@ -137,10 +137,9 @@ class Engines:
         return self.parallel or min(count_cores(session), MAX_DEFAULT_THREADS)
 
     def begin_run(self, parallel: int | None) -> None:
-        """Forget the last cycle's topics, table locations and cloned sessions, whose settings may be outdated."""
+        """Forget the last cycle's topics and table locations."""
         self.parallel = parallel
-        self._threads = []
-        self._topics = {}
+        self._topics.clear()
         catalog_files.forget()
 
     def open_topic(self, name: str) -> Topic:
@@ -180,8 +179,9 @@ class Engines:
         return [name for name, held in leases.items() if held.holder != here and held.is_live(lake.clock())]
 
     def allow_restart(self) -> None:
-        """Let the next call of `start_spark` try again after a failure."""
+        """After a failure, let `start_spark` try again, and give threads new copies of the session's settings."""
         self._failure = None
+        self._threads = []
 
     def start_spark(self) -> BaseLake:
         """Return the lake on Spark. If Spark fails to start, later calls raise the same error without trying again."""
