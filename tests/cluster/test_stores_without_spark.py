@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import email.utils
+import gc
 import hashlib
 import hmac
 import io
@@ -193,6 +194,16 @@ def test_copy_is_replaced_at_a_limit(numbers: TableRef, monkeypatch: pytest.Monk
 
     assert read_ids(numbers) == [0, 1, 2, 3]
     assert mirror.require(numbers).folder != folder
+
+
+def test_copy_is_removed_when_the_keys_rotate(numbers: TableRef, monkeypatch: pytest.MonkeyPatch) -> None:
+    read_ids(numbers)
+    folder = mirror.require(numbers).folder
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "rotated")
+
+    assert read_ids(numbers) == [0, 1, 2, 3]
+    gc.collect()
+    assert not folder.exists()
 
 
 def test_copy_does_not_hide_that_a_version_was_vacuumed(numbers: TableRef) -> None:

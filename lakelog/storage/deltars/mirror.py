@@ -40,8 +40,8 @@ ABANDONED_SECONDS = 86_400
 # A version that was listed this recently is read without checking that the table has not been recreated.
 RECENT_SECONDS = 60.0
 ANY_VERSION = -1
-# By client and path. A client lasts as long as the process.
-_mirrors: dict[tuple[int, str], Mirror] = {}
+# By location. New credentials bring a new client, whose copy replaces the old one.
+_mirrors: dict[str, Mirror] = {}
 
 
 class StoredFile(NamedTuple):
@@ -216,12 +216,12 @@ def find(spark: SparkSession | None, table: TableRef, version: int | None = None
     store = None if table.path is None else stores.connect(spark, table.path)
     if store is None:
         return None
-    key = (id(store), stores.get_key(table.path or ""))
-    mirror = _mirrors.get(key)
-    if mirror is None or not (mirror.has_listed(version) or mirror.refresh()):
-        mirror = Mirror(store, key[1])
+    location = stores.get_table_uri(table)
+    mirror = _mirrors.get(location)
+    if mirror is None or mirror.store is not store or not (mirror.has_listed(version) or mirror.refresh()):
+        mirror = Mirror(store, stores.get_key(location))
         mirror.refresh()
-        _mirrors[key] = mirror
+        _mirrors[location] = mirror
     return mirror
 
 
@@ -232,7 +232,9 @@ def require(table: TableRef) -> Mirror:
         NotReady: delta-rs cannot reach the table.
     """
     location = table.path or ""
-    mirror = _mirrors.get((id(stores.connect(None, location)), stores.get_key(location))) or find(None, table)
+    mirror = _mirrors.get(stores.get_table_uri(table))
+    if mirror is None or mirror.store is not stores.connect(None, location):
+        mirror = find(None, table)
     if mirror is None:
         raise NotReady(f"{table} cannot be reached without Spark: {stores.explain_unreachable(location)}.")
     return mirror
