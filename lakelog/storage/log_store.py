@@ -17,13 +17,25 @@ from lakelog.storage.prerequisites import find_java, get_cache_dir, get_spark_ja
 LOG_STORE = "lakelog.ConditionalLogStore"
 LOCAL_LOG_STORE = "lakelog.LocalLogStore"
 CHECKSUM_WRITER = "lakelog.ChecksumWriter"
+STREAMING_PACKAGE = "org.apache.spark.sql.execution.streaming"
+PLAIN_MANAGER = "FileSystemBasedCheckpointFileManager"
 COMPILER = "org.codehaus.commons.compiler.samples.CompilerDemo"
 
 
-def list_classes() -> list[str]:
-    """List the classes of the jar. Spark 4.0 has the checksum writer's base class in another package."""
-    is_old = any(Path(get_spark_jar_dir() or "").glob("spark-sql_*-4.0.*.jar"))
-    return [LOG_STORE, LOCAL_LOG_STORE, *([] if is_old else [CHECKSUM_WRITER])]
+def _is_spark_4_0() -> bool:
+    """Return whether Spark is 4.0, which has the checksum writer's base class in another package."""
+    return any(Path(get_spark_jar_dir() or "").glob("spark-sql_*-4.0.*.jar"))
+
+
+def choose_checkpoint_manager(store: str) -> str:
+    """Return the class that writes Delta's checksum files on S3 beside a LogStore.
+
+    Spark's default opens an S3 client for each file. When Java collects that client, it closes the credentials provider
+    that all of them share, and the credentials of a role can no longer be renewed.
+    """
+    if _is_spark_4_0():
+        return f"{STREAMING_PACKAGE}.{PLAIN_MANAGER}"
+    return CHECKSUM_WRITER if store == LOG_STORE else f"{STREAMING_PACKAGE}.checkpointing.{PLAIN_MANAGER}"
 
 
 def build_jar(delta_jars: Sequence[Path]) -> Path:
@@ -32,7 +44,8 @@ def build_jar(delta_jars: Sequence[Path]) -> Path:
     Raises:
         NotReady: It could not be compiled.
     """
-    names = [f"{name.rpartition('.')[2]}.java" for name in list_classes()]
+    classes = [LOG_STORE, LOCAL_LOG_STORE, *([] if _is_spark_4_0() else [CHECKSUM_WRITER])]
+    names = [f"{name.rpartition('.')[2]}.java" for name in classes]
     sources = [resources.files(__package__).joinpath(name).read_bytes() for name in names]
     jar = get_cache_dir() / "jars" / f"lakelog-logstore-{hashlib.sha256(b''.join(sources)).hexdigest()[:12]}.jar"
     if jar.exists():

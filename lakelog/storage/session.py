@@ -352,12 +352,10 @@ def build_s3_defaults(config: Mapping[str, str]) -> dict[str, str]:
         defaults.setdefault(f"{HADOOP}fs.s3a.endpoint.region", DEFAULT_REGION)
     # Two writers that use different LogStores on one table are not safe, whichever scheme they write.
     chosen = {name.partition("delta.logStore.")[2]: value for name, value in config.items()}
-    if "class" in chosen:
-        return defaults
-    store = next(filter(None, (chosen.get(f"{scheme}.impl") for scheme in S3_SCHEMES)), log_store.LOG_STORE)
-    if store == log_store.LOG_STORE and log_store.CHECKSUM_WRITER in log_store.list_classes():
-        defaults["spark.sql.streaming.checkpointFileManagerClass"] = log_store.CHECKSUM_WRITER
-    missing = [scheme for scheme in ("s3", "s3a") if f"{scheme}.impl" not in chosen]
+    stores = map(chosen.get, ["class", *(f"{scheme}.impl" for scheme in S3_SCHEMES)])
+    store = next(filter(None, stores), log_store.LOG_STORE)
+    defaults["spark.sql.streaming.checkpointFileManagerClass"] = log_store.choose_checkpoint_manager(store)
+    missing = [scheme for scheme in ("s3", "s3a") if chosen.keys().isdisjoint(("class", f"{scheme}.impl"))]
     return defaults | {f"spark.delta.logStore.{scheme}.impl": store for scheme in missing}
 
 

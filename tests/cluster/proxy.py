@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import http.client
+import ssl
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -133,11 +134,13 @@ class _Server(ThreadingHTTPServer):
 
 
 @contextlib.contextmanager
-def run_proxy(target: str, *, delay_seconds: float = 0) -> Iterator[Proxy]:
+def run_proxy(target: str, *, delay_seconds: float = 0, tls: ssl.SSLContext | None = None) -> Iterator[Proxy]:
     """Run a proxy for the server at ``target``."""
     proxy = Proxy(target, delay_seconds)
     with _Server(("127.0.0.1", 0), type("Connection", (_Connection,), {"proxy": proxy})) as server:
-        proxy.endpoint = f"http://127.0.0.1:{server.server_port}"
+        if tls is not None:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
+        proxy.endpoint = f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         try:
             yield proxy
