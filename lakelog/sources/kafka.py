@@ -227,17 +227,14 @@ def ingest(topic: Topic, source: KafkaSettings, *, on_progress: ProgressCallback
 
 
 def _plan_step(topic: Topic, source: KafkaSettings, position: KafkaPosition, at: offsets.Offsets) -> OffsetBatch | None:
-    """Plan the next append. If offsets order the topic, it leaves no message behind that is older than one it takes.
-
-    A key may have moved to another partition, and its older message would win by arriving in a later append.
-    """
+    """Plan the next append. If offsets order the topic, it leaves no older message behind in another partition."""
     step = offsets.plan_next_step(source, at, position.ends)
-    if step is None or source.mirror or topic.log.rule.versioned or len(step.read) < 2:
+    if step is None or source.mirror or topic.log.rule.versioned:
         return step
-    unfinished = [index for index, (_, end) in step.read.items() if end < position.ends[index]]
-    if not unfinished:
-        return step
-    return step.stop_at(kafka.find_newer_messages(topic.spark, position.connection, step.read, unfinished))
+    spans = {(source.topic, index): span for index, span in step.read.items()}
+    ends = {(source.topic, index): end for index, end in position.ends.items()}
+    stops = kafka.find_newer_messages(topic.spark, position.connection, spans, ends)
+    return step.stop_at({index: offset for (_, index), offset in stops.items()}) if stops else step
 
 
 def _require_same_topic(topic: Topic, source: KafkaSettings, position: KafkaPosition) -> offsets.LastMessages:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-import time
 import uuid
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -192,14 +191,14 @@ def _build_reader(spark: SparkSession, connection: Connection, spans: TopicSpans
     assigned = json.dumps({topic: list(own) for topic, own in by_topic.items()})
     settings = connection.settings()
     if get_conf(spark, SHARES_CONSUMERS) == "true":
-        settings.setdefault("kafka.group.id", _name_group(frozenset(settings.items()), time.monotonic() // 3600))
+        settings.setdefault("kafka.group.id", _name_group(frozenset(settings.items())))
     reader = spark.read.format("kafka").options(**RANGE_OPTIONS)
     return reader.options(**settings, assign=assigned, startingOffsets=starting, endingOffsets=ending)
 
 
 @lru_cache
-def _name_group(settings: frozenset[tuple[str, str]], hour: float) -> str:
-    """Return a group id in Spark's form. It changes every hour, so that new consumers read renewed certificates.
+def _name_group(settings: frozenset[tuple[str, str]]) -> str:
+    """Return a group id in Spark's form. After an error it changes, so that no stale consumer is used again.
 
     By default each query has its own id, for which Spark opens new consumers and keeps their settings for ever.
     """
@@ -236,20 +235,29 @@ def _collect_last(messages: DataFrame, *groups: str) -> list[Row]:
 
 
 def find_newer_messages(
-    spark: SparkSession, connection: Connection, spans: Mapping[int, tuple[int, int]], unfinished: Sequence[int]
-) -> dict[int, int]:
-    """Find each range's first message that is newer than the whole range of an ``unfinished`` partition.
+    spark: SparkSession, connection: Connection, spans: TopicSpans, ends: Mapping[tuple[str, int], int]
+) -> dict[tuple[str, int], int]:
+    """Find where ranges have to stop, so that no message is left behind (up to ``ends``) that is older than theirs.
 
-    Cost: reads the ranges once, in two Spark jobs.
+    A key may have moved to another partition, and its older message would win by arriving in a later append.
+
+    Cost: if a Kafka topic has several ranges and leaves messages behind, two Spark jobs that read those ranges once.
     """
+    counts = Counter(topic for topic, _ in spans)
+    unfinished = [part for part, (_, end) in spans.items() if end < ends[part] and counts[part[0]] > 1]
+    topics = {topic for topic, _ in unfinished}
+    if not topics:
+        return {}
     with translate_errors(connection):
-        messages = read_remaining(spark, connection, {(connection.topic, index): spans[index] for index in spans})
-        times = frames.checkpoint_lazily(messages.selectExpr("partition", "offset", "unix_millis(timestamp) AS ms"))
-        newest = {row[0]: row[1] for row in times.groupBy("partition").max("ms").collect()}
+        messages = read_remaining(spark, connection, {part: spans[part] for part in spans if part[0] in topics})
+        times = messages.selectExpr("topic", "partition", "offset", "unix_millis(timestamp) AS ms")
+        times = frames.checkpoint_lazily(times)
+        newest = {(topic, index): ms for topic, index, ms in times.groupBy("topic", "partition").max("ms").collect()}
         # If compaction has emptied a range, the next messages of its partition can have any age.
-        horizon = min(newest.get(index, -1) for index in unfinished)
-        newer = times.filter(F.col("ms") > horizon).groupBy("partition").min("offset")
-        return {row[0]: row[1] for row in newer.collect()}
+        horizons = {topic: min(newest.get(part, -1) for part in unfinished if part[0] == topic) for topic in topics}
+        horizon = F.create_map(*(F.lit(item) for pair in horizons.items() for item in pair))[F.col("topic")]
+        newer = times.filter(F.col("ms") > horizon).groupBy("topic", "partition").min("offset")
+        return {(topic, index): offset for topic, index, offset in newer.collect()}
 
 
 def fetch_first_offsets(
@@ -289,11 +297,13 @@ def translate_errors(connection: Connection) -> Iterator[None]:
     try:
         yield
     except LakelogError as error:
+        _name_group.cache_clear()
         if any(secret in str(error) for secret in connection.secrets):
             edit_message(error, connection.redact)
             raise error from None
         raise
     except Exception as error:
+        _name_group.cache_clear()
         translation = translate_message(str(error), connection)
         has_secret = any(secret in text for secret in connection.secrets for text in (str(error), str(error.__cause__)))
         if translation is None and not has_secret:

@@ -182,3 +182,19 @@ def test_kafka_topics(cli, here, reads):
         assert "was recreated" in run(cli, "run --all", 4).err
         configure(here, source + '\nname = "second"\ninclude = ["vans"]')
         assert list_appended(run_json(cli, "run --all")) == {"vans": 6}
+
+
+def test_newer_message_of_a_moved_key_wins_across_chunks(cli, here):
+    def build_message(partition, key, name, second):
+        key, value = change("vans", "c", key, name, second).values()
+        value["source"] = {field: value["source"][field] for field in ("connector", "db", "schema", "table")}
+        return Message(partition, json.dumps(key).encode(), json.dumps(value).encode(), START_MS + 1000 * second)
+
+    with running(here / "kafka") as broker:
+        configure(here, f'kafka = "vans"\nbootstrap_servers = "{broker.address}"\ndecode = "debezium"\nmax_offsets = 4')
+        topics.create(broker, "vans", 2)
+        topics.produce(broker, "vans", [build_message(1, key, "old", key) for key in (1, 2, 3)])
+        topics.produce(broker, "vans", [build_message(0, 3, "new", 4)])
+        assert list_appended(run_json(cli, "run --all")) == {"vans": 4}
+    assert Lake("./lake").topic("vans").config.text("compaction.strategy") == "offset"
+    assert read_rows("vans") == [(1, "old"), (2, "old"), (3, "new")]

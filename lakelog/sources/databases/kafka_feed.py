@@ -176,7 +176,11 @@ class KafkaFeed(Feed[KafkaDemand]):
             lowest, highest = spans.get(partition, (first, end))
             spans[partition] = min(first, lowest), max(end, highest)
         limit = max(self._source.max_offsets // len(spans), 1)
-        self._spans = {partition: (first, min(end, first + limit)) for partition, (first, end) in spans.items()}
+        ends = {partition: end for partition, (_, end) in spans.items()}
+        spans = {partition: (first, min(end, first + limit)) for partition, (first, end) in spans.items()}
+        stops = kafka_reader.find_newer_messages(self._spark, self._connection, spans, ends)
+        spans |= {partition: (spans[partition][0], stop) for partition, stop in stops.items()}
+        self._spans = {partition: (first, end) for partition, (first, end) in spans.items() if first < end}
         try:
             with kafka_reader.translate_errors(self._connection):
                 messages = kafka_reader.read_topics(self._spark, self._connection, self._spans)

@@ -7,6 +7,8 @@ from lakelog.sources import kafka_reader
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import DirectorySource
 from lakelog.sources.kafka_watch import WatchedKafkaSource
+from lakelog.storage.session import SHARES_CONSUMERS
+from lakelog.storage.statement import override_conf
 from tests.api.kafka.broker import running
 from tests.api.kafka.topics import Message, create, produce, truncate
 
@@ -31,6 +33,27 @@ def test_last_messages_equal_those_that_spark_reads(spark, broker):
     last = source.fetch_last_messages(spans)
     assert {index: offset for index, (offset, _) in last.items()} == {0: 3, 1: 1, 2: 3}
     assert last == kafka_reader.fetch_last_messages(spark, kafka_reader.Connection(broker.address, "last"), spans)
+
+
+@pytest.mark.classic("reads the consumers of the JVM")
+def test_reads_of_a_lasting_session_share_their_consumers(spark, broker):
+    def count_consumers():
+        package = spark._jvm.org.apache.spark.sql.kafka010.consumer
+        field = getattr(getattr(package, "KafkaDataConsumer$"), "MODULE$").getClass().getDeclaredField("consumerPool")
+        field.setAccessible(True)
+        return field.get(None).size()
+
+    def load(offset):
+        produce(broker, "shared", [Message(0, b"k", str(offset).encode())])
+        return kafka_reader.read_messages(spark, connection, {0: (offset, offset + 1)}).select("value").collect()
+
+    create(broker, "shared")
+    connection = kafka_reader.Connection(broker.address, "shared")
+    with override_conf(spark, {SHARES_CONSUMERS: "true"}):
+        load(0)
+        before = count_consumers()
+        assert [load(offset) for offset in (1, 2, 3)] == [[(b"1",)], [(b"2",)], [(b"3",)]]
+        assert count_consumers() <= before
 
 
 def test_outage_fails_a_second_source_without_asking_spark(stored, broker, tmp_path):
