@@ -19,6 +19,7 @@ from lakelog.job.reporting.freshness import read_freshness
 from lakelog.job.running import continuous, held_leases, recovery, steps
 from lakelog.job.running.continuous import ContinuousRun
 from lakelog.job.running.preparation import Caller, RunOptions
+from lakelog.job.running.start import start_run
 from lakelog.storage.deltars.table import Table
 from tests.job.idle_lakes import PRICES, WEBHOOK, configure, count_commits, unpack
 from tests.job.webhooks import receive_alerts
@@ -232,6 +233,14 @@ def test_run_outlives_an_unreachable_lake(loop):
     assert loop.cycles[-1].recovered == ["prices"]
 
 
+def test_cycles_continue_while_the_metrics_cannot_be_written(loop, caplog):
+    (loop.folder / "run.prom").unlink()
+    (loop.folder / "run.prom").mkdir()
+    loop.advance()
+    assert loop.read_report()["exit_code"] == 0
+    assert "cannot write the metrics" in caplog.text
+
+
 def test_panic_in_delta_rs_is_a_failure_and_not_a_request_to_stop(loop, monkeypatch):
     def panic(*arguments, **options):
         raise type("PanicException", (BaseException,), {})("index out of bounds")
@@ -241,9 +250,27 @@ def test_panic_in_delta_rs_is_a_failure_and_not_a_request_to_stop(loop, monkeypa
     assert loop.read_report()["error"]["error"] == "UNEXPECTED"
 
 
-def test_lease_stays_ours_after_a_report_was_not_recorded(loop, monkeypatch):
+def fill_disk(*arguments):
+    raise OSError(28, "No space left on device")
+
+
+def test_single_run_is_not_kept_waiting_by_its_unrecorded_predecessor(tmp_path, monkeypatch):
+    config = unpack(tmp_path) / "lakelog.toml"
+
+    def run():
+        return start_run(lambda: load(config=str(config), environment={}), RunOptions("prices"))
+
     with monkeypatch.context() as patch:
-        patch.setattr(runs_table, "record", lambda *arguments, **options: "the store is down")
+        patch.setattr(runs_table, "_append_missing", fill_disk)
+        first = run()
+    second = run()
+    assert "No space left" in first.recorded
+    assert (second.error, second.recorded, second.lease) == (None, True, first.lease + 1)
+
+
+def test_own_lease_is_taken_over_after_a_report_was_not_recorded(loop, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(runs_table, "_append_missing", fill_disk)
         (loop.folder / "in").rmdir()
         loop.advance()
     (loop.folder / "in").mkdir()

@@ -91,6 +91,23 @@ def test_threads_neither_keep_a_temporary_setting_nor_displace_the_active_sessio
     assert type(spark).active() is spark
 
 
+def test_threads_keep_their_sessions_until_a_failure(lake):
+    shared = Engines.of(lake)
+    both_work = threading.Barrier(2, timeout=60)
+
+    def collect_lakes():
+        lakes = set()
+        shared.begin_run(2)
+        shared.for_each("ab", lambda own, item: (lakes.add(own.start_spark()), both_work.wait()))
+        return lakes
+
+    first = collect_lakes()
+    assert len(first) == 2
+    assert collect_lakes() == first
+    shared.allow_restart()
+    assert collect_lakes().isdisjoint(first)
+
+
 @pytest.mark.long
 def test_topics_that_are_audited_at_once_get_their_own_verdicts(lake, tmp_path):
     config = tmp_path / "lakelog.toml"

@@ -3,7 +3,7 @@
 A lease is a row in the lake's runs table (``verb = 'lease'``) with a run id, a time range, and a number that increases
 with each run. It ends when:
 
-* the run writes its own row, which it does on success and on failure;
+* the run writes its own row, which it does on success and on failure. If it cannot, only its own process knows;
 * it expires, unless its holder is another process that is still running on this machine; or
 * its holder has disappeared from this machine, as after ``kill -9``.
 
@@ -74,7 +74,8 @@ class Lease:
 
     def is_live(self, now: int) -> bool:
         """Return whether other runs must wait. A lease that starts far in the future has a bad clock and is ignored."""
-        if self.ended or self.since > now + LEASE_MS or self.holder.is_gone():
+        has_ended = self.ended or self.run in runs_table.unrecorded_runs
+        if has_ended or self.since > now + LEASE_MS or self.holder.is_gone():
             return False
         return self.until > now or (self.until + HUNG_AFTER_MS > now and self.holder.is_running_locally())
 

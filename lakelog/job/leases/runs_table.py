@@ -40,6 +40,8 @@ SPARK_SMALL_FILE_BYTES, DAY_MS = 8 << 20, 86_400_000
 # A lease that ended this long ago is no longer needed, unless it is its topic's newest.
 LEASE_RETENTION_MS = DAY_MS
 LOGGER = logging.getLogger("lakelog")
+# The runs of this process that have ended, but whose rows could not be written.
+unrecorded_runs: set[str] = set()
 
 
 @dataclass(frozen=True)
@@ -77,6 +79,7 @@ def record(root: str, runs: Sequence[Run], spark: SparkSession | None, *, urgent
     except Exception as error:
         reason = f"{type(error).__name__}: {' '.join(str(error).split())[:300]}"
         for run in runs:
+            unrecorded_runs.add(run.run)
             LOGGER.warning("%s: run %s was not recorded: %s", run.topic, run.run, reason)
         return reason
     return True

@@ -132,7 +132,9 @@ class ContinuousRun:
     def _prepare(self) -> PreparedRun:
         settings = self._reload()
         watched = _watch_databases(replace(settings, spark={**LASTING_SESSION, **settings.spark}))
-        prepared = prepare_run(watched, self._options, self._caller, self._warn_once, self._engines, lake=self._lake)
+        # Loading continues if the directory of the report or the metrics disappears later.
+        options = self._options if self._settings is None else replace(self._options, report=None, metrics=None)
+        prepared = prepare_run(watched, options, self._caller, self._warn_once, self._engines, lake=self._lake)
         self._settings = settings
         self._engines = prepared.engines
         lake = prepared.engines.cheapest

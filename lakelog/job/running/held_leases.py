@@ -34,7 +34,6 @@ class HeldLeases(Bookkeeper):
     def __init__(self, interval_ms: int) -> None:
         self._interval_ms = interval_ms
         self._leases: dict[str, Lease] = {}
-        # An id is used until it has been recorded. After a failed write, its lease is therefore still ours.
         self._run_ids: dict[str, str] = {}
         self._reports: dict[str, Run] = {}
         self._recorded: dict[str, Run] = {}
@@ -79,8 +78,8 @@ class HeldLeases(Bookkeeper):
         recorded = super().record(engines, results, signals) if results else []
         for result in recorded:
             self._leases.pop(result.topic, None)
+            self._run_ids.pop(result.topic, None)
             if result.recorded is True:
-                self._run_ids.pop(result.topic, None)
                 self._recorded[result.topic] = result
         return recorded
 
