@@ -1,11 +1,13 @@
 """``run --every`` on topics that need no Spark: bookkeeping, backoff, reloading and signals."""
 
 import datetime
+import gc
 import json
 import signal
 import subprocess
 import sys
 import time
+import weakref
 from types import SimpleNamespace
 
 import pytest
@@ -317,6 +319,20 @@ def test_bad_data_never_ends_the_process(loop, monkeypatch, error):
     fail_with(monkeypatch, error)
     assert not any(attempt(loop, recovery.MAX_FAILING_SECONDS) for _ in range(2 * recovery.SUSPECT_ATTEMPTS))
     assert loop.read_report()["error"]["error"] == error.name
+
+
+def test_cycle_that_did_something_leaves_no_garbage(loop, monkeypatch):
+    def leave_garbage(work, progress):
+        frame = Caller()
+        frame.member = frame
+        references.append(weakref.ref(frame))
+        gc.collect()  # It is now old, as after a long step.
+        return steps.StepResult("done", {"sources": []})
+
+    references = []
+    monkeypatch.setitem(steps.STEPS, "append", leave_garbage)
+    loop.advance()
+    assert [reference() for reference in references] == [None]
 
 
 def test_full_disk_is_named(loop, monkeypatch):

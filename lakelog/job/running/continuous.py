@@ -6,6 +6,7 @@ Each cycle reads lakelog.toml and makes the same run as ``run --all``. Only the 
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
 import time
 from collections.abc import Callable
@@ -127,6 +128,9 @@ class ContinuousRun:
             raise KeyboardInterrupt
         crash = None if summary.error is None else self._check_spark()
         self._report(summary, started)
+        if not all(report.is_idle for report in summary.runs):
+            # Python rarely looks for reference cycles, and those of Py4J keep Spark's plans and shuffle files alive.
+            gc.collect()
         return crash or self._check_failures(summary)
 
     def _prepare(self) -> PreparedRun:

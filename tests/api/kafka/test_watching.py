@@ -54,6 +54,9 @@ def test_reads_of_a_lasting_session_share_their_consumers(spark, broker):
         before = count_consumers()
         assert [load(offset) for offset in (1, 2, 3)] == [[(b"1",)], [(b"2",)], [(b"3",)]]
         assert count_consumers() <= before
+        broker.kill()
+        broker.start()
+        assert load(4) == [(b"4",)]
 
 
 def test_outage_fails_a_second_source_without_asking_spark(stored, broker, tmp_path):
