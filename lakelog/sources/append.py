@@ -22,7 +22,6 @@ def append_from(
     All sources are checked before any record is written. The check may record a Kafka topic's starting offsets.
 
     Args:
-        topic: The target topic.
         sources: Directories, Delta tables, Kafka topics and database tables.
         on_progress: Called with (files done, total files of the source) after each append.
 

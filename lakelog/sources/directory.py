@@ -370,7 +370,6 @@ def append_new_files(
     A file goes alone if it is Parquet, CSV with a different header or corrected, or if records can be quarantined.
 
     Args:
-        topic: The target topic.
         source: The directory.
         on_progress: Called with (files done, total files) after each append.
 

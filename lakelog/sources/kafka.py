@@ -177,7 +177,6 @@ def ingest(topic: Topic, source: KafkaSettings, *, on_progress: ProgressCallback
     """Append the new messages of a Kafka topic, up to its current end offsets.
 
     Args:
-        topic: The destination.
         source: The Kafka topic.
         on_progress: Called with (offsets done, total offsets) after each append.
 

@@ -73,22 +73,13 @@ def types_like(
 ) -> dict[str, str]:
     """Infer the key and value types of a topic for a source. Nothing is created.
 
-    CSV and NDJSON are read in full, in one or two Spark jobs. For DataFrames and Parquet, only the schema is read.
-    A name that Delta does not allow is rewritten: ``Unit Price`` becomes ``unit_price``, which appends match to it.
+    CSV and NDJSON are read in full, in one or two Spark jobs. For DataFrames and Parquet, only the schema is read. A
+    name that Delta does not allow is rewritten: ``Unit Price`` becomes ``unit_price``, which appends match to it. The
+    options for files are those of `Topic.append`.
 
     Args:
-        spark: The Spark session.
         source: A Spark, pandas or polars DataFrame, an Arrow table, or one or more paths (NDJSON, CSV, Parquet).
         key_columns: The columns of the key; all others form the value. Omit it for key/value records.
-        format: ``ndjson``, ``csv`` or ``parquet``. By default, the file extension decides.
-        delimiter: The CSV delimiter.
-        encoding: The CSV encoding, by its Python name.
-        skip_lines: The number of lines above the CSV header.
-        date_format: A Spark datetime pattern for dates.
-        timestamp_format: A Spark datetime pattern for timestamps.
-        decimal_comma: Numbers have a decimal comma.
-        thousands_separator: The character that groups digits.
-        columns: The columns of a CSV file that has no header.
 
     Returns:
         The ``key`` and ``value`` arguments for `Lake.create_topic`.

@@ -191,7 +191,6 @@ def open_files(
     """Open files of one format, or a Delta table.
 
     Args:
-        spark: The session.
         paths: Files, directories or patterns.
         options: How to read them.
         known_names: The columns to expect. They help to find the header of a CSV file, and select partition folders.

@@ -108,8 +108,6 @@ def acquire(
     """Acquire a topic's lease.
 
     Args:
-        lake: The lake.
-        topic: The topic name.
         run: The id of the acquiring run.
         lease_ms: The duration of the lease.
         wait_ms: How long to wait if another run holds it.
@@ -142,7 +140,6 @@ def acquire_free(
     Args:
         lake: The lake. Without a session, it must come from `engines.open_native`.
         run_ids: The id of the acquiring run, by topic.
-        lease_ms: The duration of the leases.
         known: Reports that this process has recorded. They save reading thousands of others in a continuous run.
 
     Raises:
