@@ -311,18 +311,16 @@ def drop_unused_copies(log: TopicLog) -> list[str]:
 def drop_copy(log: TopicLog, name: str) -> bool:
     """Drop a copy and its files unless a snapshot uses it. Return whether it was dropped.
 
-    Catalogs and object stores have no lock. There, keep a copy that is incomplete or less than an hour old, because
-    `materialize_snapshot` may be about to register it.
+    In a catalog or an object store, writers may have no lock. There, keep a copy that is incomplete or less than an
+    hour old, because `materialize_snapshot` may be about to register it.
     """
     table = TableRef.of(log.root, log.name, name)
     try:
         with table_lock(log.spark, table), tables.translate_errors(table):
             if name in {entry.copy for entry in snapshot_registry.read_entries(log.spark, log.root, log.uuid)}:
                 return False
-            if (
-                get_lock_path(log.spark, table) is None
-                and min(read_commit_ages(log.spark, table).values()) < COPY_GRACE_MS
-            ):
+            has_lock = table.path is not None and get_lock_path(log.spark, table) is not None
+            if not has_lock and min(read_commit_ages(log.spark, table).values()) < COPY_GRACE_MS:
                 return False
             if table.path is None:
                 tables.drop(log.spark, table)

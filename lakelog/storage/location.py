@@ -12,7 +12,7 @@ import uuid
 import weakref
 from typing import TYPE_CHECKING
 
-from lakelog.model.names import to_local_path
+from lakelog.model.names import TableRef, quote_schema, to_local_path
 from lakelog.storage.errors import get_condition
 
 if TYPE_CHECKING:
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 # Cached URI prefix of each session's default file system.
 _default_filesystems: weakref.WeakKeyDictionary[SparkSession, str] = weakref.WeakKeyDictionary()
+_schema_locations: dict[str, str] = {}
 
 
 def resolve_local_path(spark: SparkSession | None, location: str) -> str | None:
@@ -35,6 +36,19 @@ def resolve_local_path(spark: SparkSession | None, location: str) -> str | None:
     if path is None or not _has_local_driver(spark):
         return None
     return path if path != location or _get_default_filesystem(spark).startswith("file:") else None
+
+
+def locate_schema(spark: SparkSession, table: TableRef) -> str:
+    """Return where a catalog table's schema stores its tables, or an empty string if the catalog does not show it."""
+    schema = ".".join(table.name[:-1]) or spark.catalog.currentDatabase()
+    if schema not in _schema_locations:
+        try:
+            rows = spark.sql(f"DESCRIBE SCHEMA {quote_schema(schema)}").collect()
+        except Exception:
+            # The write that follows creates a missing schema, or reports an inaccessible one.
+            return ""
+        _schema_locations[schema] = next((row[1] or "" for row in rows if row[0] == "Location"), "")
+    return _schema_locations[schema]
 
 
 def is_connect_session(spark: SparkSession) -> bool:

@@ -4,8 +4,8 @@ Delta commits with a rename that must not overwrite a file. On a local file syst
 atomic only within one JVM. Two processes can both report success while one commit is lost.
 
 The lock is an ``flock`` on an empty file under ``_lakelog/locks``, so the OS releases it if the process dies. Lock
-files are never deleted, and readers never lock. Catalog tables and remote roots are not locked: either their storage
-provides mutual exclusion, or a local lock could not help (see object_store.py).
+files are never deleted, and readers never lock. A metastore does not coordinate commits, so a catalog schema has locks
+too. Remote storage has none: either it provides mutual exclusion, or a local lock could not help (see object_store.py).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from lakelog.errors import TABLE_LOCKED, Conflict, InvalidRequest
 from lakelog.model.names import TableRef
 from lakelog.model.waiting import wait_in_steps
 from lakelog.storage import commit_cache
-from lakelog.storage.location import resolve_local_path
+from lakelog.storage.location import locate_schema, resolve_local_path
 from lakelog.storage.mounts import describe_host_only_locks
 
 if TYPE_CHECKING:
@@ -86,6 +86,9 @@ def is_locked(table: TableRef) -> bool:
 
 def get_lock_path(spark: SparkSession | None, table: TableRef) -> str | None:
     """Return the lock file (``root/_lakelog/locks/orders.bronze`` for ``root/orders/bronze``), or None."""
+    if table.path is None and spark is not None:
+        folder = resolve_local_path(spark, location) if (location := locate_schema(spark, table)) else None
+        return folder and os.path.join(folder, "_lakelog", "locks", table.name[-1].lower())
     path = None if table.path is None else resolve_local_path(spark, table.path)
     if path is None:
         return None

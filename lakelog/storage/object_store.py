@@ -10,15 +10,14 @@ create-if-absent into a check and a plain put.
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
 import warnings
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
-from lakelog.model.names import TableRef, get_scheme, quote_schema
-from lakelog.storage.location import is_connect_session
+from lakelog.model.names import TableRef, get_scheme
+from lakelog.storage.location import is_connect_session, locate_schema
 from lakelog.storage.log_store import LOG_STORE
 from lakelog.storage.prerequisites import get_hadoop_version
 from lakelog.storage.session import HADOOP_VERSION, get_conf
@@ -47,7 +46,6 @@ DYNAMODB_REMEDY = (
     " io.delta:delta-storage-s3-dynamodb and com.amazonaws:aws-java-sdk-dynamodb."
 )
 _warned: set[str] = set()
-_schema_locations: dict[str, str] = {}
 
 
 def describe_concurrency_risk(
@@ -141,7 +139,7 @@ def warn_if_single_writer(spark: SparkSession, table: TableRef) -> None:
 
     Call this before and after a commit: lakelog's LogStore finds out with its first commit what a store supports.
     """
-    path = table.path or _locate_schema(spark, ".".join(table.name[:-1]))
+    path = table.path or locate_schema(spark, table)
     bucket = "/".join(path.split("/")[:3])
     if get_scheme(path) not in S3_SCHEMES or bucket in _warned:
         return
@@ -151,14 +149,3 @@ def warn_if_single_writer(spark: SparkSession, table: TableRef) -> None:
     if risk:
         _warned.add(bucket)
         warnings.warn(f"{bucket}: {risk}", stacklevel=2)
-
-
-def _locate_schema(spark: SparkSession, schema: str) -> str:
-    """Return where a catalog schema stores its tables, or an empty string if the catalog does not show it."""
-    if schema not in _schema_locations:
-        _schema_locations[schema] = ""
-        # The write that follows reports a missing or inaccessible schema.
-        with contextlib.suppress(Exception):
-            rows = spark.sql(f"DESCRIBE SCHEMA {quote_schema(schema)}").collect()
-            _schema_locations[schema] = next((row[1] or "" for row in rows if row[0] == "Location"), "")
-    return _schema_locations[schema]

@@ -14,7 +14,7 @@ import pytest
 
 from lakelog.errors import Conflict, InvalidRequest
 from lakelog.model.names import TableRef
-from lakelog.storage import lock
+from lakelog.storage import lock, tables
 from lakelog.storage.lock import get_lock_path, table_lock
 from lakelog.storage.statement import lock_for_commit
 from tests.tables import read_versions
@@ -70,6 +70,20 @@ def test_lock_is_exclusive_and_released_on_exit(spark: SparkSession, tmp_path: P
         assert 0.2 < time.monotonic() - began < 30
     process.wait(10)
     assert os.path.exists(file)
+
+
+@pytest.mark.classic("a remote session takes no locks")
+def test_catalog_table_on_a_local_disk_is_locked(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A publish asks for the lock before it creates the schema. Names ignore case."""
+    monkeypatch.setattr(lock, "LOCK_TIMEOUT_SECONDS", 0.2)
+    table = TableRef.of("guarded", "orders", "bronze")
+    assert get_lock_path(spark, table) is None
+    spark.sql("CREATE SCHEMA guarded")
+    file = get_lock_path(spark, TableRef(name=("spark_catalog", "Guarded", "ORDERS_BRONZE")))
+    assert file is not None and file.endswith("/guarded.db/_lakelog/locks/orders_bronze")
+    with start_lock_holder(file), pytest.raises(Conflict, match="Another writer has held"):
+        tables.create(spark.range(1), table, properties={})
+    spark.sql("DROP SCHEMA guarded")
 
 
 @pytest.mark.long

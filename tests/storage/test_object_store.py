@@ -56,7 +56,6 @@ def test_unsafe_s3_bucket_warns_once(spark: SparkSession, monkeypatch: pytest.Mo
 @pytest.mark.classic("Spark Connect does not show the settings at startup")
 def test_catalog_on_s3_warns_despite_a_late_log_store(spark, monkeypatch):
     monkeypatch.setattr(object_store, "_warned", set())
-    monkeypatch.setattr(object_store, "_schema_locations", {"glue.sales": "s3a://bucket/sales.db"})
-    assert object_store._locate_schema(spark, "spark_catalog.default").startswith("file:")
+    monkeypatch.setattr("lakelog.storage.location._schema_locations", {"glue.sales": "s3a://bucket/sales.db"})
     with override_conf(spark, {STORE: "io.delta.storage.S3DynamoDBLogStore"}), pytest.warns(match="default LogStore"):
         warn_if_single_writer(spark, TableRef.of("glue.sales", "orders", "bronze"))
