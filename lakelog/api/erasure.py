@@ -9,8 +9,8 @@ from lakelog.api.context import TopicContext
 from lakelog.api.snapshots import expire_snapshots
 from lakelog.ingest.inputs.keys import parse_key
 from lakelog.latest import erased
-from lakelog.maintenance.erasure import erase, published
-from lakelog.maintenance.erasure.receipt import build_receipt, start_retention
+from lakelog.maintenance.erasure import erase, published, redaction
+from lakelog.maintenance.erasure.receipt import RESTRICTED_REMEDY, build_receipt, start_retention
 from lakelog.maintenance.transfer import export_registry
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import Erased
@@ -26,6 +26,7 @@ def erase_key(context: TopicContext, key: Any, *, dry_run: bool) -> Erased:
     typed_key = parse_key(context.spark, key, context.log.types.key)
     target = erase.KeyDigests.from_key(context.log, typed_key)
     occurrences = erase.find(context.log, target)
+    restrictions = erase.find_restrictions(context.log)
     if dry_run:
         return build_receipt(
             context.log,
@@ -34,15 +35,18 @@ def erase_key(context: TopicContext, key: Any, *, dry_run: bool) -> Erased:
             occurrences,
             export_registry.find_key(context.log, target.digest),
             dry_run=True,
+            skipped=restrictions,
             now=context.clock(),
         )
+    if restrictions:
+        LOGGER.warning("%s The key will leave query results, but not the files. %s", restrictions[0], RESTRICTED_REMEDY)
     erased_digests = {erasure.digest for erasure in erased.read_erasures(context.spark, context.root, context.uuid)}
     attempts = Attempts(context.name, "could not start the erasure", "Nothing was erased. Try again later.")
     while attempts.start_next():
         if attempts.is_retry:
             end = context.prepare_write(pin=True)
         if target.digest in erased_digests and not occurrences.in_tables:
-            erase.redact_reports(context.log, target)
+            redaction.redact(context.log, target.quoted)
             break
         intent = erase.begin(context.log, target, occurrences.copies, end, now=context.clock())
         if intent is not None:

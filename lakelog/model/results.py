@@ -1227,7 +1227,7 @@ class Erased(Result):
             ``runs`` whose texts may have quoted the key. ``published`` is present if the topic has such a table.
         was_live: The key had a live row.
         snapshots: The snapshots that were rewritten as separate tables without the key.
-        held: The places that still contain the key.
+        held: The places that still contain the key. A dry run lists only those that the catalog will not clear.
         unread: Unparsed quarantine rows, which are not searched.
         unsearched: The places whose files lakelog cannot search. They leave ``held`` when their retention has passed.
     """

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 DELETION_VECTORS = "delta.enableDeletionVectors"
+CATALOG_MANAGED = "delta.feature.catalogManaged"
 BLOCKED_COMMAND = re.compile(r"\[DELTA_UNSUPPORTED_CATALOG_MANAGED_TABLE_OPERATION\] (.+?) is blocked")
 NO_VIEWS = re.compile(r"Catalog \S+ does not support views|Replacing a view is not supported")
 MASKED = re.compile(r"\[(ROW_LEVEL_SECURITY|COLUMN_MASKS?)\w*_FEATURE_NOT_SUPPORTED")
@@ -37,7 +38,7 @@ SPLIT_MARKER = re.compile(r"\(([1-9]\d*) parts\)")
 
 
 def translate_restriction(error: BaseException, table: object) -> InvalidRequest | None:
-    """Return a CATALOG_RESTRICTED error if the catalog rejected a statement, otherwise None."""
+    """Return an error, most often CATALOG_RESTRICTED, if the catalog rejected a statement, otherwise None."""
     message = str(error)
     if blocked := BLOCKED_COMMAND.search(message):
         return InvalidRequest(
@@ -46,6 +47,10 @@ def translate_restriction(error: BaseException, table: object) -> InvalidRequest
     if NO_VIEWS.search(message):
         return InvalidRequest(
             f"{table}: the catalog cannot create or replace views from this Spark.", name=CATALOG_RESTRICTED
+        )
+    if "[INVALID_SCHEMA_OR_RELATION_NAME]" in message:
+        return InvalidRequest(
+            f"{table}: the catalog does not allow this name. Use only letters, digits and _, or a path with a /."
         )
     if MASKED.search(message):
         return InvalidRequest(
@@ -86,7 +91,7 @@ def requires_deletion_vectors(error: BaseException) -> bool:
 
 def keep_required(stored: Mapping[str, str], wanted: Mapping[str, str]) -> dict[str, str]:
     """Adjust the wanted properties of an existing table, so that a catalog-managed one keeps its deletion vectors."""
-    required = "delta.feature.catalogManaged" in stored and stored.get(DELETION_VECTORS) == "true"
+    required = CATALOG_MANAGED in stored and stored.get(DELETION_VECTORS) == "true"
     return {**wanted, DELETION_VECTORS: "true"} if required else dict(wanted)
 
 

@@ -323,18 +323,17 @@ def print_erased(result: Erased, *, line: Callable[[str], None] = print_line) ->
     action = "would erase" if result.dry_run else "erased"
     removed = ", ".join([*tables, *snapshot_summary]) or "nothing: no such key"
     line(f"{result.topic}: {action} {removed}; key digest {result.digest[:16]}")
-    if result.dry_run:
-        return
-    if result.erased_at is not None:
+    if result.erased_at is not None and not result.dry_run:
         line(
             f"  on the list of erased keys since {result.erased_at:%Y-%m-%d %H:%M} UTC: restore, import and requeue"
             " will not bring its old records back"
         )
+    presence = "would stay" if result.dry_run else "still present"
     for location in result.held:
         files = "" if location.files is None else f" ({format_count(location.files, 'file')})"
         deadline = "" if location.until is None else f" until {location.until:%Y-%m-%d %H:%M} UTC"
-        line(f"  still present in {location.where}{files}{deadline}. {location.remedy}")
-    if result.unread:
+        line(f"  {presence} in {location.where}{files}{deadline}. {location.remedy}")
+    if result.unread and not result.dry_run:
         line(
             f"  not searched: {format_count(result.unread, 'quarantined row')} that could not be parsed."
             f" See `lakelog quarantine list {result.topic}`."

@@ -43,6 +43,7 @@ from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing.ownership import find_owned
+from lakelog.publishing.target import locate as locate_published
 from lakelog.quality import quarantine
 from lakelog.snapshots import take, time_travel
 from lakelog.storage import catalog, frames, history, table_properties, tables
@@ -77,6 +78,10 @@ class KeyDigests:
     def from_intent(cls, intent: Intent) -> KeyDigests:
         """Parse the digests from an intent."""
         return cls(intent.arguments["digest"], tuple(intent.arguments["quoted"]))
+
+    def build_match_sql(self, log: TopicLog) -> str:
+        """Build the condition that a row of the topic has the key."""
+        return f"{build_key_digest_sql(log.uuid, log.types.key)} = '{self.digest}'"
 
 
 def _list_equivalent_keys(value: Any) -> list[Any]:
@@ -140,7 +145,7 @@ def find(log: TopicLog, target: KeyDigests) -> KeyOccurrences:
     Cost: scans the keys of the log, silver, the quarantine and each retained snapshot. Snapshots that contain the key
     are read in full.
     """
-    hit = F.expr(f"{build_key_digest_sql(log.uuid, log.types.key)} = '{target.digest}'")
+    hit = F.expr(target.build_match_sql(log))
     records = _count_in_log(log, target)
     with tables.translate_errors(log.silver):
         rows = tables.read(log.spark, log.silver).filter((F.col("bucket") >= 0) & hit)
@@ -177,7 +182,7 @@ def find(log: TopicLog, target: KeyDigests) -> KeyOccurrences:
 
 def _count_in_log(log: TopicLog, target: KeyDigests) -> dict[int, tuple[int, int]]:
     rows = tables.read(log.spark, log.table).filter((F.col("segment") >= 0) & F.col("control").isNull())
-    matches = rows.filter(f"{build_key_digest_sql(log.uuid, log.types.key)} = '{target.digest}'").groupBy("partition")
+    matches = rows.filter(target.build_match_sql(log)).groupBy("partition")
     with tables.translate_errors(log.table):
         counted = (
             matches.agg(F.count(F.lit(1)).alias("records"), F.max("offset").alias("last"))
@@ -196,13 +201,12 @@ def _find_affected_snapshots(log: TopicLog, target: KeyDigests) -> list[Snapshot
         for entry in registered
         if entry.name is not None or entry.copy is not None or entry is newest or entry is registered[-1]
     ]
+    condition = f"bucket >= 0 AND {target.build_match_sql(log)}"
     contains_key: dict[tuple[int, str | None], bool] = {}
     for entry in entries:
         location = (entry.version, entry.copy)
         if location not in contains_key:
-            contains_key[location] = time_travel.has_matching_rows(
-                log, entry, f"bucket >= 0 AND {build_key_digest_sql(log.uuid, log.types.key)} = '{target.digest}'"
-            )
+            contains_key[location] = time_travel.has_matching_rows(log, entry, condition)
     return [entry for entry in entries if contains_key[(entry.version, entry.copy)]]
 
 
@@ -326,7 +330,7 @@ def _erase_from_log(log: TopicLog, target: KeyDigests, intent: Intent, *, now: i
         try:
             truncation.delete_rows(
                 log,
-                f"{where} AND {build_key_digest_sql(log.uuid, log.types.key)} = '{target.digest}'",
+                f"{where} AND {target.build_match_sql(log)}",
                 user_metadata=build_metadata(ERASE, id=intent.id, checked=end.version, ends=end.ends()),
             )
             return
@@ -355,11 +359,7 @@ def _erase_from_other_tables(log: TopicLog, target: KeyDigests, intent: Intent) 
         end = read_log_end(log, pin=True)
         if end.intent is None or end.intent.id != intent.id:
             return
-        matches = (
-            None
-            if rows is None
-            else rows.filter(f"key IS NOT NULL AND {build_key_digest_sql(log.uuid, log.types.key)} = '{target.digest}'")
-        )
+        matches = None if rows is None else rows.filter(f"key IS NOT NULL AND {target.build_match_sql(log)}")
         with tables.translate_errors(log.quarantine):
             if matches is None or matches.isEmpty():
                 break
@@ -375,11 +375,6 @@ def _erase_from_other_tables(log: TopicLog, target: KeyDigests, intent: Intent) 
     redaction.redact(log, target.quoted)
 
 
-def redact_reports(log: TopicLog, target: KeyDigests) -> None:
-    """Redact verdicts and run reports for a key already erased from the tables. See `redaction.redact`."""
-    redaction.redact(log, target.quoted)
-
-
 def list_data_tables(log: TopicLog) -> dict[str, TableRef]:
     """Return the tables that store the topic's keys: bronze, silver and, if it exists, the quarantine."""
     main_tables = {"log": log.table, "silver": log.silver}
@@ -390,6 +385,16 @@ def list_report_tables(log: TopicLog) -> dict[str, TableRef]:
     """Return those of the lake's verdicts and runs tables that exist."""
     candidates = {"verdicts": verdicts.locate_table(log.root), "runs": redaction.get_runs_table(log.root)}
     return {name: table for name, table in candidates.items() if table_properties.read(log.spark, table) is not None}
+
+
+def find_restrictions(log: TopicLog) -> list[str]:
+    """Return the reasons why the catalog will not let this session remove a key from the files. Writes nothing."""
+    skipped: list[str] = []
+    for table in filter(None, (log.table, locate_published(log))):
+        if catalog.CATALOG_MANAGED in (table_properties.read(log.spark, table) or {}):
+            with catalog.skip_if_restricted(skipped), tables.translate_errors(table):
+                log.spark.sql(f"VACUUM {table.sql()} DRY RUN").collect()
+    return skipped
 
 
 def purge(log: TopicLog) -> list[str]:

@@ -1,4 +1,4 @@
-"""What a table's properties and its catalog reveal about old files: how long they stay, and if they can be searched."""
+"""A table's old files: how long they stay, whether they can be searched, and which of them contain a key."""
 
 from __future__ import annotations
 
@@ -10,11 +10,13 @@ from typing import TYPE_CHECKING
 
 from lakelog.model.durations import parse_delta_interval_ms
 from lakelog.model.names import TableRef, quote_schema
-from lakelog.storage import table_properties
+from lakelog.model.spark_functions import F
+from lakelog.storage import history, table_properties
 from lakelog.storage.errors import get_condition, is_unsupported, translate_errors
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
+    from pyspark.sql.types import StructType
 
 IN_CATALOG, COLUMN_MAPPING = "which a catalog manages", "which uses column mapping"
 HAS_FEED = "which has a change data feed"
@@ -53,7 +55,24 @@ def _find_common_obstacle(table: TableRef, stored: Mapping[str, str]) -> str:
     return COLUMN_MAPPING if stored.get("delta.columnMapping.mode", "none").lower() != "none" else ""
 
 
-def is_readable(spark: SparkSession, address: str) -> bool:
+def count_matching_files(spark: SparkSession, folder: str, schema: StructType, condition: str) -> int:
+    """Count the Parquet files below a directory that have a matching row. Unreadable ones count, because they may."""
+    reader = spark.read.options(recursiveFileLookup="true", pathGlobFilter="*.parquet", ignoreCorruptFiles="true")
+    with translate_errors(folder):
+        try:
+            files = reader.schema(schema).parquet(folder)
+            addresses = history.list_input_files(files)
+        except Exception as error:
+            if get_condition(error).startswith("PATH_NOT_FOUND"):
+                return 0
+            raise
+        by_file = files.groupBy(F.col("_metadata.file_name"))
+        hits: dict[str, int] = dict(by_file.agg(F.count_if(F.expr(condition))).collect())
+    without_rows = [address for address in addresses if address.rpartition("/")[2] not in hits]
+    return sum(map(bool, hits.values())) + sum(not _is_readable(spark, address) for address in without_rows)
+
+
+def _is_readable(spark: SparkSession, address: str) -> bool:
     """Return whether a file has a valid Parquet footer."""
     try:
         spark.read.parquet(address).schema  # noqa: B018

@@ -7,14 +7,18 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from lakelog.latest.erased import build_key_digest_sql, purge_deleted_rows
-from lakelog.maintenance.erasure.old_files import COLUMN_MAPPING, HAS_FEED, OldFiles, describe_old_files, is_readable
+from lakelog.maintenance.erasure.old_files import (
+    COLUMN_MAPPING,
+    HAS_FEED,
+    OldFiles,
+    count_matching_files,
+    describe_old_files,
+)
 from lakelog.model.log_state import ERASE
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.retry import retry_on_conflict
-from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_struct
 from lakelog.publishing import columns, ownership
@@ -22,12 +26,8 @@ from lakelog.publishing.conversion import Conversion, fold_name
 from lakelog.publishing.definition import Definition
 from lakelog.publishing.publish import translate_rejections
 from lakelog.publishing.vacuum import vacuum_published
-from lakelog.storage import frames, history, tables
+from lakelog.storage import frames, tables
 from lakelog.storage.catalog import skip_if_restricted
-from lakelog.storage.errors import get_condition
-
-if TYPE_CHECKING:
-    from pyspark.sql import DataFrame
 
 
 def _build_digest_sql(log: TopicLog, conversion: Conversion, alias: str = "") -> str:
@@ -99,23 +99,8 @@ def count_files(log: TopicLog, table: TableRef, digest: str) -> int:
     if table.path is None or describe_old_files(log.spark, table)[0].obstacle == COLUMN_MAPPING:
         return 0
     hit = f"{_build_digest_sql(log, _read_conversion(log, table))} = '{digest}'"
-    # Spark skips directories whose names start with an underscore, unless they are named.
-    return sum(_count_files_in(log, folder, hit) for folder in (table.path, f"{table.path}/_change_data"))
-
-
-def _count_files_in(log: TopicLog, folder: str, hit: str) -> int:
     fields = columns.build_schema(log.types).fields[: len(columns.list_key_columns(log.types))]
-    reader = log.spark.read.options(recursiveFileLookup="true", pathGlobFilter="*.parquet", ignoreCorruptFiles="true")
-    with tables.translate_errors(folder):
-        try:
-            files: DataFrame = reader.schema(build_struct({field.name: field.dataType for field in fields})).parquet(
-                folder
-            )
-            addresses = history.list_input_files(files)
-        except Exception as error:
-            if get_condition(error).startswith("PATH_NOT_FOUND"):
-                return 0
-            raise
-        hits: dict[str, int] = dict(files.groupBy(F.col("_metadata.file_name")).agg(F.count_if(F.expr(hit))).collect())
-    without_rows = [address for address in addresses if address.rpartition("/")[2] not in hits]
-    return sum(map(bool, hits.values())) + sum(not is_readable(log.spark, address) for address in without_rows)
+    schema = build_struct({field.name: field.dataType for field in fields})
+    # Spark skips directories whose names start with an underscore, unless they are named.
+    folders = (table.path, f"{table.path}/_change_data")
+    return sum(count_matching_files(log.spark, folder, schema, hit) for folder in folders)

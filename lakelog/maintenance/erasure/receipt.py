@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime
 import gc
-import os
 import re
 from collections.abc import Sequence
 from decimal import Decimal
@@ -13,11 +12,10 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import Damaged, NotFound
 from lakelog.ingest.inputs.keys import ParsedKey, to_literal
 from lakelog.latest import erased
-from lakelog.latest.erased import build_key_digest_sql
 from lakelog.maintenance import maintain
 from lakelog.maintenance.erasure import erase, published, redaction
 from lakelog.maintenance.erasure.erase import KeyDigests, KeyOccurrences
-from lakelog.maintenance.erasure.old_files import describe_old_files, is_readable, list_recoverable_tables
+from lakelog.maintenance.erasure.old_files import count_matching_files, describe_old_files, list_recoverable_tables
 from lakelog.maintenance.transfer.export_registry import ExportOccurrences
 from lakelog.metadata import snapshot_registry
 from lakelog.model.names import TableRef, quote_identifier
@@ -25,8 +23,9 @@ from lakelog.model.records import as_datetime
 from lakelog.model.results import Erased, Holder
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.widening import build_struct
 from lakelog.publishing.ownership import find_owned
-from lakelog.storage import history, scratch, table_properties, tables
+from lakelog.storage import scratch, table_properties, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -89,7 +88,7 @@ def build_receipt(
         in_exports: its occurrences in exports, and the exports that may still contain it.
         dry_run: whether the key was left in place.
         now: the time in milliseconds.
-        skipped: the purges and vacuums that the catalog did not allow.
+        skipped: the purges and vacuums that the catalog does not allow.
     """
     erasures = _read_erasures(log, target)
     removed = {
@@ -108,7 +107,7 @@ def build_receipt(
         at = max((erasure.at for erasure in erasures), default=now)
         holders, unsearched = _find_holders(log, key, target, at, occurrences, now=now)
         holders += [*_find_dropped_copies(log, at), *_find_scratch_files(log, at), *in_exports.held]
-        holders += [Holder(f"files of {reason.rstrip('.')}", None, None, RESTRICTED_REMEDY) for reason in skipped]
+    holders += [Holder(f"files of {reason.rstrip('.')}", None, None, RESTRICTED_REMEDY) for reason in skipped]
     first = min((erasure.at for erasure in erasures), default=None)
     return Erased(
         log.name,
@@ -227,38 +226,19 @@ def _contains_key(log: TopicLog, table: TableRef, target: KeyDigests) -> bool:
             return False
         with tables.translate_errors(table):
             rows = tables.read(log.spark, table)
-            return not rows.filter(
-                f"bucket >= 0 AND {build_key_digest_sql(log.uuid, log.types.key)} = '{target.digest}'"
-            ).isEmpty()
+            return not rows.filter(f"bucket >= 0 AND {target.build_match_sql(log)}").isEmpty()
     except (Damaged, NotFound):
         return table in list_topic_copies(log).values()
 
 
 def count_data_files(log: TopicLog, target: KeyDigests) -> dict[str, int]:
-    """Count each table's current and old data files that contain the key. Catalog tables are skipped.
-
-    Unreadable files, such as those left by a failed write, are counted because they may contain it.
-    """
-    from pyspark.sql.types import StructField, StructType
-
-    counts = {}
-    for name, table in {**erase.list_data_tables(log), **list_topic_copies(log)}.items():
-        if table.path is None:
-            continue
-        reader = log.spark.read.options(
-            recursiveFileLookup="true", pathGlobFilter="*.parquet", ignoreCorruptFiles="true"
-        )
-        files = reader.schema(StructType([StructField("key", log.types.key)])).parquet(table.path)
-        hit = F.expr(f"{build_key_digest_sql(log.uuid, log.types.key)} = '{target.digest}'")
-        with tables.translate_errors(table):
-            rows = (
-                files.groupBy(F.col("_metadata.file_name").alias("file")).agg(F.count_if(hit).alias("hits")).collect()
-            )
-        hits = {row["file"]: row["hits"] for row in rows}
-        without_rows = [address for address in history.list_input_files(files) if os.path.basename(address) not in hits]
-        counts[name] = sum(1 for count in hits.values() if count) + sum(
-            not is_readable(log.spark, address) for address in without_rows
-        )
+    """Count each table's current and old data files that may contain the key. Catalog tables are skipped."""
+    schema = build_struct({"key": log.types.key})
+    counts = {
+        name: count_matching_files(log.spark, table.path, schema, target.build_match_sql(log))
+        for name, table in {**erase.list_data_tables(log), **list_topic_copies(log)}.items()
+        if table.path is not None
+    }
     return {name: count for name, count in counts.items() if count}
 
 
