@@ -1,8 +1,9 @@
-"""Run the behaviors in each real catalog, starting without a schema."""
+"""Run each behavior in each real catalog, starting without a schema."""
 
+import contextlib
+import multiprocessing
 import os
-import subprocess
-import sys
+from concurrent.futures import ProcessPoolExecutor
 
 import pytest
 
@@ -10,32 +11,21 @@ from lakelog.sources.jdbc.dialects import DIALECTS
 from lakelog.storage.prerequisites import fetch_driver_jars
 from tests.cluster.servers import fetch_jars
 from tests.databases.servers import PostgreSQL
+from tests.platforms import behaviors
 from tests.platforms.test_metastore import HIVE, write_config
-from tests.platforms.thrift_server import query, run_thrift_server
+from tests.platforms.thrift_server import run_thrift_server
 from tests.platforms.unity_catalog import CATALOG, run_unity_catalog
 from tests.races.processes import build_environment
 
 pytestmark = pytest.mark.long
 
 
-def run_behaviors(folder, root, catalog, *options):
-    write_config(folder, root, catalog, '[defaults.settings]\n"unknown.columns" = "add"\n')
-    command = [sys.executable, "-m", "tests.platforms.behaviors", *options]
-    assert subprocess.run(command, cwd=folder, env=build_environment(), check=False).returncode == 0
-
-
-def test_hive_on_derby(tmp_path):
-    """Derby admits one process, so the other Spark reads only at the end."""
-    run_behaviors(tmp_path, "Sales", HIVE)
-    with run_thrift_server(tmp_path, HIVE) as url:
-        for name in ("orders", "orders_published"):
-            assert query(url, f"SELECT id, status FROM sales.{name}") == [["1", "paid"], ["4", "new"]]
-
-
-def test_hive_on_postgresql(tmp_path):
+@contextlib.contextmanager
+def run_hive_on_postgresql():
+    """Run the database of an empty metastore, and yield the Spark settings for it."""
     jars = fetch_driver_jars(str(DIALECTS["postgresql"].PACKAGE), print)
     with PostgreSQL() as database:
-        catalog = {
+        yield {
             **HIVE,
             "spark.driver.extraClassPath": os.pathsep.join(map(str, jars)),
             "spark.hadoop.javax.jdo.option.ConnectionURL": database.url,
@@ -48,12 +38,31 @@ def test_hive_on_postgresql(tmp_path):
             "spark.hadoop.hive.metastore.schema.verification": "false",
             "spark.hadoop.hive.metastore.try.direct.sql": "false",
         }
-        with run_thrift_server(tmp_path / "thrift", catalog) as url:
-            run_behaviors(tmp_path, "Sales", catalog, "--url", url)
 
 
-def test_unity_catalog(tmp_path):
-    with run_unity_catalog(tmp_path / "server") as catalog, run_thrift_server(tmp_path / "thrift", catalog) as url:
-        (uniform,) = fetch_jars("io.delta:delta-iceberg_2.13:4.4.1", transitive=False)
-        writer = {**catalog, "spark.jars": f"{catalog['spark.jars']},{uniform}"}
-        run_behaviors(tmp_path, f"{CATALOG}.Sales", writer, "--url", url, "--restricted")
+@pytest.fixture(scope="module", params=["hive", "unity"])
+def writer(request, tmp_path_factory):
+    """A process with one Spark session, in which the first file has been loaded."""
+    folder, is_unity = tmp_path_factory.mktemp(request.param), request.param == "unity"
+    (uniform,) = fetch_jars("io.delta:delta-iceberg_2.13:4.4.1", transitive=False)
+    with (
+        run_unity_catalog(folder / "server") if is_unity else run_hive_on_postgresql() as catalog,
+        run_thrift_server(folder / "thrift", catalog) as url,
+        ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process,
+    ):
+        settings = {**catalog, "spark.jars": ",".join(filter(None, [catalog.get("spark.jars"), str(uniform)]))}
+        root = f"{CATALOG}.Sales" if is_unity else "Sales"
+        write_config(folder, root, settings, '[defaults.settings]\n"unknown.columns" = "add"\n')
+        process.submit(behaviors.start, folder, build_environment(), url, is_unity).result()
+        require_behavior(process, "load")
+        yield process
+
+
+def require_behavior(process, name):
+    if failure := process.submit(behaviors.check, name).result():
+        pytest.fail(failure, pytrace=False)
+
+
+@pytest.mark.parametrize("name", behaviors.BEHAVIORS)
+def test_behavior(writer, name):
+    require_behavior(writer, name)

@@ -1,4 +1,4 @@
-"""Spark's Thrift server, which knows nothing of lakelog, and Hive's JDBC client. PySpark ships both."""
+"""Spark's Thrift server, which knows nothing of lakelog, and Hive's JDBC driver. PySpark ships both."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pyspark
+from pyspark.sql import SparkSession
 
 from lakelog.storage.prerequisites import fetch_delta_jars
 from lakelog.storage.session import DELTA_CONF, LOOPBACK
@@ -44,8 +45,25 @@ def run_thrift_server(folder: Path, catalog: dict[str, str]) -> Iterator[str]:
         yield f"jdbc:hive2://127.0.0.1:{port}"
 
 
-def query(url: str, statement: str) -> list[list[str]]:
-    """Run a query with Beeline, and return its rows as sorted lists of texts."""
+class Connection:
+    """A JDBC connection. The driver runs in the JVM of a classic session, which saves starting another."""
+
+    def __init__(self, spark: SparkSession, url: str) -> None:
+        java = spark._jvm
+        self._connection = java.org.apache.hive.jdbc.HiveDriver().connect(url, java.java.util.Properties())
+
+    def query(self, statement: str) -> list[tuple[str | None, ...]]:
+        """Run a query, and return its rows as sorted tuples of texts."""
+        with contextlib.closing(self._connection.createStatement()) as cursor:
+            result, rows = cursor.executeQuery(statement), []
+            columns = range(1, result.getMetaData().getColumnCount() + 1)
+            while result.next():
+                rows.append(tuple(result.getString(column) for column in columns))
+        return sorted(rows, key=str)
+
+
+def run_beeline(url: str, statement: str) -> list[list[str]]:
+    """Run a query as the querying guide does, and return its rows as sorted lists of texts."""
     command = [HOME / "bin" / "beeline", "-u", url, "--silent=true", "--showHeader=false", "--outputformat=csv2"]
     environment = {**os.environ, "SPARK_HOME": str(HOME)}
     result = subprocess.run(
