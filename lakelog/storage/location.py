@@ -11,6 +11,7 @@ import re
 import uuid
 import weakref
 from typing import TYPE_CHECKING
+from urllib.parse import unquote
 
 from lakelog.model.names import TableRef, quote_schema, to_local_path
 from lakelog.storage.errors import get_condition
@@ -47,7 +48,7 @@ def locate_schema(spark: SparkSession, table: TableRef) -> str:
         except Exception:
             # The write that follows creates a missing schema, or reports an inaccessible one.
             return ""
-        _schema_locations[schema] = next((row[1] or "" for row in rows if row[0] == "Location"), "")
+        _schema_locations[schema] = next((unquote(row[1] or "") for row in rows if row[0] == "Location"), "")
     return _schema_locations[schema]
 
 

@@ -267,20 +267,15 @@ class Behaviors:
         assert self.query(f"SHOW TABLES IN {self.root} LIKE 'prices*'") == []
 
     def publish_for_iceberg(self) -> None:
-        """Read a published table with PyIceberg. Delta writes UniForm's metadata only in Unity Catalog."""
+        """Read a published table with PyIceberg, through Unity Catalog's Iceberg endpoint."""
         catalog, _, schema = self.root.rpartition(".")
         spark, table = self.lake.spark, f"{self.root}.iceberg"
-        compatibility = f"delta.enableIcebergCompatV{3 if catalog else 2}"
-        properties = f"'{compatibility}' = 'true', 'delta.universalFormat.enabledFormats' = 'iceberg'"
+        properties = "'delta.enableIcebergCompatV3' = 'true', 'delta.universalFormat.enabledFormats' = 'iceberg'"
         spark.sql(f"CREATE TABLE {table} (id BIGINT) USING delta TBLPROPERTIES ({properties})")
         value = "status STRING, revision BIGINT"
         topic = self.lake.create_topic("parcels", key="id BIGINT", value=value, config={"publish.table": table})
         write(topic, {1: "new", 2: "new", 3: "new", 4: "new"})
         topic.publish()
-        if not catalog:
-            assert list(Path("spark-warehouse").glob("*/iceberg/_delta_log"))
-            assert list(Path("spark-warehouse").glob("**/*.metadata.json")) == []
-            return
         address = [spark.conf.get(f"spark.sql.catalog.{catalog}.uri"), catalog, f"{schema}.iceberg"]
 
         def publish_and_read(statuses):

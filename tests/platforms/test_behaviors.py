@@ -44,7 +44,7 @@ def run_hive_on_postgresql():
 def writer(request, tmp_path_factory):
     """A process with one Spark session, in which the first file has been loaded."""
     folder, is_unity = tmp_path_factory.mktemp(request.param), request.param == "unity"
-    (uniform,) = fetch_jars("io.delta:delta-iceberg_2.13:4.4.1", transitive=False)
+    (uniform,) = fetch_jars("io.delta:delta-iceberg_2.13:4.4.1", transitive=False, required=True)
     with (
         run_unity_catalog(folder / "server") if is_unity else run_hive_on_postgresql() as catalog,
         run_thrift_server(folder / "thrift", catalog) as url,
@@ -64,5 +64,7 @@ def require_behavior(process, name):
 
 
 @pytest.mark.parametrize("name", behaviors.BEHAVIORS)
-def test_behavior(writer, name):
+def test_behavior(writer, name, request):
+    if name == "publish_for_iceberg" and request.node.callspec.params["writer"] != "unity":
+        pytest.skip("Only Unity Catalog serves Iceberg readers.")
     require_behavior(writer, name)

@@ -73,14 +73,16 @@ def test_lock_is_exclusive_and_released_on_exit(spark: SparkSession, tmp_path: P
 
 
 @pytest.mark.classic("a remote session takes no locks")
-def test_catalog_table_on_a_local_disk_is_locked(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_catalog_table_on_a_local_disk_is_locked(
+    spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A publish asks for the lock before it creates the schema. Names ignore case."""
     monkeypatch.setattr(lock, "LOCK_TIMEOUT_SECONDS", 0.2)
     table = TableRef.of("guarded", "orders", "bronze")
     assert get_lock_path(spark, table) is None
-    spark.sql("CREATE SCHEMA guarded")
+    spark.sql(f"CREATE SCHEMA guarded LOCATION '{tmp_path}/our tables'")
     file = get_lock_path(spark, TableRef(name=("spark_catalog", "Guarded", "ORDERS_BRONZE")))
-    assert file is not None and file.endswith("/guarded.db/_lakelog/locks/orders_bronze")
+    assert file == f"{tmp_path}/our tables/_lakelog/locks/orders_bronze"
     with start_lock_holder(file), pytest.raises(Conflict, match="Another writer has held"):
         tables.create(spark.range(1), table, properties={})
     spark.sql("DROP SCHEMA guarded")
