@@ -14,6 +14,7 @@ from lakelog.model.text import choose_hint
 from lakelog.publishing import publish, state, target
 from lakelog.publishing.ownership import Predecessor
 from lakelog.publishing.target import SETTING
+from lakelog.publishing.verify import verify_published
 from lakelog.quality import findings, suite_loader
 from lakelog.storage import table_properties
 from lakelog.storage.table_properties import PREFIX
@@ -45,6 +46,13 @@ def publish_topic(
             "%s: published version %s to %s, version %s", log.name, result.source_version, table, result.version
         )
     return result
+
+
+def repair_published(context: TopicContext, *, version: int | None) -> Published | None:
+    """Publish a version again if the published table has rows that its history does not explain."""
+    table = target.locate(context.log)
+    problems, _ = verify_published(context.log)
+    return publish.publish(context.log, table, version=version, compare=True) if table and problems else None
 
 
 def publish_audited(context: TopicContext) -> Published | None:

@@ -59,19 +59,23 @@ def publish(
     version: int | None = None,
     overwrite: bool = False,
     predecessor: Predecessor | None = None,
+    compare: bool = False,
 ) -> Published:
     """Publish a version of the latest table, by default the newest. See `Topic.publish`.
+
+    With ``compare``, all rows are compared even if the histories show nothing to publish.
 
     Cost: with nothing to publish, the newest commits of both tables. After merges, their rows and one MERGE. After any
     other change, also a join of both tables.
     """
     state = read_state(log, table)
     predecessor = predecessor or ownership.find_predecessor(log, state)
-    if not overwrite and state and state.cursor and find_pending(log, state, version) is None:
+    stale = overwrite or compare
+    if not stale and state and state.cursor and find_pending(log, state, version) is None:
         return Published(log.name, str(table), None, state.cursor.version)
     if state is None or state.cursor is None:
         target.require_separate(log.spark, log.root, log.name, log.config.text(target.SETTING))
-    result, stale = None, overwrite
+    result = None
     with table_lock(log.spark, table, creating=True):
         attempts = Attempts(
             log.name,

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import Damaged, InvalidConfig, NotFound
 from lakelog.latest import erased
-from lakelog.model.names import TableRef
+from lakelog.model.equality import build_comparable_sql
+from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import plan_type_changes
@@ -68,5 +69,20 @@ def _count_differences(log: TopicLog, table: TableRef, state: TableState, sample
     live = take_sample(rows.read_live(log, version, erased.read_erasures(log.spark, log.root, log.uuid)), keys)
     published = take_sample(definition.rows, conversion.list_key_sql())
     with tables.translate_errors(table):
+        if _have_same_digest(conversion, live, conversion.read(published)):
+            return 0
         duplicates = rows.find_duplicate_keys(conversion.read(published), keys)
         return rows.compare(conversion, live, published).count() + duplicates.count()
+
+
+def _have_same_digest(conversion: Conversion, live: DataFrame, published: DataFrame) -> bool:
+    """Compare the number and the hashes of the rows, which takes one scan of each side and no join."""
+    parts = []
+    for field in conversion.fields:
+        value = build_comparable_sql(quote_identifier(field.name), field.dataType)
+        # A hash skips NULL, so it would not tell which column, element or field has it.
+        is_nested = field.dataType.typeName() in ("array", "map", "struct")
+        parts += [value, f"string({value})" if is_nested else f"{value} IS NULL"]
+    row_hash = f"xxhash64({', '.join(parts)}) AS hash"
+    hashes = live.selectExpr("1 AS side", row_hash).unionAll(published.selectExpr("-1", row_hash))
+    return not any(hashes.selectExpr("sum(side)", "bit_xor(hash)").collect()[0])

@@ -126,6 +126,10 @@ class Source(ABC):
         """
         return None
 
+    def find_due_time(self, compared: int) -> int | None:
+        """If a topic is compared with this source regularly, return when the comparison after one at a time is due."""
+        return None
+
     @abstractmethod
     def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append what is new.

@@ -6,8 +6,10 @@ import re
 import struct
 from collections import Counter
 from decimal import Decimal
+from pathlib import Path
 
 import pyarrow
+import pyarrow.parquet
 from deltalake import DeltaTable
 
 from tests.databases.servers import USER
@@ -38,6 +40,20 @@ def read_published(topic):
 def read_rows(topic):
     """Return a published table's rows as sorted tuples."""
     return sorted(tuple(row.values()) for row in read_published(topic).to_pylist())
+
+
+def damage_published(topic, key, **values):
+    """Change a row in the file of a published table. The file keeps its size, and the table's history shows nothing."""
+    (file,) = map(Path, DeltaTable(f"lake/{topic}/published").file_uris())
+    stored, size = pyarrow.parquet.read_table(file), file.stat().st_size
+    rows = [row | values if row["id"] == key else row for row in stored.to_pylist()]
+    damaged = pyarrow.Table.from_pylist(rows, stored.schema)
+    pyarrow.parquet.write_table(damaged, file, compression="zstd", use_dictionary=False, store_schema=False)
+    # Readers skip what lies between the rows and the footer.
+    content = file.read_bytes()
+    footer = len(content) - 8 - int.from_bytes(content[-8:-4], "little")
+    file.write_bytes(content[:footer] + bytes(size - len(content)) + content[footer:])
+    file.with_name(f".{file.name}.crc").unlink(missing_ok=True)
 
 
 def parse(text, kind):

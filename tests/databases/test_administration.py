@@ -16,9 +16,11 @@ from lakelog.job.reporting.report_files import format_metrics
 from lakelog.sources.databases import safety_net, slot_feed
 from lakelog.sources.databases.index import StreamIndex
 from lakelog.sources.jdbc import digests, slot, slot_loading
+from lakelog.sources.jdbc.settings import JdbcSettings
 from tests.databases.administration import EVENTS, SCHEMA
-from tests.databases.replicas import assert_equal, read_rows, run
+from tests.databases.replicas import assert_equal, damage_published, read_rows, run
 from tests.databases.servers import PostgreSQL, PostgreSQL18
+from tests.tiers import mark_long
 
 HOUR = 3_600_000
 LARGE = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 500) i)"
@@ -137,6 +139,52 @@ def test_random_administration(each_postgres, spark, here, monkeypatch):
             assert_equal(server, table, table)
 
 
+@pytest.mark.parametrize("mode", ['slot = "lakelog"', *mark_long('cursor = "id"')])
+def test_damaged_published_row_is_repaired_and_reported(mode, postgres, spark, here, clock):
+    postgres.execute(
+        """CREATE TABLE items (id int PRIMARY KEY, n int, m int, tags text[]);
+        INSERT INTO items SELECT generate_series(1, 300), NULL, 1, '{a,NULL}'"""
+    )
+    (here / "lakelog.toml").write_text(f'[databases.shop]\njdbc = "{postgres.url}"\nuser = "cdc"\n{mode}')
+    lake = Lake(spark, "./lake", clock=clock)
+    lake.run()
+    damage_published("items", 7, n=1, m=None)
+    assert "missed" not in lake.run()[0].counts
+    assert read_rows("items")[6] == (7, 1, None, ["a", None])
+
+    clock.tick(24 * HOUR)
+    with pytest.warns(UserWarning, match=r"published table .* had 1 wrong row \(0 missing, 0 extra, 1 different\)"):
+        (report,) = lake.run()
+    assert re.search(r'lakelog_run_count\{.*kind="missed".*\} 1', format_metrics(report))
+    assert_equal(postgres, "items", "items")
+
+    damage_published("items", 7, tags=[None, "a"])
+    assert "differs from the latest table in 1 key" in lake.topic("items").verify().problems[0]
+
+
+@pytest.mark.long
+def test_safety_net_in_a_catalog(postgres, spark, here, clock):
+    postgres.execute("CREATE TABLE items (id int PRIMARY KEY, n int); INSERT INTO items VALUES (1, 0), (2, 0), (3, 0)")
+    (here / "lakelog.toml").write_text(f'databases.shop = {{jdbc = "{postgres.url}", user = "cdc", slot = "lakelog"}}')
+    spark.sql("CREATE SCHEMA proven")
+    try:
+        lake = Lake(spark, "proven", clock=clock)
+        table = lake.run()[0].published["table"]
+        lake.topic("items").append([{"id": 1, "n": 666}])
+        lake.run()
+        # This commit passes for a publish.
+        metadata = spark.sql(f"DESCRIBE HISTORY {table} LIMIT 1").first()
+        forged = json.dumps({**json.loads(metadata["userMetadata"]), "checked": metadata["version"]})
+        spark.sql("SELECT 9 AS id, 9 AS n").writeTo(table).option("userMetadata", forged).append()
+        clock.tick(24 * HOUR)
+        with pytest.warns(UserWarning, match="had 1 wrong row") as caught:
+            (report,) = lake.run()
+        assert len(caught) == report.counts["missed"] == 2
+        assert sorted(map(tuple, spark.table(table).collect())) == [(1, 0), (2, 0), (3, 0)]
+    finally:
+        spark.sql("DROP SCHEMA proven CASCADE")
+
+
 @pytest.mark.long
 def test_safety_net_repairs_and_reports_wrong_rows(postgres, spark, cli, here, clock, monkeypatch):
     monkeypatch.setattr(safety_net, "RANGE_ROWS", 500)
@@ -145,7 +193,7 @@ def test_safety_net_repairs_and_reports_wrong_rows(postgres, spark, cli, here, c
     )
     configure(here, postgres)
     lake = Lake(spark, "./lake", clock=clock)
-    monkeypatch.setattr(digests, "find_next_turn", lambda source, after: after + 24 * HOUR)
+    monkeypatch.setattr(JdbcSettings, "find_next_turn", lambda source, after: after + 24 * HOUR)
     (loaded,) = lake.run()
     # No trigger sees these. The rows are in different ranges of keys.
     lake.topic("items").append([{"id": 1, "n": 666}, {"id": 5000, "n": 0}])
@@ -179,7 +227,7 @@ def test_safety_net_repairs_and_reports_wrong_rows(postgres, spark, cli, here, c
 
 @pytest.mark.long
 def test_check_is_not_repeated_by_the_next_run_or_an_overlapping_one(postgres, spark, here, clock, monkeypatch):
-    monkeypatch.setattr(digests, "find_next_turn", lambda source, after: after + 24 * HOUR)
+    monkeypatch.setattr(JdbcSettings, "find_next_turn", lambda source, after: after + 24 * HOUR)
     postgres.execute("CREATE TABLE items (id int PRIMARY KEY, n int); INSERT INTO items VALUES (1, 0)")
     configure(here, postgres)
     lake = Lake(spark, "./lake", clock=clock)
@@ -240,7 +288,7 @@ def test_quarantined_row_is_reported_once_a_day(postgres, spark, here, clock):
 @pytest.mark.long
 def test_uuid_keys_are_checked_range_by_range(postgres, spark, here, clock, monkeypatch):
     monkeypatch.setattr(safety_net, "RANGE_ROWS", 10)
-    monkeypatch.setattr(digests, "find_next_turn", lambda source, after: after + 24 * HOUR)
+    monkeypatch.setattr(JdbcSettings, "find_next_turn", lambda source, after: after + 24 * HOUR)
     postgres.execute(
         """CREATE TABLE items (id uuid PRIMARY KEY, n int);
         INSERT INTO items SELECT md5(i::text)::uuid, i FROM generate_series(1, 30) i; ANALYZE"""

@@ -12,6 +12,7 @@ import threading
 import time
 import uuid
 import warnings
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
@@ -102,7 +103,7 @@ class _RunState:
     steps: list[Step] = field(default_factory=list)
     before: dict[str, Any] = field(default_factory=dict)
     configuration: str | None = None
-    counts: dict[str, int] = field(default_factory=dict)
+    counts: Counter[str] = field(default_factory=Counter)
     octets: dict[str, int] = field(default_factory=dict)
     retries: list[dict[str, str]] = field(default_factory=list)
     step: str = ""
@@ -146,7 +147,7 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
         before=state.before,
         after=after,
         steps=state.steps,
-        counts=state.counts,
+        counts=dict(state.counts),
         octets=state.octets,
         retries=state.retries,
         error=None if error is None else error.to_dict(),
@@ -289,7 +290,8 @@ def _load_previous_schedule(work: RunContext, held: Lease) -> None:
     earlier = work.previous.get("schedule") or {}
     # A new topic needs no maintenance yet. After a run that left no record of it, maintenance is due.
     work.schedule = {"maintained_at": work.reader.clock() if held.number == 1 else 0}
-    work.schedule |= {name: earlier[name] for name in ("maintained_at", "compacted_version") if name in earlier}
+    kept = ("maintained_at", "compacted_version", "compared_at")
+    work.schedule |= {name: earlier[name] for name in kept if name in earlier}
 
 
 def _has_idle_tables(work: RunContext) -> bool:

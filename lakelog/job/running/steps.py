@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import json
 import logging
+import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -20,7 +21,8 @@ from lakelog.api.topic import Topic
 from lakelog.errors import Conflict, Damaged, LakelogError, NotReady
 from lakelog.metadata.progress import COUNTS, read_progress
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.results import DONE, FAILED, NOTHING, SKIPPED, Cleaned, Merged, PublishedStatus
+from lakelog.model.results import DONE, FAILED, NOTHING, SKIPPED, Cleaned, Merged, Published, PublishedStatus
+from lakelog.model.text import format_count
 from lakelog.publishing import target
 from lakelog.publishing.state import read_status as read_published_status
 from lakelog.quality import findings, suite_loader
@@ -310,14 +312,44 @@ def publish(work: RunContext, on_progress: ProgressCallback) -> StepResult | Non
     commit_cache.watch(work.reader.log.spark, table)
     # Others can change or drop the table, so the previous run's report says nothing about it.
     status = work.inspect(lambda topic: read_published_status(topic.log, now=topic.clock()))
+    result = None
     if status is not None and status.state == "current":
         work.published = status
-        return StepResult(NOTHING, why="nothing to publish")
-    with translate_crashes():
-        result = publishing.publish_topic(work.start_spark()._context, version=work.audited)
-    if result.version is None:
-        return StepResult(NOTHING, result.to_dict(), "nothing to publish")
-    return StepResult(DONE, result.to_dict(), counts={"published": result.inserted + result.updated + result.deleted})
+    else:
+        with translate_crashes():
+            result = publishing.publish_topic(work.start_spark()._context, version=work.audited)
+    repair = _prove_published(work, is_compared=result is not None and result.method in ("compare", "rewrite"))
+    counts = {"published": _count_rows(result) + _count_rows(repair), "missed": _count_rows(repair)}
+    result = repair or result
+    if result is None or result.version is None:
+        return StepResult(NOTHING, result and result.to_dict(), "nothing to publish")
+    return StepResult(DONE, result.to_dict(), counts=counts)
+
+
+def _prove_published(work: RunContext, *, is_compared: bool) -> Published | None:
+    """Extend a source's regular comparison to the published table. Return the repair, if it needed one."""
+    now, compared = work.reader.clock(), work.schedule.get("compared_at", 0)
+    due = [time for source in work.sources if (time := source.find_due_time(compared)) is not None]
+    if not due or (compared <= now < min(due) and not is_compared):
+        return None
+    repair = None
+    if not is_compared:
+        work.published = None
+        with translate_crashes(), commit_cache.read_afresh():
+            repair = publishing.repair_published(work.start_spark()._context, version=work.audited)
+    work.schedule["compared_at"] = now
+    if repair is not None and (wrong := _count_rows(repair)):
+        warnings.warn(
+            f"{repair.topic}: the published table {repair.table} had {format_count(wrong, 'wrong row')}"
+            f" ({repair.inserted:,} missing, {repair.deleted:,} extra, {repair.updated:,} different). They were"
+            " repaired. Its history does not show the change, so look for something that edits its files.",
+            stacklevel=2,
+        )
+    return repair
+
+
+def _count_rows(result: Published | None) -> int:
+    return 0 if result is None else result.inserted + result.updated + result.deleted
 
 
 def maintain(work: RunContext, on_progress: ProgressCallback) -> StepResult | None:

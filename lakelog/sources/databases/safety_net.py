@@ -10,7 +10,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from lakelog.model.databases import Compared
-from lakelog.model.durations import parse_duration_ms
 from lakelog.sources.jdbc import digests
 from lakelog.sources.jdbc.comparison import Comparison
 from lakelog.sources.jdbc.reading import JdbcTableReader
@@ -25,10 +24,10 @@ ATTEMPTS_PER_PERIOD = 24
 
 def find_due_share(reader: JdbcTableReader, entry: dict[str, Any], rows: int, now: int) -> float | None:
     """Return the share of a table of about this many rows that must be checked by now, or None if it has been."""
-    if 0 < entry.get("postponed", 0) - now <= _get_period(reader):
+    if 0 < entry.get("postponed", 0) - now <= reader.source.period_ms:
         return None
     verified = entry.get("verified")
-    if verified is None or not verified <= now < (due := digests.find_due_time(reader.source, verified)):
+    if verified is None or not verified <= now < (due := reader.source.find_due_time(verified)):
         return 1
     ranges = max(1, rows // RANGE_ROWS)
     share: float = ranges * (now - verified) // (due - verified) / ranges
@@ -37,11 +36,7 @@ def find_due_share(reader: JdbcTableReader, entry: dict[str, Any], rows: int, no
 
 def claim(reader: JdbcTableReader, entry: dict[str, Any], now: int) -> None:
     """Keep other runs from beginning the check that is due, until it has had time to finish."""
-    entry["postponed"] = now + _get_period(reader) // ATTEMPTS_PER_PERIOD
-
-
-def _get_period(reader: JdbcTableReader) -> int:
-    return parse_duration_ms(reader.source.compare_every) or 0
+    entry["postponed"] = now + reader.source.period_ms // ATTEMPTS_PER_PERIOD
 
 
 class Check:
@@ -55,7 +50,7 @@ class Check:
 
     def __init__(self, topic: Topic, reader: JdbcTableReader, entry: dict[str, Any], rows: int, share: float) -> None:
         self.progress: dict[str, Any] = {}
-        self._share, self._now, self._period = share, topic.clock(), _get_period(reader)
+        self._share, self._now, self._period = share, topic.clock(), reader.source.period_ms
         self._next = entry.get("next")
         scope = self._choose_range(topic, reader, round(rows * (share - entry.get("done", 0))))
         if scope != digests.NO_KEYS:

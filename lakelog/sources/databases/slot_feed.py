@@ -587,6 +587,10 @@ class TableOfSlot(DatabaseSource):
         is_idle = load.is_current and not load.batches
         return Backlog(0, 0, self.reader.report(load)) if is_idle else None
 
+    def find_due_time(self, compared: int) -> int:
+        """Return the time of the table's next comparison."""
+        return self.load.reader.source.find_due_time(compared)
+
     def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Report the table's changes, or read it in full."""
         return self.reader.take(self.load, topic)

@@ -6,7 +6,6 @@ otherwise, such as a float with an exponent, only makes its bucket of keys look 
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -15,12 +14,10 @@ from lakelog.api.topic import Topic
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
-from lakelog.model.durations import parse_duration_ms
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import LTZ, format_ddl
 from lakelog.sources.jdbc.dialects import INTEGERS, NULL_MARK, SEPARATOR, TIMES, MySQL, fill
 from lakelog.sources.jdbc.reading import JdbcColumn, JdbcTableReader
-from lakelog.sources.jdbc.settings import JdbcSettings
 from lakelog.storage import tables
 
 if TYPE_CHECKING:
@@ -52,18 +49,6 @@ class Pair(NamedTuple):
     column: JdbcColumn
     path: str
     stored: DataType
-
-
-def find_next_turn(source: JdbcSettings, after: int) -> int:
-    """Return a table's next time for a comparison. Each table has its own in each period of ``compare_every``."""
-    phase = int(hashlib.sha256(source.identity.encode()).hexdigest(), 16)
-    return after + 1 + (phase - after - 1) % (parse_duration_ms(source.compare_every) or 1)
-
-
-def find_due_time(source: JdbcSettings, compared: int) -> int:
-    """Return when the next comparison is due: at the table's turn, or after a whole period if that comes too soon."""
-    period, turn = parse_duration_ms(source.compare_every) or 0, find_next_turn(source, compared)
-    return turn if period // 24 < turn - compared <= period else compared + period
 
 
 def pair_columns(topic: Topic, reader: JdbcTableReader, side: str) -> list[Pair]:

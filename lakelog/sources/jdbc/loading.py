@@ -131,7 +131,7 @@ def plan_read(
     is_due = True
     if known and known.cursor is not None and known.storage in (None, reader.table.storage):
         start = reader.find_window_start(known.cursor)
-        is_due = not known.compared <= now < digests.find_due_time(source, known.compared)
+        is_due = not known.compared <= now < source.find_due_time(known.compared)
     extent = reader.measure(key, None if is_due else start, watched)
     if known and not extent.is_whole and _is_reloaded(known, extent):
         start = None

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from lakelog.errors import InvalidConfig
+from lakelog.model.durations import parse_duration_ms
 from lakelog.model.mapping import RowMapping
 from lakelog.model.toml_tables import NonEmpty, SettingType
 from lakelog.sources.jdbc.connection import CONNECTION_SETTINGS, JdbcConnection
@@ -96,6 +98,21 @@ class JdbcSettings(Source):
 
     def __str__(self) -> str:
         return f"{self.connection} {self.table}"
+
+    @property
+    def period_ms(self) -> int:
+        """The value of ``compare_every``."""
+        return parse_duration_ms(self.compare_every) or 0
+
+    def find_next_turn(self, after: int) -> int:
+        """Return the table's next time for a comparison. Each table has its own in each period."""
+        phase = int(hashlib.sha256(self.identity.encode()).hexdigest(), 16)
+        return after + 1 + (phase - after - 1) % (self.period_ms or 1)
+
+    def find_due_time(self, compared: int) -> int:
+        """Return the table's turn, or the end of a whole period if the turn comes too soon."""
+        turn = self.find_next_turn(compared)
+        return turn if self.period_ms // 24 < turn - compared <= self.period_ms else compared + self.period_ms
 
     def describe_settings(self) -> dict[str, Any]:
         """Return the settings, without the table's description."""

@@ -11,7 +11,6 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
 
 from lakelog.errors import Invalid, LakelogError
-from lakelog.model.durations import parse_duration_ms
 from lakelog.model.results import Taken
 from lakelog.sources.jdbc import digests
 from lakelog.sources.jdbc.dialects import fill
@@ -142,10 +141,10 @@ class SurveyedSource(JdbcSource):
         """Digest the rows and the columns. Under ``where``, an unchanged row may come to match as time passes."""
         assert self.survey is not None
         summary = None if self.mapping else self.survey.find(self)
-        if summary is None or (self.cursor is not None and not parse_duration_ms(self.compare_every)):
+        if summary is None or (self.cursor is not None and not self.period_ms):
             return None
         # What a cursor has missed must be repaired, even if the table no longer changes.
-        due = None if self.cursor is None else digests.find_next_turn(self, self.survey.lake.clock())
+        due = None if self.cursor is None else self.find_next_turn(self.survey.lake.clock())
         return hashlib.sha256(repr((summary.digest, self.described, due)).encode()).hexdigest()
 
     def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
