@@ -361,13 +361,71 @@ def test_generated_column_does_not_stop_the_application(cli, here):
     with PostgreSQL18() as server:
         server.execute(
             """CREATE TABLE items (id int PRIMARY KEY, n int); ALTER TABLE items REPLICA IDENTITY FULL;
-            INSERT INTO items VALUES (1, 1); CREATE PUBLICATION lakelog FOR TABLE items"""
+            INSERT INTO items VALUES (1, 1)"""
         )
         configure(here, server)
-        run(cli, "run --all")
+        (warning,) = list_warnings(cli)
+        virtual = "ALTER TABLE items ADD thrice int GENERATED ALWAYS AS (3 * n) VIRTUAL"
+        server.execute(f"BEGIN; {virtual}; UPDATE items SET n = 2; ROLLBACK")
+
+        # The owner accepts the risk, in a publication as earlier releases created it.
+        server.execute(warning.partition("accept that and run ")[2])
+        server.execute("ALTER PUBLICATION lakelog SET (publish_generated_columns = none)")
+        assert list_warnings(cli) == []
         server.execute("ALTER TABLE items ADD twice int GENERATED ALWAYS AS (2 * n) STORED; UPDATE items SET n = 2")
-        run(cli, "run --all")
-        assert read_rows("items") == [(1, 2, 4)]
+        server.execute(virtual)
+        assert "can make the updates of these tables fail" in " ".join(list_warnings(cli))
+        assert read_rows("items") == [(1, 2, 4, 6)]
+        assert server.execute("UPDATE items SET n = 3 RETURNING thrice") == "9\n"
+
+
+@pytest.mark.long
+def test_limits_and_locks_do_not_stop_the_slot(postgres, cli, here, monkeypatch):
+    monkeypatch.setattr(slot, "WAIT_SECONDS", 0.5)
+    postgres.execute("CREATE TABLE items (id int PRIMARY KEY)")
+    configure(here, postgres)
+    run(cli, "run --all")
+
+    # The lock is that of an index build.
+    postgres.execute("CREATE TABLE added AS SELECT 1 AS id; ALTER TABLE added ADD PRIMARY KEY (id)")
+    postgres.execute("INSERT INTO items VALUES (0)")
+    with postgres.commit_late("LOCK TABLE added IN SHARE MODE"):
+        assert "ADD TABLE ONLY public.added; failed" in list_warnings(cli)[0]
+    assert (read_rows("items"), read_rows("added")) == ([(0,)], [(1,)])
+
+    # One transaction cannot be divided.
+    monkeypatch.setattr(slot, "PREPARE_PEEK", f"{slot.PREPARE_PEEK}; SET work_mem = '64kB'")
+    postgres.execute("INSERT INTO items SELECT generate_series(1, 5000); ALTER ROLE cdc SET temp_file_limit = '100kB'")
+    (advice,) = set(re.findall("ALTER ROLE .*?;", run(cli, "run --all", 2).err))
+    postgres.execute(advice.replace("...", "cdc"))
+
+    # The server is too slow for the first size of a chunk.
+    peek = slot.Slot.peek
+
+    def peek_slowly(self, end, limit):
+        with monkeypatch.context() as patch:
+            if limit == slot_feed.CHUNK_MESSAGES:
+                patch.setattr(slot, "PREPARE_PEEK", "SET statement_timeout = 1; SELECT pg_sleep(60)")
+            return peek(self, end, limit)
+
+    monkeypatch.setattr(slot.Slot, "peek", peek_slowly)
+    assert list_warnings(cli) == []
+    assert len(read_rows("items")) == 5001
+
+
+@pytest.mark.long
+def test_erased_key_is_not_brought_back(postgres, spark, here, clock):
+    postgres.execute("CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items VALUES (1), (2), (3)")
+    configure(here, postgres)
+    lake = Lake(spark, "./lake", clock=clock)
+    lake.run()
+    lake.topic("items").erase({"id": 1})
+    lake.topic("items").append([{"key": {"id": 2}, "value": None}])
+    clock.tick(24 * HOUR)
+    with pytest.warns(UserWarning, match="items had 1 wrong row|items lacks 1 erased key") as caught:
+        lake.run()
+    assert len(caught) == 2
+    assert read_rows("items") == [(2,), (3,)]
 
 
 @pytest.mark.long

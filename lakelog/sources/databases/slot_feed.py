@@ -12,6 +12,7 @@ nothing that the slot has, and waits for its topic's run.
 from __future__ import annotations
 
 import contextlib
+import re
 import threading
 import uuid
 from collections.abc import Iterator, Mapping
@@ -49,7 +50,7 @@ if TYPE_CHECKING:
 
 # The slot is read in chunks of whole transactions, each of which ends once it has this many messages.
 CHUNK_MESSAGES = 2_000_000
-# If the server has no room for that many, the chunks shrink down to this size.
+# If the server has no room or time for that many, the chunks shrink down to this size.
 MIN_CHUNK_MESSAGES = 1000
 # With more rows to look up in a chunk, a table is compared in full.
 MAX_LOOKUPS = 100
@@ -167,8 +168,14 @@ class SlotReader(PostgreSQLReader):
         """Bring the publication and the slot up to date, and append the changes of the given topics."""
         loads = self._plan_loads(server, logged, self._topics)
         wanted = [load.logged for load in loads.values()]
-        if statements := publication.plan_statements(self._slot, server, wanted, logged.values(), self._warn):
-            logged = self._slot.read_catalog(after="\n".join(statements)).logged
+        for statement in publication.plan_statements(self._slot, server, wanted, logged.values(), self._warn):
+            try:
+                logged = self._slot.read_catalog(after=statement).logged
+            except LakelogError as error:
+                if server.publication is None:
+                    raise
+                # An index that is being built on a new table must not stop the others.
+                self._warn(f"{statement} failed, and the next run tries again. {error}")
         # A slot without a table would only fill the server's disk, as after a mistyped include.
         if not loads and not server.has_slot:
             return
@@ -288,6 +295,11 @@ class SlotReader(PostgreSQLReader):
             with self._warn_if_unchecked(load):
                 if load.is_current and (is_settled or not check.has_suspects) and (found := check.finish()):
                     self._report_repair(load, found)
+                if check.erased:
+                    self._warn(
+                        f"{load.topic} lacks {format_count(check.erased, 'erased key')} that its table still has."
+                        " Delete each there, or its next change or a full read loads it again."
+                    )
         if checks and self._reload_index():
             for load, check in checks:
                 load.entry.update(check.progress)
@@ -333,7 +345,7 @@ class SlotReader(PostgreSQLReader):
             load.repaired["missed"] = wrong
             outcome = (
                 "They were repaired. The table was changed without a trace in the log, the server was restored, or the"
-                " topic was changed by something else, such as an erasure of a key that the table still has."
+                " topic was changed by something else."
                 if found.failure is None
                 else f"{found.repaired:,} could be repaired. The topic rejects the others, as with a failed check."
             )
@@ -343,11 +355,11 @@ class SlotReader(PostgreSQLReader):
             )
 
     def _follow_within_limit(self, server: Server, topics: set[str]) -> bool:
-        """`_follow`, in smaller chunks if the user's temporary files may not hold one."""
+        """`_follow`, in smaller chunks if one exceeds the user's limit on temporary files or on time."""
         try:
             return self._follow(server, topics)
-        except Invalid as error:
-            if failures.TEMPORARY_FILES not in str(error) or self._chunk_messages <= MIN_CHUNK_MESSAGES:
+        except LakelogError as error:
+            if not re.search(failures.EXCEEDED_LIMIT, str(error)) or self._chunk_messages <= MIN_CHUNK_MESSAGES:
                 raise
         self._chunk_messages //= 8
         return self._follow_within_limit(server._replace(confirmed=self._slot.read_server().confirmed), topics)

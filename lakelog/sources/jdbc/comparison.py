@@ -18,6 +18,7 @@ from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.ingest.request import Request
 from lakelog.ingest.values.conversion import convert_column
+from lakelog.latest import erased
 from lakelog.model.databases import Compared
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hints import compare_hint
@@ -157,6 +158,15 @@ class Comparison:
             self._suspects = frames.checkpoint_lazily(self._drop_changed(self._suspects, self._read_current()))
             self.count = self._suspects.count()
         return self.count < before
+
+    def drop_erased(self) -> int:
+        """Drop the missing keys that have been erased from the topic, and return their number."""
+        log, before = self._log, self.count
+        if digests := [erasure.digest for erasure in erased.read_erasures(log.spark, log.root, log.uuid)]:
+            is_erased = F.expr(erased.build_key_digest_sql(log.uuid, log.types.key)).isin(digests)
+            self._suspects = self._suspects.filter((F.col("kind") != "missing") | ~is_erased)
+            self.count = self._suspects.count()
+        return before - self.count
 
     def finish(self) -> Compared:
         """Read the table again if there are suspects, and report those that are unchanged in it."""

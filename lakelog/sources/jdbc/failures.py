@@ -12,7 +12,7 @@ PLATFORM_ERROR = re.compile(r"\[DATA_SOURCE_OPTIONS?_[^\n]{1,300}|[^\n]{0,200}\b
 ROW_SECURITY_ADVICE = (
     "Give the user the attribute BYPASSRLS, or set allow_row_security = true to copy only the rows that it can see."
 )
-TEMPORARY_FILES = "temp_file_limit"
+EXCEEDED_LIMIT = "temp_file_limit|statement timeout"
 # What the driver's message matches, what happened, and the advice. The first match applies.
 LASTING_FAILURES = (
     (
@@ -37,9 +37,9 @@ LASTING_FAILURES = (
     ),
     (r"row-level security", "row-level security would hide rows", ROW_SECURITY_ADVICE),
     (
-        TEMPORARY_FILES,
+        r"temp_file_limit",
         "the read needs more temporary space than the user may have",
-        "Have an administrator raise the user's temp_file_limit.",
+        "Have an administrator raise the limit, or lift it with ALTER ROLE ... SET temp_file_limit = -1;",
     ),
     (
         r"has no equivalent in encoding|invalid byte sequence for encoding",

@@ -22,7 +22,7 @@ GENERATED_COLUMNS_VERSION = 180000
 PUBLISH_GENERATED = "publish_generated_columns = stored"
 # A message can be as large as a row, so few are fetched at once.
 FETCH_MESSAGES = 250
-# How long a full read waits for the transactions that began before it.
+# How long a full read waits for the transactions that began before it, and a change of the publication for a lock.
 WAIT_SECONDS = 10.0
 # The server would fail the whole read for one byte that it cannot convert, so the decoder converts these encodings.
 UNCONVERTED = "WIN|LATIN"
@@ -64,7 +64,7 @@ TABLES_QUERY = """
     WITH locked AS (SELECT relation FROM pg_locks WHERE mode = 'AccessExclusiveLock' AND relation IS NOT NULL)
     SELECT c.oid::bigint AS oid, quote_ident(n.nspname) || '.' || quote_ident(c.relname) AS name,
         pg_has_role(c.relowner, 'usage') AS is_owned, c.relkind = 'p' AS is_partitioned,
-        c.relreplident = 'f' AS logs_whole_rows,
+        c.relreplident = 'f' OR coalesce(leaves.log_whole_rows, false) AS logs_whole_rows,
         ARRAY(SELECT a.attname FROM pg_index i JOIN pg_attribute a ON a.attrelid = c.oid
             AND a.attnum = ANY((i.indkey::int2[])[0:i.indnkeyatts - 1])
             WHERE i.indrelid = c.oid AND i.indisvalid AND i.indimmediate AND CASE c.relreplident
@@ -114,6 +114,7 @@ TABLES_QUERY = """
         SELECT bool_and(leaf.relkind = 'r' AND leaf.relpersistence = 'p') AS is_logged,
             bool_and(leaf.relreplident = 'd' OR leaf.relreplident = 'f' AND NOT EXISTS (
                 SELECT FROM pg_attribute WHERE attrelid = leaf.oid AND attgenerated != '')) AS have_identity,
+            bool_or(leaf.relreplident = 'f') AS log_whole_rows,
             sum(greatest(leaf.reltuples, 0)) AS estimated_rows, bool_or(leaf.oid IN (TABLE locked)) AS is_locked,
             json_object_agg(leaf.oid, concat(attached, ':', leaf.relfilenode)) AS versions,
             array_agg(leaf.oid::text) FILTER (WHERE CASE WHEN member.id IS NOT NULL AND leaf.relfilenode = leaf.oid
@@ -259,9 +260,9 @@ class Slot:
         return Server(**self._select(SERVER_QUERY.format(name=self.name))[0])
 
     def read_catalog(self, after: str = "") -> Catalog:
-        """Run statements that return no rows, and then describe the server and all tables, in one Spark job."""
+        """Run a statement that changes the publication, and describe the server and all tables, in one Spark job."""
         queries = [query.format(name=self.name) for query in (SERVER_QUERY, TABLES_QUERY)]
-        setup = f"{after.rstrip(';')}; {NOTE_END}" if after else NOTE_END
+        setup = f"SET lock_timeout = '{WAIT_SECONDS}s'; {after} {NOTE_END}" if after else NOTE_END
         (server,), logged, columns, keys = self._select_all([*queries, *build_postgresql_queries(None)], setup)
         return Catalog(
             Server(**server),
