@@ -2,8 +2,8 @@
 
 The first load compares ``lakelog replicate`` with Spark's JDBC read and a Delta write. Each is a new process with a
 2 GB driver, and the server's CPU time is left out of both. The second part loads the same change events from one
-directory and from a directory per table, in one session. The third follows a small and a large table through a slot,
-and measures a day of the safety net for the large one.
+directory and from a directory per table, in one session. The part ``slot`` follows a small and a large table
+through a slot, and ``net`` compares a day of the safety net for the large one with its first load.
 """
 
 from __future__ import annotations
@@ -30,16 +30,20 @@ from benchmarks.scheduled import run_job
 from benchmarks.table import Line, show
 from lakelog import Lake, local_session
 from lakelog.job.config.settings import load
+from lakelog.job.running import steps
 from lakelog.job.running.databases import prepare_databases
 from lakelog.job.running.engines import Engines
+from lakelog.model.records import as_datetime
 from lakelog.sources.append import append_from
+from lakelog.sources.databases import safety_net
 from lakelog.sources.databases.slot_feed import SlotReader
+from lakelog.sources.jdbc.settings import JdbcSettings
 from tests.databases.servers import PostgreSQL
 from tests.ingest.debezium.streams import postgresql
 
 TABLES, EVENTS_PER_TABLE = 20, 5_000
 SMALL_TABLE, SMALL_RUN, LARGE_TRANSACTION = 100_000, 1_000, 1_000_000
-HOUR_MS = 3_600_000
+PERIOD_MS = 3_600_000
 DELETION_VECTORS = "delta.enableDeletionVectors = true"
 ORDERS = """
 CREATE TABLE orders (
@@ -183,35 +187,60 @@ class BothSides:
         self.own_cpu += read_cpu_seconds() - own_cpu
         self.server_cpu += self._read_server_cpu() - server_cpu
 
-    def describe(self, what: str, base: Line | None = None) -> Line:
-        more = f"lakelog {self.own_cpu:.1f} s, server {self.server_cpu:.1f} s"
-        return Line(what, self.own_cpu + self.server_cpu, self.wall, base and base.cpu, more=more)
+
+def show_both_sides(rows: int, first_load: BothSides, days: list[BothSides]) -> None:
+    """Show the medians of the days beside the first load."""
+    lines = []
+    for side, read in {
+        "lakelog": lambda cost: cost.own_cpu,
+        "server": lambda cost: cost.server_cpu,
+        "both sides": lambda cost: cost.own_cpu + cost.server_cpu,
+    }.items():
+        base = Line(f"{side}: first load", read(first_load), first_load.wall)
+        lines += [base, summarize(f"{side}: a day of the safety net", [(read(day), day.wall) for day in days], base)]
+    show(f"The safety net for {rows:,} rows", lines)
 
 
-def measure_safety_net(replica: SlotReplica, first_load: Line) -> None:
-    """Run hourly by a simulated clock. The first pass over the table ends early, at its turn, and does not count."""
-    now, verify = replica.lake.clock(), SlotReader._verify
+def measure_safety_net(replica: SlotReplica, first_load: BothSides, repeats: int) -> None:
+    """Pass over the table by a simulated clock, with a run for each range of keys, and compare the published table.
+
+    A short period stands for the day, so that no maintenance falls due.
+    """
+    now, days = replica.lake.clock(), []
     lake = Lake(replica.lake.spark, replica.lake.root, clock=lambda: now)
+    ranges = max(1, replica.rows // safety_net.RANGE_ROWS)
 
-    def run() -> str:
-        (report,) = lake.run(replica.toml)
-        if "missed" in report.counts:
-            raise SystemExit("The safety net found wrong rows.")
-        return report.backlog[0]["verified_at"]
+    def measure_calls(owner: object, name: str) -> contextlib.AbstractContextManager[object]:
+        function = getattr(owner, name)
 
-    def verify_and_measure(*arguments: object) -> None:
-        with cost.measure():
-            verify(*arguments)
+        def call(*arguments: object, **options: object) -> object:
+            with days[-1].measure():
+                return function(*arguments, **options)
 
-    for _ in range(2):
-        cost, verified = BothSides(replica.server), run()
-        with mock.patch.object(SlotReader, "_verify", verify_and_measure):
-            while run() == verified:
-                now += HOUR_MS
-    show(f"Both sides, {replica.rows:,} rows", [first_load, cost.describe("a day of the safety net", first_load)])
+        return mock.patch.object(owner, name, call)
+
+    with (
+        measure_calls(SlotReader, "_verify"),
+        measure_calls(steps, "_prove_published"),
+        mock.patch.object(JdbcSettings, "period_ms", PERIOD_MS),
+        mock.patch.object(JdbcSettings, "find_next_turn", lambda source, after: after + PERIOD_MS),
+    ):
+        for _ in range(repeats):
+            days.append(BothSides(replica.server))
+            for _ in range(ranges):
+                now += PERIOD_MS // ranges + 1
+                (report,) = lake.run(replica.toml)
+                if "missed" in report.counts:
+                    raise SystemExit("The safety net found wrong rows.")
+            if (
+                report.schedule["compared_at"] != now
+                or report.backlog[0]["verified_at"] != as_datetime(now).isoformat()
+            ):
+                raise SystemExit("The safety net did not finish its pass.")
+    show_both_sides(replica.rows, first_load, days)
 
 
-def load_replica(spark: SparkSession, work: Path, server: PostgreSQL, rows: int) -> tuple[SlotReplica, Line]:
+def load_replica(spark: SparkSession, work: Path, server: PostgreSQL, rows: int) -> tuple[SlotReplica, BothSides]:
     """Load a table for the first time, and give its published table deletion vectors. Also return the load's cost."""
     replica = SlotReplica(rows, server, Lake(spark, work / f"slot{server.port}"), work / f"slot{server.port}.toml")
     replica.toml.write_text(f'[databases.shop]\njdbc = "{server.url}"\nuser = "cdc"\nslot = "lakelog"\n')
@@ -220,7 +249,7 @@ def load_replica(spark: SparkSession, work: Path, server: PostgreSQL, rows: int)
         own = Line(f"{rows:,} rows", *replica.time_run(rows))
     show("First load through a slot", [own])
     spark.sql(f"ALTER TABLE delta.`{replica.lake.root}/orders/published` SET TBLPROPERTIES ({DELETION_VECTORS})")
-    return replica, cost.describe("first load")
+    return replica, cost
 
 
 def measure_small_runs(replicas: list[SlotReplica], repeats: int, *, scattered: bool) -> None:
@@ -235,8 +264,19 @@ def measure_small_runs(replicas: list[SlotReplica], repeats: int, *, scattered: 
     show(f"A warm run after updates of {SMALL_RUN:,} {'scattered' if scattered else 'recent'} rows", lines)
 
 
-def measure_slot(work: Path, rows: int, repeats: int) -> None:
-    """Follow a small and a large table in a session with the default heap. The servers' CPU time is left out."""
+def measure_changes(replicas: list[SlotReplica], repeats: int) -> None:
+    """Measure runs after few updates and after many. The servers' CPU time is left out."""
+    for scattered in (False, True):
+        measure_small_runs(replicas, repeats, scattered=scattered)
+    rows = replicas[1].rows
+    count = min(rows, LARGE_TRANSACTION)
+    cpu, wall = replicas[1].time_update(count, 1)
+    line = Line(f"{count:,} updates of {rows:,} rows", cpu, wall, more=f"{count / wall:,.0f} changes a second")
+    show("A run after one large transaction", [line])
+
+
+def measure_slot(work: Path, rows: int, repeats: int, cases: list[str]) -> None:
+    """Follow a small and a large table in a session with the default heap. The small one warms it up."""
     with PostgreSQL() as small, PostgreSQL() as large, ThreadPoolExecutor() as pool:
         # The large table is filled while Spark starts and loads the small one.
         filled = pool.submit(large.execute, ORDERS.format(rows=rows))
@@ -246,21 +286,18 @@ def measure_slot(work: Path, rows: int, repeats: int) -> None:
         filled.result()
         replica, first_load = load_replica(spark, work, large, rows)
         replicas.append(replica)
-        for scattered in (False, True):
-            measure_small_runs(replicas, repeats, scattered=scattered)
-        count = min(rows, LARGE_TRANSACTION)
-        cpu, wall = replicas[1].time_update(count, 1)
-        line = Line(f"{count:,} updates of {rows:,} rows", cpu, wall, more=f"{count / wall:,.0f} changes a second")
-        show("A run after one large transaction", [line])
-        measure_safety_net(replica, first_load)
+        if "slot" in cases:
+            measure_changes(replicas, repeats)
+        if "net" in cases:
+            measure_safety_net(replica, first_load, repeats)
 
 
 def main(rows: int, repeats: int, cases: list[str]) -> None:
-    """Measure the cases ``first``, ``streams`` and ``slot``."""
+    """Measure the cases ``first``, ``streams``, ``net`` and ``slot``."""
     with tempfile.TemporaryDirectory(prefix="lakelog-bench-") as temporary:
         if "first" in cases:
             measure_first_load(Path(temporary), rows, repeats)
         if "streams" in cases:
             measure_streams(Path(temporary), repeats)
-        if "slot" in cases:
-            measure_slot(Path(temporary), rows, repeats)
+        if "slot" in cases or "net" in cases:
+            measure_slot(Path(temporary), rows, repeats, cases)

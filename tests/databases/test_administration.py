@@ -30,6 +30,7 @@ WRITES = (
     "UPDATE items SET id = {n} WHERE id = (SELECT max(id) FROM items)",
     "DELETE FROM items WHERE id = (SELECT min(id) FROM items); DELETE FROM events WHERE id = {n} % 9",
 )
+MIGRATIONS = ("ALTER TABLE items RENAME remark TO note", "ALTER TABLE items ALTER quantity TYPE bigint")
 
 
 def configure(here, server, more='user = "cdc"'):
@@ -96,7 +97,7 @@ class Killed(BaseException):
 def test_random_administration(each_postgres, spark, here, monkeypatch):
     """LAKELOG_TEST_SEED chooses another mix. A day never passes, so the triggers must leave no wrong row."""
     server, choose = each_postgres, random.Random(os.environ.get("LAKELOG_TEST_SEED", "0"))
-    numbers = iter(range(100, 10_000))
+    numbers, kills = iter(range(100, 10_000)), []
     steps = [
         (slot.Slot, "advance"),
         (StreamIndex, "overwrite"),
@@ -115,21 +116,23 @@ def test_random_administration(each_postgres, spark, here, monkeypatch):
         def die(*arguments, **options):
             if is_after:
                 step(*arguments, **options)
+            kills.append(name)
             raise Killed
 
         with monkeypatch.context() as patch, contextlib.suppress(Killed, LakelogError):
             patch.setattr(owner, name, die)
             lake.run()
 
-    server.execute(SCHEMA)
+    server.execute(f"{SCHEMA} ALTER TABLE items ADD remark text DEFAULT 'none', ADD quantity int DEFAULT 1")
     configure(here, server)
     lake = Lake(spark, "./lake")
     lake.run()
-    for event in choose.sample(sorted(EVENTS), int(os.environ.get("LAKELOG_TEST_STEPS", len(EVENTS)))):
+    events = [*MIGRATIONS, *(statements for _, statements in EVENTS.values())]
+    for statements in choose.sample(events, int(os.environ.get("LAKELOG_TEST_STEPS", len(events)))):
         write()
-        server.execute(EVENTS[event][1].format(n=next(numbers)))
+        server.execute(statements.format(n=next(numbers)))
         write()
-        if choose.random() < 0.5:
+        if choose.random() < 0.5 or not kills:
             run_until_killed()
             write()
         if choose.random() < 0.25:
@@ -137,6 +140,7 @@ def test_random_administration(each_postgres, spark, here, monkeypatch):
         lake.run()
         for table in ("items", "events"):
             assert_equal(server, table, table)
+    assert kills
 
 
 @pytest.mark.parametrize("mode", ['slot = "lakelog"', *mark_long('cursor = "id"')])

@@ -1,7 +1,7 @@
 """Find where a table and its topic differ without fetching the rows, by sums of row hashes that both sides compute.
 
-The database hashes each row's text, and Spark prints the topic's values as the database would. A value that it prints
-otherwise, such as a float with an exponent, only makes its bucket of keys look different, which is then read.
+Spark spells the topic's values as the database would. A value that it spells otherwise, such as an infinite date, only
+makes its bucket of keys look different, which is then read.
 """
 
 from __future__ import annotations
@@ -14,18 +14,26 @@ from lakelog.api.topic import Topic
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
+from lakelog.ingest.messages.spark_decoder import ship_decoder
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import LTZ, format_ddl
+from lakelog.model.spark_functions import F
 from lakelog.sources.jdbc.dialects import INTEGERS, NULL_MARK, SEPARATOR, TIMES, MySQL, fill
 from lakelog.sources.jdbc.reading import JdbcColumn, JdbcTableReader
 from lakelog.storage import tables
 
 if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
     from pyspark.sql.types import DataType
 
+FLOATS = ("float", "double")
 # Neighboring integer keys share a bucket, because recent changes tend to be neighbors.
 BUCKETS = 10_007
 NEIGHBORS = 64
+# PostgreSQL hashes the MD5 of a longer text.
+MAX_HASHED_BYTES = 200
+# PostgreSQL counts its microseconds from the year 2000.
+EPOCH_MICROS = 946_684_800_000_000
 
 
 class Scope(NamedTuple):
@@ -101,7 +109,7 @@ def _print_value(value: str, stored: DataType, declared: str, *, is_mysql: bool)
 
 
 def _build_hashes(reader: JdbcTableReader, pairs: Sequence[Pair]) -> tuple[str, str]:
-    """Return the SQL for the hash of some columns, in the database and in Spark."""
+    """Return the SQL for a hash of the texts of some columns, in the database and in Spark."""
     dialect = reader.source.connection.dialect
     texts = [
         _print_value(pair.path, pair.stored, pair.column.described.declared, is_mysql=isinstance(dialect, MySQL))
@@ -112,6 +120,49 @@ def _build_hashes(reader: JdbcTableReader, pairs: Sequence[Pair]) -> tuple[str, 
     return in_source, f"bigint(conv(substr(md5({row}), 1, 8), 16, 10))"
 
 
+def _build_term(reader: JdbcTableReader, pair: Pair) -> tuple[str, str] | None:
+    """Return PostgreSQL's SQL for a column's hash, and Spark's for what to hash. None if its text is costly."""
+    dialect, kind, declared = reader.source.connection.dialect, pair.column.type, pair.column.described.declared
+    name, stored = dialect.quote(pair.column.source), format_ddl(pair.stored)
+    if is_integer(pair):
+        return f"hashint8({name}::bigint)", f"bigint({pair.path})"
+    if kind.ddl in FLOATS and stored in FLOATS:
+        return f"hashfloat8({name})", f"double({pair.path})"
+    if kind.ddl in TIMES and stored in TIMES:
+        micros = reader.build_cursor_sql(pair.path, stored)
+        return f"timestamp_hash({name}::timestamp)", f"{micros} - {EPOCH_MICROS}"
+    text = f'{build_text_sql(reader, pair.column, pair.stored)} COLLATE "C"'
+    printed = _print_value(pair.path, pair.stored, declared, is_mysql=False)
+    if dialect.build_size_sql(name, declared) is None:
+        return f"hashtext({text})", printed
+    if (kind.ddl, kind.select) != ("string", "@"):
+        return None
+    shorten = f"CASE WHEN octet_length(@) > {MAX_HASHED_BYTES} THEN md5(@) ELSE @ END"
+    return f"hashtext({fill(shorten, text)})", fill(shorten, printed)
+
+
+def _hash_rows(reader: JdbcTableReader, pairs: Sequence[Pair], rows: DataFrame, bucket: str) -> tuple[str, DataFrame]:
+    """Return the database's SQL for a row's hash, and the ``bucket`` and the ``hash`` of the topic's rows."""
+    # Commands without Spark do not load NumPy.
+    from lakelog.ingest.values import postgresql_hash
+
+    if isinstance(reader.source.connection.dialect, MySQL):
+        in_source, in_topic = _build_hashes(reader, pairs)
+        return in_source, rows.selectExpr(f"{bucket} AS bucket", f"{in_topic} AS hash")
+    built = [_build_term(reader, pair) for pair in pairs]
+    terms = [term for term in built if term]
+    if others := [pair for pair, term in zip(pairs, built, strict=True) if not term]:
+        in_source, in_topic = _build_hashes(reader, others)
+        terms.append((f"hashint8({in_source})", in_topic))
+    total = " + ".join(
+        f"coalesce({sql}, {postgresql_hash.NULL_HASH}) * {postgresql_hash.get_weight(index)}::bigint"
+        for index, (sql, _) in enumerate(terms)
+    )
+    ship_decoder()
+    values = rows.selectExpr(f"bigint({bucket})", *(f"{sql} AS c{index}" for index, (_, sql) in enumerate(terms)))
+    return f"hashint8({total})", values.mapInArrow(postgresql_hash.hash_rows, "bucket BIGINT, hash BIGINT")
+
+
 def find_differing(topic: Topic, reader: JdbcTableReader, scope: Scope, max_share: float = 0.5) -> Scope:
     """Return the part of a scope outside which the table and the topic are equal. That may be `NO_KEYS`.
 
@@ -119,6 +170,8 @@ def find_differing(topic: Topic, reader: JdbcTableReader, scope: Scope, max_shar
 
     Cost: one scan of the scope on each side, and up to `BUCKETS` rows from each.
     """
+    from pyspark.errors import PythonException
+
     connection, key = reader.source.connection, pair_columns(topic, reader, "key")
     dialect = connection.dialect
     if not dialect.HEX or reader.source.mapping or len(key) != len(flatten_type("key", topic.types.key)):
@@ -131,7 +184,10 @@ def find_differing(topic: Topic, reader: JdbcTableReader, scope: Scope, max_shar
     else:
         places = _build_hashes(reader, key)
     source_bucket, topic_bucket = (f"({place}) % {BUCKETS}" for place in places)
-    source_hash, topic_hash = _build_hashes(reader, [*key, *pair_columns(topic, reader, "value")])
+    with tables.translate_errors(topic.name):
+        end = topic._context.prepare_operation(dry_run=True)
+        current = append.read_current_rows(topic._context, topic.log, end).filter(f"NOT tombstone AND {scope.topic}")
+        source_hash, hashes = _hash_rows(reader, [*key, *pair_columns(topic, reader, "value")], current, topic_bucket)
     query = (
         f"SELECT {source_bucket} AS c0, count(*) AS c1, sum({source_hash}) AS c2 FROM {reader.table_sql}"
         f" WHERE {scope.source} GROUP BY 1"
@@ -142,14 +198,12 @@ def find_differing(topic: Topic, reader: JdbcTableReader, scope: Scope, max_shar
                 topic.spark, query, allow_row_security=reader.source.allow_row_security
             )
             in_source = {bucket: tuple(digest) for bucket, *digest in rows.collect()}
-    except InvalidRequest:
-        # A server may lack MD5. If the fault is in the table, its read reports it.
+        with tables.translate_errors(topic.name):
+            sums = hashes.groupBy("bucket").agg(F.count("*"), F.sum("hash"))
+            in_topic = {bucket: tuple(digest) for bucket, *digest in sums.collect()}
+    except (InvalidRequest, PythonException):
+        # A server may lack MD5, and an executor NumPy. If the fault is in the table, its read reports it.
         return scope
-    with tables.translate_errors(topic.name):
-        end = topic._context.prepare_operation(dry_run=True)
-        current = append.read_current_rows(topic._context, topic.log, end).filter(f"NOT tombstone AND {scope.topic}")
-        hashes = current.selectExpr(f"{topic_bucket} AS bucket", "1 AS one", f"{topic_hash} AS hash")
-        in_topic = {bucket: tuple(digest) for bucket, *digest in hashes.groupBy("bucket").sum("one", "hash").collect()}
     differing = {bucket for bucket, _ in in_source.items() ^ in_topic.items()}
     if not differing:
         return NO_KEYS
