@@ -17,7 +17,7 @@ from lakelog.sources.jdbc.reading import JdbcTableReader
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
 
-# About a second of work for the server. Smaller ranges would cost more in commits than in hashes.
+# A few seconds of work for the server. Smaller ranges would cost more in commits than in hashes.
 RANGE_ROWS = 2_500_000
 # A check that fails or is killed would otherwise scan the table again in each run, and so would runs that overlap it.
 ATTEMPTS_PER_PERIOD = 24

@@ -77,11 +77,12 @@ def is_integer(pair: Pair) -> bool:
 
 def build_text_sql(reader: JdbcTableReader, column: JdbcColumn, stored: DataType | None = None) -> str:
     """Return the database's SQL for a column as text. A decimal gets at least the digits of its ``stored`` type."""
-    dialect, kind = reader.source.connection.dialect, column.type
+    dialect, kind, declared = reader.source.connection.dialect, column.type, column.described.declared
     name, scale = dialect.quote(column.source), getattr(stored, "scale", 0)
     if kind.ddl == "binary":
         return fill(dialect.HEX, name)
-    if scale and column.described.declared.startswith(("numeric", "decimal")) and kind.ddl.startswith("decimal"):
+    is_decimal = declared.startswith(("numeric", "decimal")) and kind.ddl.startswith("decimal")
+    if scale and is_decimal and f",{scale})" not in declared:
         name = f"({name} + 0.{'0' * scale})"
     elif kind.ddl not in TIMES:
         name = f"({fill(kind.select, name)})"

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 # One more connection is opened for each this many rows.
 ROWS_PER_CONNECTION = 100_000
+SAMPLED_KEYS = 25_000
 DEFAULT_TIME_OVERLAP, DEFAULT_INTEGER_OVERLAP = "10 minutes", 1000
 # The most bytes that a connection fetches at once. Rows up to the second size fit at any fetch size.
 FETCH_BYTES = 64 << 20
@@ -349,9 +350,10 @@ class JdbcTableReader:
         return [name for name, sql in counts.items() if found[sql]]
 
     def find_key_after(self, column: JdbcColumn, condition: str, rows: int) -> str | None:
-        """Return the text of an indexed column's value that follows this many rows, or None if there are fewer."""
-        name = self._dialect.quote(column.source)
-        row = f"SELECT {name} AS k FROM {self.table_sql} WHERE {condition} ORDER BY 1 LIMIT 1 OFFSET {rows}"
+        """Return the text of an indexed column's value after about this many rows, or None. Needs PostgreSQL."""
+        name, sampled = self._dialect.quote(column.source), min(rows, SAMPLED_KEYS)
+        sample = f"{self.table_sql} TABLESAMPLE SYSTEM ({100 * sampled / max(rows, 1)})"
+        row = f"SELECT {name} AS k FROM {sample} WHERE {condition} ORDER BY 1 LIMIT 1 OFFSET {sampled}"
         with self.source.connection.translate_errors():
             return next((str(key) for (key,) in self._query(row).collect()), None)
 
