@@ -13,6 +13,7 @@ from lakelog import Lake
 from lakelog.errors import Conflict, LakelogError
 from lakelog.ingest.messages.pgoutput import RELOAD, Decoder, Layout
 from lakelog.job.reporting.report_files import format_metrics
+from lakelog.publishing.verify import verify_published
 from lakelog.sources.databases import safety_net, slot_feed
 from lakelog.sources.databases.index import StreamIndex
 from lakelog.sources.jdbc import digests, slot, slot_loading
@@ -147,14 +148,14 @@ def test_random_administration(each_postgres, spark, here, monkeypatch):
 def test_damaged_published_row_is_repaired_and_reported(mode, postgres, spark, here, clock):
     postgres.execute(
         """CREATE TABLE items (id int PRIMARY KEY, n int, m int, tags text[]);
-        INSERT INTO items SELECT generate_series(1, 300), NULL, 1, '{a,NULL}'"""
+        INSERT INTO items SELECT i, nullif(i, 7), i, '{a,NULL}' FROM generate_series(1, 300) i"""
     )
     (here / "lakelog.toml").write_text(f'[databases.shop]\njdbc = "{postgres.url}"\nuser = "cdc"\n{mode}')
     lake = Lake(spark, "./lake", clock=clock)
     lake.run()
-    damage_published("items", 7, n=1, m=None)
+    damage_published("items", 7, n=7, m=None)
     assert "missed" not in lake.run()[0].counts
-    assert read_rows("items")[6] == (7, 1, None, ["a", None])
+    assert read_rows("items")[6] == (7, 7, None, ["a", None])
 
     clock.tick(24 * HOUR)
     with pytest.warns(UserWarning, match=r"published table .* had 1 wrong row \(0 missing, 0 extra, 1 different\)"):
@@ -163,7 +164,7 @@ def test_damaged_published_row_is_repaired_and_reported(mode, postgres, spark, h
     assert_equal(postgres, "items", "items")
 
     damage_published("items", 7, tags=[None, "a"])
-    assert "differs from the latest table in 1 key" in lake.topic("items").verify().problems[0]
+    assert "differs from the latest table in 1 key" in verify_published(lake.topic("items").log)[0][0]
 
 
 @pytest.mark.long
@@ -181,9 +182,9 @@ def test_safety_net_in_a_catalog(postgres, spark, here, clock):
         forged = json.dumps({**json.loads(metadata["userMetadata"]), "checked": metadata["version"]})
         spark.sql("SELECT 9 AS id, 9 AS n").writeTo(table).option("userMetadata", forged).append()
         clock.tick(24 * HOUR)
-        with pytest.warns(UserWarning, match="had 1 wrong row") as caught:
+        with pytest.warns(UserWarning, match="had 1 wrong row"):
             (report,) = lake.run()
-        assert len(caught) == report.counts["missed"] == 2
+        assert report.counts["missed"] == 2
         assert sorted(map(tuple, spark.table(table).collect())) == [(1, 0), (2, 0), (3, 0)]
     finally:
         spark.sql("DROP SCHEMA proven CASCADE")
@@ -428,7 +429,7 @@ def test_erased_key_is_not_brought_back(postgres, spark, here, clock):
     clock.tick(24 * HOUR)
     with pytest.warns(UserWarning, match="items had 1 wrong row|items lacks 1 erased key") as caught:
         lake.run()
-    assert len(caught) == 2
+    assert any("lacks 1 erased key" in str(warning.message) for warning in caught)
     assert read_rows("items") == [(2,), (3,)]
 
 

@@ -160,7 +160,8 @@ def _hash_rows(reader: JdbcTableReader, pairs: Sequence[Pair], rows: DataFrame, 
         for index, (sql, _) in enumerate(terms)
     )
     ship_decoder()
-    values = rows.selectExpr(f"bigint({bucket})", *(f"{sql} AS c{index}" for index, (_, sql) in enumerate(terms)))
+    selected = [f"{sql} AS c{index}" for index, (_, sql) in enumerate(terms)]
+    values = rows.selectExpr(f"bigint({bucket}) AS bucket", *selected)
     return f"hashint8({total})", values.mapInArrow(postgresql_hash.hash_rows, "bucket BIGINT, hash BIGINT")
 
 
