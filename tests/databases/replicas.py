@@ -44,7 +44,8 @@ def read_rows(topic):
 
 def damage_published(topic, key, **values):
     """Change a row in the file of a published table. The file keeps its size, and the table's history shows nothing."""
-    (file,) = map(Path, DeltaTable(f"lake/{topic}/published").file_uris())
+    files = map(Path, DeltaTable(f"lake/{topic}/published").file_uris())
+    (file,) = (file for file in files if key in pyarrow.parquet.read_table(file)["id"].to_pylist())
     stored, size = pyarrow.parquet.read_table(file), file.stat().st_size
     rows = [row | values if row["id"] == key else row for row in stored.to_pylist()]
     damaged = pyarrow.Table.from_pylist(rows, stored.schema)
