@@ -376,6 +376,8 @@ def test_generated_column_does_not_stop_the_application(cli, here):
         # The owner accepts the risk, in a publication as earlier releases created it.
         server.execute(warning.partition("accept that and run ")[2])
         server.execute("ALTER PUBLICATION lakelog SET (publish_generated_columns = none)")
+        (warning,) = list_warnings(cli)
+        assert "Before adding one, run ALTER PUBLICATION" in warning
         assert list_warnings(cli) == []
         server.execute("ALTER TABLE items ADD twice int GENERATED ALWAYS AS (2 * n) STORED; UPDATE items SET n = 2")
         server.execute(virtual)

@@ -10,7 +10,7 @@ from lakelog.sources.jdbc.slot import GENERATED_COLUMNS_VERSION, PUBLISH_GENERAT
 
 def require_publication(slot: Slot, server: Server, wanted: Sequence[LoggedTable]) -> None:
     """Raise `InvalidConfig`, with the statement for an administrator, if it is missing and the user cannot add it."""
-    wanted = [table for table in wanted if not _is_risky(server, table)]
+    wanted = [table for table in wanted if not is_risky(server, table)]
     if server.publication is None and not (server.may_create and all(table.is_owned for table in wanted)):
         raise InvalidConfig(
             f"The slot {slot.name} needs a publication, and {server.user} may not create it, or does not own all its"
@@ -20,7 +20,7 @@ def require_publication(slot: Slot, server: Server, wanted: Sequence[LoggedTable
         )
 
 
-def _is_risky(server: Server, table: LoggedTable) -> bool:
+def is_risky(server: Server, table: LoggedTable) -> bool:
     """Return whether a new column could stop a table's updates. No publication can have a virtual generated column."""
     return server.version >= GENERATED_COLUMNS_VERSION and table.logs_whole_rows
 
@@ -36,7 +36,7 @@ def plan_statements(
 
     ``wanted`` are the tables to publish, and ``tables`` are all.
     """
-    if risky := [table for table in wanted if not table.is_published and _is_risky(server, table)]:
+    if risky := [table for table in wanted if not table.is_published and is_risky(server, table)]:
         warn(
             "Some tables have REPLICA IDENTITY FULL, so each run queries them. In a publication, they would reject"
             " updates once a migration adds a virtual generated column. Give them the default replica identity, or"

@@ -272,7 +272,13 @@ class SlotReader(PostgreSQLReader):
                 safety_net.restart(entry, self.lakes.cheapest.clock())
             elif is_rewound:
                 safety_net.restart(entry, None)
-            load.entry = entries[str(table.oid)] = {**entry, "partitions": table.partitions}
+            is_risky = publication.is_risky(server, table)
+            if is_risky and not entry.get("is_risky"):
+                self._warn(
+                    f"{table.name} has REPLICA IDENTITY FULL, so a virtual generated column would make its updates"
+                    f" fail. Before adding one, run {self._slot.format_change('DROP', [table])}"
+                )
+            load.entry = entries[str(table.oid)] = {**entry, "partitions": table.partitions, "is_risky": is_risky}
         self._state["tables"] = entries
 
     def _verify(self, topics: set[str]) -> None:
