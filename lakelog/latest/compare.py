@@ -138,47 +138,40 @@ def build_duplicate_keys_error(log: TopicLog, detail: str) -> Damaged:
 
 
 def add_null_stored_columns(ranked: RankedRange) -> DataFrame:
-    """Add the ``old_*`` columns of `_join_stored_rows` as NULLs, for an empty latest table."""
+    """Add the columns of `list_old_columns` as NULLs, for an empty latest table."""
     nulls = [F.lit(None).cast("bigint").alias("old_offset")]
     nulls += [F.lit(None).cast("boolean").alias(name) for name in ("old_tombstone", "old_remembered")]
     rank = F.when(F.lit(False), F.col("rank")).alias("old_rank")
     return ranked.rows.select("*", *nulls, rank, F.lit(None).cast(FILE_INFO_TYPE).alias("old_file"))
 
 
-def read_stored(log: TopicLog, at: int) -> DataFrame:
-    """Read every row of a version of the latest table, as plain Parquet if it has few files."""
+def read_stored(log: TopicLog, at: int, condition: str) -> DataFrame:
+    """Read rows of a version of the latest table for `list_old_columns`, as plain Parquet if it has few files."""
     stored = scan_files(log.spark, log.silver, at)
-    return history.read_pinned(log.spark, log.silver, at) if stored is None else stored
+    stored = history.read_pinned(log.spark, log.silver, at) if stored is None else stored
+    file_columns = [] if log.config.flag("deletion.vectors") else ["_metadata.file_path", "_metadata.file_size"]
+    return stored.filter(condition).selectExpr("*", *file_columns)
+
+
+def list_old_columns(log: TopicLog) -> list[Column]:
+    """List the ``old_*`` columns, which describe the stored row for a record's key."""
+    file = "NULL" if log.config.flag("deletion.vectors") else "struct(xxhash64(file_path), file_size)"
+    return [
+        F.expr("offset AS old_offset"),
+        log.rule.rank().alias("old_rank"),
+        F.expr("tombstone AS old_tombstone"),
+        F.expr("control IS NOT NULL AS old_remembered"),
+        F.expr(f"CAST({file} AS {FILE_INFO_TYPE}) AS old_file"),
+    ]
 
 
 def _join_stored_rows(log: TopicLog, ranked: RankedRange, at: int) -> DataFrame:
     """Left-join each record with the stored row for its key, adding the ``old_*`` columns."""
-    old = read_stored(log, at).filter(ranked.build_scan_filter())
-    winners = ranked.rows.filter(ranked.is_winner())
-    file_columns = [F.col("_metadata.file_path").alias("file_path"), F.col("_metadata.file_size").alias("file_size")]
-    file = F.struct(F.xxhash64("file_path").alias("id"), F.col("file_size").alias("size"))
-    if log.config.flag("deletion.vectors"):
-        file_columns, file = [], F.lit(None).cast(FILE_INFO_TYPE)
-    remembered = F.col("control").isNotNull().alias("remembered")
-    old = old.select(
-        "partition",
-        "key",
-        "offset",
-        "tombstone",
-        remembered,
-        *(["version"] if log.rule.versioned else []),
-        *file_columns,
-    )
-    keys = winners.select("partition", "key", F.col("offset").alias("new_offset"))
+    old = read_stored(log, at, ranked.build_scan_filter())
+    keys = ranked.rows.filter(ranked.is_winner()).select("partition", "key", F.col("offset").alias("new_offset"))
     # Compute the rank and file ID after the join, so that only matching rows pay for them.
     matches = old.join(ranked.broadcast_if_small(keys, "key"), ["partition", "key"]).select(
-        F.col("partition").alias("m_partition"),
-        "new_offset",
-        F.col("offset").alias("old_offset"),
-        log.rule.rank().alias("old_rank"),
-        F.col("tombstone").alias("old_tombstone"),
-        F.col("remembered").alias("old_remembered"),
-        file.alias("old_file"),
+        F.col("partition").alias("m_partition"), "new_offset", *list_old_columns(log)
     )
     winner = F.col("best.offset") if log.rule.versioned else F.col("best")
     same_key = (F.col("partition") == F.col("m_partition")) & (winner == F.col("new_offset"))

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.latest import layout, silver
-from lakelog.latest.compare import FILE_INFO_TYPE, ChangeSet, add_null_stored_columns, read_stored, summarize_changes
+from lakelog.latest.compare import ChangeSet, add_null_stored_columns, list_old_columns, read_stored, summarize_changes
 from lakelog.latest.fold import RankedRange, add_ranks, read_with_versions
 from lakelog.latest.offset_filters import build_offset_filter
 from lakelog.metadata.control_rows import CONTROL_BUCKET, PROGRESS_MOVED, build_fingerprint_sql
@@ -50,17 +50,8 @@ def compare(
 def _join_stored_rows(log: TopicLog, records: DataFrame, state: Progress) -> DataFrame:
     """Left-join each record with the stored row for its key. Two single partitions need no shuffle or broadcast."""
     assert state.version is not None
-    stored = read_stored(log, state.version).filter(f"bucket > {CONTROL_BUCKET}")
-    file = "named_struct('id', xxhash64(_metadata.file_path), 'size', _metadata.file_size)"
-    stored = stored.withColumn("old_rank", log.rule.rank()).selectExpr(
-        "partition AS old_partition",
-        "key AS old_key",
-        "offset AS old_offset",
-        "old_rank",
-        "tombstone AS old_tombstone",
-        "control IS NOT NULL AS old_remembered",
-        f"CAST({'NULL' if log.config.flag('deletion.vectors') else file} AS {FILE_INFO_TYPE}) AS old_file",
-    )
+    stored = read_stored(log, state.version, f"bucket > {CONTROL_BUCKET}")
+    stored = stored.select(F.expr("partition AS old_partition"), F.expr("key AS old_key"), *list_old_columns(log))
     same_key = F.expr("partition = old_partition AND key = old_key")
     return records.join(stored.coalesce(1).hint("merge"), same_key, "left").drop("old_partition", "old_key")
 
