@@ -192,12 +192,12 @@ def append(
         assignments, metadata = plan.assignments, plan.metadata
         rows, count = _build_rows(log, batch, plan, epoch, batch_id, now, conditions)
         tails = {index: current.tails[index] for index in touched}
-        if conditions.token is not None and direct_insert.is_suitable(batch, conditions.token):
+        if conditions.token is not None and direct_insert.is_suitable(log, batch, conditions.token):
             version = direct_insert.try_insert(
                 log, rows, current, conditions.token, now=now, count=count, user_metadata=metadata
             )
             if version is not None:
-                return version, assignments, _compute_log_end(log, version, batch_id, current, plan, now)
+                return version, assignments, advance_cache(log, version, batch_id, current, plan, now)
         try:
             version = guard.insert(log, rows, tails, conditions.token, now=now, count=count, user_metadata=metadata)
         except (Damaged, TopicNotFound):
@@ -210,13 +210,13 @@ def append(
             if version is None and not isinstance(error, Conflict):
                 raise
         if version is not None:
-            return version, assignments, _compute_log_end(log, version, batch_id, current, plan, now)
+            return version, assignments, advance_cache(log, version, batch_id, current, plan, now)
 
 
-def _compute_log_end(
+def advance_cache(
     log: TopicLog, version: int, batch_id: str, before: LogEnd, plan: AppendPlan, now: int
 ) -> LogEnd | None:
-    """Return the log end after our commit, or None if an intervening commit may have moved other partitions."""
+    """Apply our append to the cached values. Return the log end, or None if another commit came in between."""
     if version != before.version + 1:
         return None
     file = commit_cache.get_file_if_latest(log.spark, log.table, version)

@@ -16,7 +16,7 @@ from lakelog.log.tokens import Token
 from lakelog.metadata.tail import LogEnd
 from lakelog.model import delta_types, limits
 from lakelog.model.delta_types import DeltaType
-from lakelog.model.records import as_datetime
+from lakelog.model.records import as_datetime, list_nested_types
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import commit_cache
 from lakelog.storage.deltars import writing
@@ -36,9 +36,11 @@ if TYPE_CHECKING:
 PARTITION_COLUMNS = ("partition", "segment")
 
 
-def is_suitable(batch: Batch, token: Token | None) -> bool:
+def is_suitable(log: TopicLog, batch: Batch, token: Token | None) -> bool:
     """Return whether a batch is small, and its token needs no other check than a lookup in the ledger."""
-    size_bytes = sum(share.octets for share in batch.shares.values())
+    # A NULL has no size in the log, but up to 16 bytes in Arrow.
+    cells = batch.records * len(list_nested_types(log.types.value))
+    size_bytes = max(cells, sum(share.octets for share in batch.shares.values()))
     is_small = batch.records <= limits.SINGLE_TASK_MAX_RECORDS and size_bytes <= limits.SINGLE_TASK_MAX_BYTES
     return is_small and type(token) is SourceToken
 

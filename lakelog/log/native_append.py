@@ -8,13 +8,14 @@ from typing import Any
 from lakelog.ingest.staging.native import NativeBatch
 from lakelog.ingest.values.native_records import Record, to_python
 from lakelog.log.append_conditions import AppendConditions
-from lakelog.log.bronze import AppendPlan
+from lakelog.log.bronze import AppendPlan, advance_cache
 from lakelog.log.conditions import build_key_error, build_offset_error
 from lakelog.log.direct_insert import build_file
 from lakelog.log.native_scan import IS_RECORD
 from lakelog.log.native_view import LogView
 from lakelog.model.expected_offsets import UNCONDITIONAL, ExpectedEnd
 from lakelog.model.names import format_sql_list
+from lakelog.storage import commit_cache
 from lakelog.storage.deltars import writing
 from lakelog.storage.deltars.table import Table
 
@@ -111,4 +112,10 @@ def commit(view: LogView, batch: NativeBatch, plan: AppendPlan, *, batch_id: str
         build_file(schema, location, {name: [row.get(name) for row in rows] for name in schema.names})
         for location, rows in files.items()
     ]
-    return writing.commit_files(view.log.table, view.end.version + 1, data, plan.metadata)
+    log, version = view.log, view.end.version + 1
+    is_cached = commit_cache.find_local_version_in_run(log.table) is not None
+    is_committed = writing.commit_files(log.table, version, data, plan.metadata)
+    if is_committed and is_cached:
+        commit_cache.add_own_commit(log.spark, log.table, version)
+        advance_cache(log, version, batch_id, view.end, plan, now)
+    return is_committed

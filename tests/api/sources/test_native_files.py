@@ -9,8 +9,11 @@ import pytest
 from pyarrow import parquet
 
 from lakelog import InvalidRecords, Lake, NotReady
+from lakelog.log import ledger
 from lakelog.sources import directory
 from lakelog.sources.configured import DirectorySource
+from lakelog.storage import commit_cache
+from tests.job.catalogs import act_as_another_process
 
 
 def write(folder, name, **columns):
@@ -30,6 +33,20 @@ def test_file_is_appended_once(stored, tmp_path):
     batch = {file.name: (file, directory.fingerprint_file(file)) for file in stale.new}
     assert directory._append(topic, source, batch, stale.epoch) is None
     assert sum(topic.ends().values()) == 11
+
+
+def test_a_run_knows_the_ledger_after_its_append(stored, tmp_path, monkeypatch):
+    topic = stored.topic("orders")
+    source = write(tmp_path / "in", "a.parquet", id=[7], status=["x"], revision=[50])
+    with commit_cache.open_run():
+        commit_cache.watch(None, topic.bronze)
+        source.append(topic)
+    with act_as_another_process():
+        entries = ledger.read_entries(topic.log, *source.identities)
+    monkeypatch.delattr(ledger, "read_token_rows")
+
+    assert ledger.read_entries(topic.log, *source.identities) == entries
+    assert list(entries) == ["a.parquet"]
 
 
 @pytest.mark.parametrize(
