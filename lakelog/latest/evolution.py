@@ -6,8 +6,9 @@ import contextlib
 import re
 from typing import TYPE_CHECKING
 
-from lakelog.errors import Damaged, InvalidConfig
+from lakelog.errors import Conflict, Damaged, InvalidConfig
 from lakelog.latest import silver
+from lakelog.model import delta_types
 from lakelog.model.hints import repair_hint
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.records import format_ddl
@@ -110,6 +111,13 @@ def validate_schema(log: TopicLog, at: int | None = None) -> StructType:
             " table of your own."
         )
     return schema
+
+
+def require_same_types(log: TopicLog) -> None:
+    """Raise `Conflict` if the topic was widened since ``log`` was loaded. Its reads would drop the new columns."""
+    stored = (table_properties.read(log.spark, log.table) or {}).get(table_properties.TYPES)
+    if stored and delta_types.from_json(stored)["value"].dataType != delta_types.from_json(log.types.value.json()):
+        raise Conflict(f"{log.name}: its columns changed during the operation. Nothing was written. Try again.")
 
 
 def serialize_types(key: DataType, value: DataType) -> str:

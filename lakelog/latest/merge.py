@@ -115,7 +115,7 @@ def plan_merge(
         Refused: The latest table was built with a different ordering rule (RULE_CHANGED).
         LogIncomplete: A rebuild needs records that were removed.
         Damaged: The latest table is missing, belongs to another log, or has records that the log has lost.
-        Conflict: The schema update hit a commit conflict, or a multi-table operation is pending.
+        Conflict: The topic's types have changed, the schema update conflicted, or a multi-table operation is pending.
     """
     known_rows = rebuild.read_rebuild_baseline(log) if options.rebuild else None
     state = _read_progress_if_needed(log, options, from_rows)
@@ -132,6 +132,7 @@ def plan_merge(
     # Read the log end after the progress. Otherwise a concurrent merge could move the progress past it.
     end = read_log_end(log, known=known, pin=True)
     require_writable(log, end)
+    evolution.require_same_types(log)
     if state is None or needs_rebuild:
         require_complete_log(log, log.name, end, remedy=format_incomplete_log_advice(log, state))
         _require_span(log, options, MergeRange.of(end.starts(), get_end_positions(end)))

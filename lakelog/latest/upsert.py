@@ -14,7 +14,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Conflict
-from lakelog.latest import layout, silver, small_merge
+from lakelog.latest import evolution, layout, silver, small_merge
 from lakelog.latest.compare import CHANGE_COUNTS, ChangeSet, build_duplicate_keys_error, compare
 from lakelog.latest.fold import RankedRange, rank_range
 from lakelog.latest.initial_load import compute_initial_changes, count_initial_files, is_large_range
@@ -148,6 +148,7 @@ def prepare_upsert(
             if get_condition(error).startswith("DELTA_MULTIPLE_SOURCE_ROW"):
                 raise build_duplicate_keys_error(log, "two identical rows") from error
             if not has_error_marker(error, PROGRESS_MOVED):
+                evolution.require_same_types(log)
                 raise
             return None
 

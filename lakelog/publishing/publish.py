@@ -15,7 +15,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Conflict, Damaged, NotFound, Refused
-from lakelog.latest import erased
+from lakelog.latest import erased, evolution
 from lakelog.latest.erased import Erasure
 from lakelog.model import limits
 from lakelog.model.names import TableRef, quote_identifier
@@ -89,6 +89,7 @@ def publish(
             if pending is None:
                 assert state.cursor is not None
                 return result or Published(log.name, str(table), None, state.cursor.version)
+            evolution.require_same_types(log)
             write = _Write(log, table, state, pending, erased.read_erasures(log.spark, log.root, log.uuid))
             # Overwriting covers the changes before the first commit, and no later ones.
             write.require_allowed(overwrite and result is None, predecessor)
