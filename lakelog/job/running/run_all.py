@@ -15,8 +15,11 @@ from lakelog.job.leases import lease
 from lakelog.job.running.engines import Engines
 from lakelog.job.running.run import RunRequest, build_unstarted, execute, record
 from lakelog.model.databases import DatabaseReport
+from lakelog.model.names import TableRef
 from lakelog.model.results import INTERRUPTED, Result, Run, Snapshot
+from lakelog.publishing import target
 from lakelog.sources.protocol import ProgressCallback
+from lakelog.sources.table import TableSource
 
 # Finished runs are recorded, which releases their leases, once this many seconds have passed since the last record.
 RECORD_INTERVAL_SECONDS = 300.0
@@ -82,7 +85,8 @@ def run_all(
     try:
         leases = bookkeeper.acquire(engines, requests)
         held = [replace(request, lease=leases[request.name]) for request in requests if request.name in leases]
-        engines.for_each(held, lambda own, request: _run_topic(own, request, signals, journal))
+        for stage in _split_into_stages(engines, held):
+            engines.for_each(stage, lambda own, request: _run_topic(own, request, signals, journal))
         for request in requests:
             if request.name not in leases:
                 journal.flush()
@@ -93,6 +97,24 @@ def run_all(
         error = requests[0].as_error(caught)
     results = journal.close(requests, error)
     return summarize(results) if error is None else RunSummary(error.exit_code, error.to_dict(), results)
+
+
+def _split_into_stages(engines: Engines, requests: Sequence[RunRequest]) -> list[list[RunRequest]]:
+    """Start a new stage at each topic that loads the published table of one before it, which has to finish first."""
+    has_tables = any(isinstance(source, TableSource) for request in requests for source in request.sources)
+    stages: list[list[RunRequest]] = [[]]
+    published: list[TableRef | None] = []
+    for request in requests:
+        read = [source.ref for source in request.sources if isinstance(source, TableSource)]
+        if any(target.is_same(table, other) for table in read for other in published):
+            stages.append([])
+            published.clear()
+        stages[-1].append(request)
+        if has_tables:
+            # The topic's own run reports why it cannot be opened.
+            with contextlib.suppress(LakelogError):
+                published.append(target.locate(engines.open_topic(request.name).log))
+    return stages
 
 
 class _Journal:
