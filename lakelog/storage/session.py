@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import NotReady
+from lakelog.model.names import quote_identifier
 from lakelog.storage import log_store, prerequisites
 from lakelog.storage.class_archive import exclude_bundled_jars, locate_archive
 from lakelog.storage.prerequisites import (
@@ -456,8 +457,14 @@ def clone_session(spark: SparkSession) -> SparkSession:
     with contextlib.suppress(Exception):
         session: Any = spark
         if hasattr(session, "cloneSession"):  # Spark Connect
-            return cast("SparkSession", session.cloneSession())
-        return type(spark)(session._sc, session._jsparkSession.cloneSession())
+            clone = cast("SparkSession", session.cloneSession())
+        else:
+            clone = type(spark)(session._sc, session._jsparkSession.cloneSession())
+        # Spark's copy is in the default catalog, where the same names mean other tables.
+        catalog, schema = spark.catalog.currentCatalog(), spark.catalog.currentDatabase()
+        if catalog != clone.catalog.currentCatalog():
+            clone.sql(f"USE {quote_identifier(catalog)}.{schema}".removesuffix("."))
+        return clone
     return spark
 
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog.storage import session
+from tests.sessions import create_session
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -60,3 +61,18 @@ def test_jvm_log_is_rotated(tmp_path: Path) -> None:
         assert session._rotate_log(tmp_path) == file and not file.exists()
         another.write(b"of a process that began before")
     assert old.stat().st_size == session.MAX_LOG_BYTES + 1 + len("of a process that began before")
+
+
+def test_a_clone_resolves_names_in_the_current_catalog(spark: SparkSession) -> None:
+    """The catalog is only selected, so it connects to nothing."""
+    own = create_session(spark)
+    prefix = "spark.sql.catalog.other"
+    own.conf.set(prefix, "org.apache.spark.sql.execution.datasources.v2.jdbc.JDBCTableCatalog")
+    own.conf.set(f"{prefix}.url", "jdbc:unused")
+    own.conf.set(f"{prefix}.driver", "org.apache.hive.jdbc.HiveDriver")
+    own.sql("USE other")
+
+    clone = session.clone_session(own)
+
+    assert clone is not own
+    assert clone.catalog.currentCatalog() == "other"
