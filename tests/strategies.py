@@ -134,10 +134,11 @@ class Layout:
     buckets: int = 1
     vectors: bool = False
     overwrites: bool = False
+    size: str = "large"
 
     def __str__(self) -> str:
         layout = "vectors" if self.vectors else "overwritten" if self.overwrites else "merged"
-        return f"{self.key.split(' ')[0].lower()}-{self.buckets}-{layout}"
+        return f"{self.key.split(' ')[0].lower()}-{self.buckets}-{layout}-{self.size}"
 
     @property
     def config(self) -> dict[str, Any]:
@@ -159,20 +160,21 @@ class Layout:
 
 
 KEY_TYPES = ("BINARY", "STRING", "name STRING, size INT")
-# One per entry of KINDS. Covers each key type with one and three buckets, deletion vectors, MERGE and overwrite.
+# One per entry of KINDS. Covers each key type with one and three buckets, each plan and each statement.
 LAYOUTS = (
     Layout("STRING", 1, vectors=True),
     Layout("BINARY", 3, overwrites=True),
     Layout(KEY_TYPES[2], 1),
-    Layout("STRING", 3),
-    Layout(KEY_TYPES[2], 3, vectors=True),
-    Layout("BINARY", 1, overwrites=True),
+    Layout("STRING", 3, size="tiny"),
+    Layout(KEY_TYPES[2], 3, vectors=True, size="small"),
+    Layout("BINARY", 1, overwrites=True, size="small"),
 )
 
 
 def layouts() -> st.SearchStrategy[Layout]:
     """Draw any topic layout."""
-    return st.builds(Layout, st.sampled_from(KEY_TYPES), st.sampled_from((1, 3)), st.booleans(), st.booleans())
+    sizes = st.sampled_from(("tiny", "small", "large"))
+    return st.builds(Layout, st.sampled_from(KEY_TYPES), st.sampled_from((1, 3)), st.booleans(), st.booleans(), sizes)
 
 
 @st.composite

@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 
 import pyarrow
 import pytest
@@ -16,7 +17,7 @@ from lakelog.errors import NotReady
 from lakelog.job.config.settings import load
 from lakelog.job.running.databases import prepare_databases
 from lakelog.job.running.engines import Engines
-from lakelog.sources.databases import chunks
+from lakelog.sources.databases import chunks, streams
 from tests.api.kafka import topics
 from tests.api.kafka.broker import running
 from tests.api.kafka.topics import Message
@@ -58,6 +59,17 @@ def reads(monkeypatch):
     return counts
 
 
+def append_in_pairs(patch):
+    """Hold each append of a stream until another topic's has started."""
+    append, pair = streams.try_append, threading.Barrier(2, timeout=120)
+
+    def append_together(*arguments, **options):
+        pair.wait()
+        return append(*arguments, **options)
+
+    patch.setattr(streams, "try_append", append_together)
+
+
 def test_directory_of_messages(cli, here, reads):
     folder, source = here / "in", 'directory = "./in"\ndecode = "debezium"\nexclude = ["tmp"]'
     folder.mkdir()
@@ -81,7 +93,9 @@ def test_directory_of_messages(cli, here, reads):
     assert "logs is not replicated" in run(cli, "run --all").err and reads == [9]
     configure(here, source + '\ntables.logs.key_columns = ["id"]')
     write_lines(folder, change("cars", "t", 0, None, 60), change("cars", "c", 3, "new", 70))
-    assert list_appended(run_json(cli, "run --all")) == {"cars": 3, "logs": 2}
+    with pytest.MonkeyPatch.context() as patch:
+        append_in_pairs(patch)
+        assert list_appended(run_json(cli, "run --all --parallel 3")) == {"cars": 3, "logs": 2}
     assert (read_rows("cars"), read_rows("logs")) == ([(3, "new")], [(1, "first"), (2, "next")])
 
     # A bad row stops only its table, and is named by its line in the shared file.

@@ -10,11 +10,13 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from lakelog.errors import Damaged, LogIncomplete, VersionMismatch
-from lakelog.latest import rebuild, upsert
+from lakelog.errors import Conflict, Damaged, LogIncomplete, VersionMismatch
+from lakelog.latest import merge, rebuild, upsert
 from lakelog.log import bronze, guard
 from lakelog.maintenance import repair
 from lakelog.metadata.progress import read_progress, read_stored_progress
+from lakelog.publishing import publish
+from tests.table_sizes import set_table_size
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -43,7 +45,7 @@ def read_live(topic: Topic) -> dict[str, str]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("way", ["offsets", "overwrite"])
+@pytest.mark.parametrize("way", ["tiny", "offsets", "overwrite"])
 def test_merges_of_different_partitions_both_finish(lake: Lake, monkeypatch: pytest.MonkeyPatch, way: str) -> None:
     """A merge of partition 1 commits just before a bounded merge of partition 0.
 
@@ -52,6 +54,7 @@ def test_merges_of_different_partitions_both_finish(lake: Lake, monkeypatch: pyt
     topic, other = lake.create_topic("t", key="STRING", value="STRING", partitions=2), lake.topic("t")
     topic.append([make_record("a", 0), make_record("b", 1)])
     topic.merge()
+    set_table_size(monkeypatch, "tiny" if way == "tiny" else "large")
     monkeypatch.setattr(upsert, "OVERWRITE_THRESHOLD", 0 if way == "overwrite" else 10)
     first, go_on, answers = threading.Event(), threading.Event(), {}
     write = upsert.tables.replace
@@ -273,3 +276,30 @@ def test_merge_reads_log_that_was_idle_beyond_retention(lake: Lake, monkeypatch:
     seen = inject_competing_write(monkeypatch, bronze, "read_range", lambda: other.append([make_record("b", 0)]))
     assert (topic.merge().to_offsets, seen[0].offsets) == ({0: 1}, {0: (1, 2)})
     assert (topic.merge().to_offsets, read_live(topic)) == ({0: 2}, {"a": "v", "b": "v"})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("size", ["tiny", "large"])
+def test_column_added_meanwhile_keeps_its_values(lake: Lake, monkeypatch: pytest.MonkeyPatch, size: str) -> None:
+    """A merge or a publish that has loaded the earlier types would drop the values of the new column for good."""
+    set_table_size(monkeypatch, size)
+    config = {"publish.table": True, "deletion.vectors": True}
+    topic, other = lake.create_topic("t", key="id INT", value="a INT", config=config), lake.topic("t")
+    topic.append([{"id": 1, "a": 1}])
+    topic.merge()
+    topic.publish()
+
+    def add_column(name: str, value: str, key: int) -> None:
+        other.configure(value=value)
+        other.append([{"id": key, name: key}])
+
+    inject_competing_write(monkeypatch, merge, "read_progress", lambda: add_column("b", "a INT, b INT", 2))
+    topic.merge()
+    inject_competing_write(
+        monkeypatch, publish, "read_state", lambda: (add_column("c", "a INT, b INT, c INT", 3), other.merge())
+    )
+    with pytest.raises(Conflict, match="columns changed"):
+        topic.publish()
+
+    rows = lake.spark.read.format("delta").load(topic.publish().table).orderBy("id").collect()
+    assert list(map(tuple, rows)) == [(1, 1, None, None), (2, None, 2, None), (3, None, None, 3)]

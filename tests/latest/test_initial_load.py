@@ -11,6 +11,7 @@ from lakelog.latest import fold, initial_load
 from lakelog.latest.compare import compare
 from lakelog.metadata.progress import read_progress
 from lakelog.storage import tables
+from tests.table_sizes import set_table_size
 from tests.tables import read_versions
 
 if TYPE_CHECKING:
@@ -89,6 +90,7 @@ def test_fast_path_matches_regular_merge(lake: Lake, monkeypatch: pytest.MonkeyP
 def test_fast_path_is_guarded_in_first_merge_and_rebuild(
     lake: Lake, monkeypatch: pytest.MonkeyPatch, vectors: bool
 ) -> None:
+    set_table_size(monkeypatch, "large")
     monkeypatch.setattr(initial_load, "SINGLE_TASK_MAX_RECORDS", 10)
     config = {**COLUMN, "silver.buckets": 3, "deletion.vectors": vectors}
     topic = lake.create_topic("t", key="STRING", value="version BIGINT, payload STRING", partitions=3, config=config)

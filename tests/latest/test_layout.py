@@ -14,9 +14,9 @@ from lakelog import Lake
 from lakelog.latest import layout, upsert
 from lakelog.latest.offset_filters import build_offset_filter
 from lakelog.maintenance.clustering import BucketLayout
-from lakelog.model import limits
 from lakelog.model.config import TopicConfig
 from lakelog.storage import table_properties, tables
+from tests.table_sizes import set_table_size
 
 KEYS = 600
 KEY_SQL = {"STRING": "format_string('k%04d', n)", "shop INT, id BIGINT": "struct(int(n DIV 500) AS shop, n AS id)"}
@@ -28,8 +28,7 @@ def small_files(monkeypatch):
     monkeypatch.setattr(layout, "compute_file_rows", lambda config, table_rows: 100)
     monkeypatch.setattr(layout, "ROW_GROUP_ROWS", 50)
     monkeypatch.setitem(layout.LAYOUT_PROPERTIES, "parquet.block.row.count.limit", "50")
-    monkeypatch.setattr(limits, "SMALL_TABLE_BYTES", 0)
-    monkeypatch.setattr(limits, "REWRITTEN_TABLE_BYTES", 0)
+    set_table_size(monkeypatch, "large")
 
 
 def merge_numbers(topic, numbers, value, key="STRING"):

@@ -14,10 +14,10 @@ from lakelog.latest.merge import get_end_positions
 from lakelog.latest.offset_filters import build_bitmap_filter
 from lakelog.metadata.progress import read_progress, read_stored_progress
 from lakelog.metadata.tail import read_log_end
-from lakelog.model import limits
 from lakelog.model.records import round_offset_down
 from lakelog.storage import table_properties, tables
 from lakelog.storage.statement import override_conf
+from tests.table_sizes import set_table_size
 
 COLUMN = {"compaction.strategy": "column", "compaction.strategy.column": "version"}
 # With this property, lakelog commits with MERGE.
@@ -42,8 +42,7 @@ def list_data_files(lake: Lake, version: int) -> dict[str, set[str]]:
 
 @pytest.mark.parametrize("vectors", [pytest.param(False, marks=pytest.mark.long), True])
 def test_merge_rewrites_only_changed_files(lake: Lake, vectors: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    # A tiny table would be written whole.
-    monkeypatch.setattr(limits, "REWRITTEN_TABLE_BYTES", 0)
+    set_table_size(monkeypatch, "small")
     topic = lake.create_topic(
         "t", key="STRING", value="payload STRING, version BIGINT", config={**COLUMN, "deletion.vectors": vectors}
     )
@@ -154,6 +153,7 @@ def test_merge_retries_if_overtaken_before_its_transaction(
     topic.merge()
     table_properties.change(lake.spark, topic.silver, CHANGE_FEED if way == "merge" else {})
     topic.append(make_records(("a", 2)))
+    set_table_size(monkeypatch, "large")
     monkeypatch.setattr(upsert, "OVERWRITE_THRESHOLD", 0)
     other, write, raced = lake.topic("t"), getattr(tables, way), []
 

@@ -3,16 +3,20 @@
 import json
 import random
 import shutil
+from types import SimpleNamespace
 
 import pytest
 from deltalake import DeltaTable
+from pyspark.sql.types import LongType, StructField, StructType
 
 from lakelog.latest import small_merge
 from lakelog.log import direct_insert
-from lakelog.model import limits
+from lakelog.log.ledger import SourceToken
+from lakelog.model.records import Types
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage.statement import override_conf
 from tests.interleaving import run_before_first_call
+from tests.table_sizes import set_table_size
 
 CONFIG = {"publish.table": True, "deletion.vectors": True}
 
@@ -49,7 +53,7 @@ def test_small_and_large_plans_agree(lake, tmp_path, monkeypatch, shape):
     """The second topic is tiny for two batches, small for the third, and large for the fourth."""
     batches = draw_batches(4)
     results = {}
-    for name, small_batches in (("large", 0), ("growing", 3)):
+    for name, sizes in (("large", 4 * ["large"]), ("growing", ["tiny", "tiny", "small", "large"])):
         topic = lake.create_topic(name, key="id INT", value="rev INT, note STRING", order_by="rev", **shape)
         inbox = tmp_path / "in"
         shutil.rmtree(inbox, ignore_errors=True)
@@ -58,17 +62,13 @@ def test_small_and_large_plans_agree(lake, tmp_path, monkeypatch, shape):
         for number, batch in enumerate(batches):
             (inbox / f"{number}.ndjson").write_text("".join(f"{json.dumps(row)}\n" for row in batch))
             with monkeypatch.context() as patch:
-                if number >= small_batches - 1:
-                    patch.setattr(limits, "REWRITTEN_TABLE_BYTES", 0)
-                if number >= small_batches:
-                    patch.setattr(limits, "SMALL_TABLE_BYTES", 0)
-                    patch.setattr(direct_insert, "is_suitable", lambda batch, token: False)
+                set_table_size(patch, sizes[number])
                 DirectorySource(str(inbox)).append(topic)
                 (appended,) = DeltaTable(topic.bronze.path).history(1)
                 merged = topic.merge().to_dict()
                 published = topic.publish()
             counts.append((merged | {"topic": ""}, published.inserted, published.updated, published.deleted))
-            if number < small_batches - 1:
+            if sizes[number] == "tiny":
                 assert appended["engineInfo"] == "lakelog"
                 assert count_data_files(topic) == topic.config.number("silver.buckets")
         tables = [read_rows(topic, location) for location in (topic.bronze.path, topic.silver.path, published.table)]
@@ -133,3 +133,51 @@ def test_a_small_merge_that_another_overtakes_writes_nothing(lake, monkeypatch):
     assert topic.merge().version is None
     assert DeltaTable(topic.silver.path).version() == 1
     assert [row.value for row in topic.latest().collect()] == ["new"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("step", [(direct_insert, "try_insert"), (small_merge, "commit")], ids=["insert", "merge"])
+def test_other_operations_come_just_before_a_small_commit(lake, tmp_path, step):
+    topic = lake.create_topic("t", key="id INT", value="note STRING", config={"delete.retention.ms": 0})
+    other = lake.topic("t")
+    inbox = tmp_path / "in"
+    inbox.mkdir()
+
+    def load(name, notes, overtake=lambda: None):
+        rows = [{"id": key, "note": note, "_tombstone": note is None} for key, note in notes.items()]
+        (inbox / name).write_text("".join(f"{json.dumps(row)}\n" for row in rows))
+        with pytest.MonkeyPatch.context() as patch:
+            run_before_first_call(patch, *step, overtake)
+            DirectorySource(str(inbox)).append(topic)
+            topic.merge()
+        # A restore withdraws the file.
+        DirectorySource(str(inbox)).append(topic)
+        topic.merge()
+        return sorted((row.id, row.note) for row in topic.latest().collect())
+
+    def clean_twice():
+        other.roll()
+        for _ in range(2):
+            lake.clock.tick(1000)
+            other.clean(force=True)
+
+    load("1.ndjson", {1: "a", 2: "a", 3: "a"})
+    topic.snapshot("first")
+    other.append([{"id": 9, "note": "undone"}])
+    assert load("2.ndjson", {2: "b"}, lambda: other.restore("first")) == [(1, "a"), (2, "b"), (3, "a")]
+    assert load("3.ndjson", {4: "c"}, lambda: other.revert("2.ndjson")) == [(1, "a"), (2, "a"), (3, "a"), (4, "c")]
+    assert load("4.ndjson", {3: None, 4: None}, lambda: other.erase({"id": 1})) == [(2, "a")]
+    assert load("5.ndjson", {3: "e"}, clean_twice) == [(2, "a"), (3, "e")]
+    assert load("6.ndjson", {2: "f"}, lambda: other.configure(value="note STRING, n INT")) == [(2, "f"), (3, "e")]
+    assert topic.verify().problems == []
+
+
+def test_a_batch_of_many_empty_cells_is_not_collected():
+    value = StructType([StructField(f"c{number}", LongType()) for number in range(1000)])
+    log = SimpleNamespace(types=Types(LongType(), value))
+
+    def is_collected(records):
+        batch = SimpleNamespace(records=records, shares={0: SimpleNamespace(octets=16 * records)})
+        return direct_insert.is_suitable(log, batch, SourceToken.of("source", []))
+
+    assert (is_collected(1_000), is_collected(100_000)) == (True, False)

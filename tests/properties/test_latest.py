@@ -24,6 +24,7 @@ from tests.strategies import (
     limit_examples,
     schedules,
 )
+from tests.table_sizes import set_table_size
 from tests.tables import read_versions
 
 if TYPE_CHECKING:
@@ -78,6 +79,7 @@ def _assert_matches_model(lake: Lake, topic: Topic, shape: Layout, model: Model)
 
 def _force_write_path(patch: pytest.MonkeyPatch, shape: Layout) -> None:
     """Force the shape's write path, regardless of how much of the table a merge changes."""
+    set_table_size(patch, shape.size)
     patch.setattr(upsert, "OVERWRITE_THRESHOLD", 0 if shape.overwrites else 10)
 
 
@@ -110,16 +112,15 @@ def test_latest_table_has_each_keys_winner(
         *[pytest.param(3, kind, marks=pytest.mark.soak, id=f"{kind}-3") for kind in RULE_CASES],
     ],
 )
-def test_latest_table_has_each_keys_winner_extended(
-    tries: int, kind: RuleCase, lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_latest_table_has_each_keys_winner_extended(tries: int, kind: RuleCase, lake: Lake) -> None:
     """Rare ties, batch boundaries and shapes need many examples. A failure prints its seed."""
 
     @limit_examples(tries, derandomize=False)
     @given(histories(kind, count=300, longest=14, beside=30), schedules(most=5), layouts())
     def law(logs: list[list[Record]], cut: Schedule, shape: Layout) -> None:
-        _force_write_path(monkeypatch, shape)
-        _merge_at_once(lake, kind, shape, logs, _merge_in_pieces(lake, kind, shape, logs, cut))
+        with pytest.MonkeyPatch.context() as patch:
+            _force_write_path(patch, shape)
+            _merge_at_once(lake, kind, shape, logs, _merge_in_pieces(lake, kind, shape, logs, cut))
 
     law()
 

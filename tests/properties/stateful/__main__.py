@@ -24,13 +24,14 @@ def main() -> int:
     parser.add_argument("--steps", type=int, default=60, help="the number of steps of each seed")
     parser.add_argument("--keys", type=int, default=12, help="the number of keys")
     parser.add_argument("--cheap", type=int, default=1, help="make steps without Spark this many times as likely")
+    parser.add_argument("--runs", type=int, default=0, help="run two topics at a time once in so many steps")
     parser.add_argument("--only", nargs="+", default=(), choices=OPERATIONS, help="use only these operations")
     parser.add_argument(
         "--skip", nargs="+", default=(), choices=[run.__name__ for run, _ in CHECKS], help="omit these checks"
     )
     parser.add_argument("--minutes", type=float, default=math.inf, help="finish after this time")
     arguments = parser.parse_args()
-    options = {name: getattr(arguments, name) for name in ("keys", "cheap", "only", "skip")}
+    options = {name: getattr(arguments, name) for name in ("keys", "cheap", "runs", "only", "skip")}
     options["deadline"] = time.monotonic() + 60 * arguments.minutes
     config = {**QUICK_SPARK, "spark.databricks.delta.snapshotPartitions": "1"}
     spark, failures = local_session("lakelog-stateful", master="local[2]", config=config), 0

@@ -134,6 +134,13 @@ def _compare_history(episode, topic, *, fresh):
     assert {describe_row(model, row) for row in rows} <= known, "the history has a value that the key never had"
 
 
+@check(every=1)
+def neighbor(episode):
+    """Only runs change the other topic."""
+    for compare in (status, log, latest) if episode.neighbor else ():
+        compare(episode.neighbor)
+
+
 @check(every=4)
 def deleted(episode):
     model = episode.model

@@ -33,13 +33,16 @@ class Episode:
         followed: The version up to which the change feed has been checked.
         sent: The requests with a token, which a producer may send again.
         files: The files of a directory source.
+        neighbor: Another topic of the lake, with its own model, once a run has needed it.
         notes: What the current step has done, for the report of a failure.
     """
 
-    def __init__(self, spark: Any, directory: Path, seed: int, keys: int) -> None:
+    def __init__(self, spark: Any, directory: Path, seed: int, keys: int, *, beside: Episode | None = None) -> None:
         self.keys = range(keys)
-        self.random, self.clock, self.directory, self.step = random.Random(seed), Clock(), directory, 0
-        self.lake = Lake(spark, str(directory / "lake"), clock=self.clock)
+        self.random, self.directory, self.step = random.Random(seed), directory, 0
+        self.clock = Clock() if beside is None else beside.clock
+        self.lake = Lake(spark, str(directory / "lake"), clock=self.clock) if beside is None else beside.lake
+        self.neighbor: Episode | None = None
         self.types = {"name": "STRING", "qty": "INT", "rev": "INT"}
         self.sent: list[tuple[Any, ...]] = []
         self.files: dict[str, list[Message]] = {}
@@ -57,7 +60,7 @@ class Episode:
         if strategy in ("header", "column"):
             self.config["tombstone.unversioned"] = "win_by_offset" if barriers else "lose"
         self.model = Model(strategy, barriers, self.random.choice([1, 2, 2]), list(self.types))
-        name, partitions = self.create_name("t"), self.model.partitions
+        name, partitions = self.create_name("t" if beside is None else "neighbor"), self.model.partitions
         self.use(self.lake.create_topic(name, key="id INT", value=self.ddl, partitions=partitions, config=self.config))
 
     @property

@@ -135,19 +135,24 @@ def retry(episode):
 @operation(2)
 def load_files(episode):
     """Often add a file to a directory source. The source loads the files that its ledger lacks."""
+    append_new_files(episode.topic, DirectorySource(_deliver_files(episode)))
+
+
+def _deliver_files(episode):
+    """Write the source's files, append to the model those that a load must find, and return their directory."""
     model, directory = episode.model, episode.directory / "source"
     if not episode.files or episode.chance(0.7):
         episode.files[f"{episode.step:05}.ndjson"] = episode.draw_batch()
-    directory.mkdir(exist_ok=True)
+    directory.mkdir(parents=True, exist_ok=True)
     new = [name for name in episode.files if not model.has_loaded(name)]
     episode.note(f"{ {name: encode(episode.files[name]) for name in new} }")
     for name, messages in episode.files.items():
         if not (directory / name).exists():
             (directory / name).write_text("".join(f"{json.dumps(record)}\n" for record in encode(messages)))
-    append_new_files(episode.topic, DirectorySource(str(directory)))
     for message in (message for name in new for message in episode.files[name]):
         model.append(message, episode.clock())
     model.ledger += [(name, model.timeline) for name in new]
+    return str(directory)
 
 
 def send(episode, write, messages, **options):
@@ -490,17 +495,24 @@ OPERATIONS["leave_widened_tables"] = Operation(export_and_import, 8, lambda epis
 
 @operation(3, when=lambda episode: episode.model.merged)
 def publish(episode):
-    model, topic = episode.model, episode.topic
+    _enable_publishing(episode)
+    episode.note(episode.topic.publish().method or "nothing")
+    _compare_published(episode)
+
+
+def _enable_publishing(episode):
     status = episode.reader.status().published
     # An import has the setting of its origin, but not its table.
     if status is None or status.state == "unpublished":
-        topic.configure({"publish.table": True})
-    result = topic.publish()
-    episode.note(result.method or "nothing")
-    rows = DeltaTable(result.table).to_pyarrow_dataset().to_table().to_pylist()
+        episode.topic.configure({"publish.table": True})
+
+
+def _compare_published(episode):
+    model, status = episode.model, episode.reader.status().published
+    rows = DeltaTable(status.table).to_pyarrow_dataset().to_table().to_pylist()
     expected = [(key, *model.fill(record.value).values()) for key, record in model.find_live(model.merged).items()]
     assert_same("the published table", (tuple(row.values()) for row in rows), expected)
-    assert episode.reader.status().published.state == "current"
+    assert status.state == "current"
 
 
 @operation(0.8, when=lambda episode: episode.model.merged)
@@ -520,3 +532,36 @@ def adopt(episode):
     for key in keys:
         model.append(Message(key, old.fill(live[key].value)), episode.clock())
     model.merge()
+
+
+# ---- runs ----
+
+
+@operation(3)
+def run_concurrently(episode):
+    """Load, merge, clean and publish the topic and its neighbor, each in a thread."""
+    if episode.neighbor is None:
+        seed, folder = episode.random.randrange(1000), episode.directory / "neighbor"
+        episode.neighbor = Episode(episode.lake.spark, folder, seed, len(episode.keys), beside=episode)
+    episode.neighbor.step = episode.step
+    both, config = (episode, episode.neighbor), episode.directory / "lakelog.toml"
+    for one in both:
+        _enable_publishing(one)
+    config.write_text("".join(f'[topics.{one.topic.name}]\nsources = ["{_deliver_files(one)}"]\n' for one in both))
+    for one, report in zip(both, episode.lake.run(config, parallel=2), strict=True):
+        done = [step.step for step in report.steps if step.outcome == "done"]
+        episode.note(f"{report.topic}: {done}")
+        one.model.merge()
+        if "clean" in done:
+            _follow_partial_clean(one)
+        _compare_published(one)
+
+
+def _follow_partial_clean(episode):
+    """A run cleans only what is due. It may remove superseded records and expired tombstones."""
+    model = episode.model
+    winners = set(model.find_winners(model.timeline).values())
+    kept = {(row["partition"], row["offset"]) for row in collect(episode.reader.read())}
+    removable = (record for record in model.log if record not in winners or record in model.expirable)
+    model.lose(record for record in removable if (record.partition, record.offset) not in kept)
+    model.expirable.update(record for record in winners if record.tombstone)

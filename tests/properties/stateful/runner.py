@@ -9,17 +9,18 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
-from lakelog.model import limits
+import pytest
+
 from tests.properties.stateful.checks import CHECKS
 from tests.properties.stateful.episode import STEP_MS, Episode
 from tests.properties.stateful.operations import OPERATIONS
+from tests.table_sizes import EXCEEDED, set_table_size
 
 # Checks at longer intervals use Spark.
 MAX_NATIVE_INTERVAL = 4
 # The tables count as tiny, small and large in turn, so that each plan continues what another has written.
-SIZES = [{}, {"REWRITTEN_TABLE_BYTES": 0}, {"REWRITTEN_TABLE_BYTES": 0, "SMALL_TABLE_BYTES": 0}]
+SIZES = list(EXCEEDED)
 STEPS_OF_ONE_SIZE = 4
 HERE = Path(__file__).parent
 # The number of calls to each operation and check in this process, and the seconds that they took.
@@ -35,6 +36,7 @@ def run_episode(
     *,
     keys: int = 12,
     cheap: int = 1,
+    runs: int = 0,
     only: Collection[str] = (),
     skip: Collection[str] = (),
     deadline: float = math.inf,
@@ -44,6 +46,7 @@ def run_episode(
     Args:
         keys: The number of keys. More keys test more cases in each step, and fewer make a trace easier to read.
         cheap: Make the steps without Spark this many times as likely, and the checks through Spark as much rarer.
+        runs: Make the first of every so many steps a run of two topics at a time.
         only: Use only these operations.
         skip: Leave out these checks, to get past a known failure.
         deadline: The `time.monotonic` after which the next step is the last.
@@ -59,10 +62,13 @@ def run_episode(
         possible = {
             name: item for name, item in OPERATIONS.items() if name in (only or OPERATIONS) and item.when(episode)
         }
+        if runs and (episode.step - 1) % runs == 0:
+            possible = {"run_concurrently": OPERATIONS["run_concurrently"]}
         weights = [item.weight * (cheap if item.cheap else 1) for item in possible.values()]
         (name,) = episode.random.choices(list(possible), weights)
         try:
-            with mock.patch.dict(vars(limits), SIZES[episode.step // STEPS_OF_ONE_SIZE % len(SIZES)]):
+            with pytest.MonkeyPatch.context() as patch:
+                set_table_size(patch, SIZES[episode.step // STEPS_OF_ONE_SIZE % len(SIZES)])
                 _run_timed(name, possible[name].run, episode)
             state, is_last = episode.random.getstate(), episode.step == steps or time.monotonic() > deadline
             for check, every in CHECKS:
@@ -73,7 +79,7 @@ def run_episode(
                     episode.random.setstate(state)
         except Exception as error:
             command = f"python -m tests.properties.stateful {seed} --steps {episode.step} --keys {keys}"
-            command += f" --cheap {cheap}"
+            command += f" --cheap {cheap} --runs {runs}"
             command += "".join(
                 f" --{flag} {' '.join(names)}" for flag, names in (("only", only), ("skip", skip)) if names
             )
