@@ -89,7 +89,10 @@ def summarize_changes(log: TopicLog, ranked: RankedRange, rows: DataFrame) -> Ch
     """Find the changes among ranked records that have the ``old_*`` columns of their stored rows. See `compare`."""
     change = ranked.is_winner() & F.expr("old_rank IS NULL OR rank > old_rank")
     metrics = collect_metrics(log, ranked, rows, change)
-    require_unique_keys(log, metrics)
+    for row in metrics:
+        if row["again"]:
+            extra = format_count(row["again"], "extra row")
+            raise build_duplicate_keys_error(log, f"partition {row['partition']}: {extra} among the keys being merged")
     counts = {row["partition"]: {name: int(row[name] or 0) for name in COUNTS} for row in metrics}
     has_late = any(partition_counts["late_after_delete"] for partition_counts in counts.values())
     late = collect_late_after_delete(log, rows) if has_late else []
@@ -113,20 +116,6 @@ def summarize_changes(log: TopicLog, ranked: RankedRange, rows: DataFrame) -> Ch
 
 def _list_fields_with_statistics(log: TopicLog) -> list[KeyField]:
     return [key_field for key_field in list_key_fields(log.types.key) if key_field.data_type.typeName() != "binary"]
-
-
-def require_unique_keys(log: TopicLog, metrics: list[Any]) -> None:
-    """Check the result of `collect_metrics` for duplicate keys, whose rows would all be updated to the new record.
-
-    Raises:
-        Damaged: The latest table has duplicate keys.
-    """
-    for row in metrics:
-        if row["again"]:
-            raise build_duplicate_keys_error(
-                log,
-                f"partition {row['partition']}: {format_count(row['again'], 'extra row')} among the keys being merged",
-            )
 
 
 def build_duplicate_keys_error(log: TopicLog, detail: str) -> Damaged:

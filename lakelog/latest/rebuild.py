@@ -53,7 +53,7 @@ def read_rebuild_baseline(log: TopicLog) -> list[dict[str, Any]] | UnreadableCon
         return None
 
 
-def rebuild(
+def prepare_rebuild(
     log: TopicLog,
     starts: Mapping[int, int],
     positions: Mapping[int, LogPosition],
@@ -62,8 +62,8 @@ def rebuild(
     bronze_version: int,
     now: int,
     remember: Mapping[int, int] | None = None,
-) -> tuple[int | None, MergeStep]:
-    """Replace all rows of the latest table by merging the entire log under the current rule. Resets the counts.
+) -> PendingCommit:
+    """Compute the commit that replaces the latest table by the entire log under the current rule. Resets the counts.
 
     This also works if the table is missing, has missing or duplicate control rows, or belongs to another log (its
     schema and properties are then replaced). The commit succeeds only if the control rows still equal ``known``, or the
@@ -79,28 +79,7 @@ def rebuild(
         now: The current time in milliseconds.
         remember: For a cleaned log, the offset in each partition below which tombstones may have been removed. If the
             rule is unchanged, the table's own record of those deletes is carried over, up to the log end.
-
-    Returns:
-        The new version (None if another merge or rebuild committed first) and the step's offsets and counts.
-
-    Raises:
-        Conflict: Another process holds the lock, is recreating the table, or was interrupted while recreating it.
     """
-    pending = prepare_rebuild(log, starts, positions, known, bronze_version=bronze_version, now=now, remember=remember)
-    return pending.commit(), pending.step
-
-
-def prepare_rebuild(
-    log: TopicLog,
-    starts: Mapping[int, int],
-    positions: Mapping[int, LogPosition],
-    known: list[dict[str, Any]] | UnreadableControlRows | None,
-    *,
-    bronze_version: int,
-    now: int,
-    remember: Mapping[int, int] | None = None,
-) -> PendingCommit:
-    """Compute the commit of `rebuild` without writing it."""
     start = dict(starts)
     ends = {index: position.end for index, position in positions.items()}
     counts: dict[int, dict[str, int]] = {}
@@ -151,7 +130,7 @@ def create(
         False if another writer committed first, in which case nothing was changed.
 
     Raises:
-        Conflict: See `rebuild`.
+        Conflict: Another process holds the lock, is recreating the table, or was interrupted while recreating it.
     """
     after = Progress.start(positions, {}, rule=log.rule, uuid=log.uuid, generation=0)
     return _commit_table(log, after, None, known, replace=replace, ours=False, now=now) is not None

@@ -22,7 +22,6 @@ from lakelog.latest.offset_filters import build_bitmap_filter, build_offset_filt
 from lakelog.metadata.control_rows import CONTROL_BUCKET, PROGRESS_MOVED, select_fingerprint
 from lakelog.metadata.progress import LogPosition, Progress, build_row_digest_sql
 from lakelog.model import limits
-from lakelog.model.limits import SINGLE_TASK_MAX_RECORDS
 from lakelog.model.names import TableRef
 from lakelog.model.records import round_offset_down
 from lakelog.model.retry import raise_if_locked
@@ -198,8 +197,7 @@ class Upsert:
         if self.before.empty:
             return self.commit_by_overwrite(count_initial_files(self.log, compared))
         if self._is_sort_due():
-            small = self._table_bytes <= limits.REWRITTEN_TABLE_BYTES
-            return self.commit_by_overwrite(self._count_files(0 if small else self._count_stored_rows("TRUE")))
+            return self.commit_by_overwrite(self._count_files(self._count_stored_rows("TRUE")))
         # Only MERGE reports an update as such to the change data feed.
         if self._is_enabled("delta.enableChangeDataFeed"):
             return self.commit_by_merge()
@@ -272,7 +270,7 @@ class Upsert:
         # A power of two, so that the interval stays the same from one merge to the next.
         interval = 1 << int(self._table_rows * SORT_FRACTION).bit_length()
         earlier = sum(self.before.totals()[name] for name in CHANGE_COUNTS)
-        return self._table_bytes <= limits.REWRITTEN_TABLE_BYTES or earlier % interval + self.compared.size >= interval
+        return earlier % interval + self.compared.size >= interval
 
     def _count_stored_rows(self, key_filter: str) -> int:
         return self._current.filter(f"{self._bucket_filter} AND {key_filter}").count()
@@ -352,7 +350,7 @@ class Upsert:
         control = silver.build_progress_frame(log, self.after, self.now)
         guarded = guard_control_rows(control, self._current, self.before.fingerprint)
         conf = layout.build_rewrite_conf(max(self.compared.touched)) if self._rewrites_files else layout.KEEP_ORDER_CONF
-        with plan_once(log.spark, self.ranked is not None and self.ranked.size <= SINGLE_TASK_MAX_RECORDS):
+        with plan_once(log.spark, self.ranked is not None and self.ranked.size <= limits.SINGLE_TASK_MAX_RECORDS):
             return tables.replace(
                 layout.sort_into_files(log.config, rows, files).unionAll(guarded),
                 self.table,

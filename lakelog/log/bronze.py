@@ -235,18 +235,10 @@ def advance_cache(
 
 
 def _advance_tail(tail: Tail, assignment: OffsetAssignment | None, batch_id: str) -> Tail:
-    return (
-        tail
-        if assignment is None
-        else Tail(
-            tail.partition,
-            assignment.end,
-            assignment.segment,
-            assignment.octets,
-            assignment.first_ms,
-            batch_id,
-            tail.state,
-        )
+    if assignment is None:
+        return tail
+    return Tail(
+        tail.partition, assignment.end, assignment.segment, assignment.octets, assignment.first_ms, batch_id, tail.state
     )
 
 

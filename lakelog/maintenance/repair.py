@@ -245,7 +245,7 @@ def finish(log: TopicLog, intent: Intent, *, now: int) -> int | None:
         end = read_log_end(log, pin=True)
         if end.intent is None or end.intent.id != intent.id:
             return tables.read_latest_version(log.spark, log.silver)
-        version, _ = rebuild.rebuild(
+        pending = rebuild.prepare_rebuild(
             log,
             end.starts(),
             merge.get_end_positions(end),
@@ -254,7 +254,7 @@ def finish(log: TopicLog, intent: Intent, *, now: int) -> int | None:
             now=now,
             remember=end.deletes_from(),
         )
-        if version is not None:
+        if (version := pending.commit()) is not None:
             state.complete_intent(log, intent, now=now)
             return version
 
@@ -336,7 +336,7 @@ def _repair_silver(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired
                 merged, version = replay.restore_and_replay(log, intent, now=now)
                 return Repaired(log.name, problems, actions, end.epoch, merged.to_offsets, merged.records, version)
             continue
-        version, step = rebuild.rebuild(
+        pending = rebuild.prepare_rebuild(
             log,
             end.starts(),
             merge.get_end_positions(end),
@@ -345,7 +345,8 @@ def _repair_silver(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired
             now=now,
             remember=end.deletes_from(),
         )
-        if version is not None:
+        if (version := pending.commit()) is not None:
+            step = pending.step
             return Repaired(log.name, problems, actions, end.epoch, step.ends, step.total("records"), version)
 
 

@@ -29,7 +29,7 @@ from lakelog.storage.session import get_conf
 from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame, SparkSession
+    from pyspark.sql import DataFrame
 
     from lakelog.api.topic import Topic
 
@@ -64,8 +64,9 @@ READER_DEFAULTS = {
 def append_parquet(topic: Topic, records: Any, token: SourceToken, epoch: int) -> Appended | None:
     """Append one Parquet file as it is. Return None for other input, or if Spark has to append it or report on it."""
     spark, (location, *others) = topic.log.spark, list_paths(records) or [""]
-    is_single = location.endswith(".parquet") and not others
-    path = (resolve_local_path(spark, location) or _locate_object(spark, location)) if is_single else None
+    if others or not location.endswith(".parquet"):
+        return None
+    path = resolve_local_path(spark, location) if connect(spark, location) is None else location
     # A directory named like year=2026 adds a column.
     if path is None or "=" in path or token.compared or not can_skip_spark(spark, topic.bronze):
         return None
@@ -118,10 +119,6 @@ def _pass_to_spark(topic: Topic, error: Exception) -> Appended | None:
     # The token makes a second attempt safe, even if the outcome of this one is unknown.
     logging.getLogger("lakelog").debug("%s: appending through Spark: %s", topic.name, error)
     return None
-
-
-def _locate_object(spark: SparkSession | None, location: str) -> str | None:
-    return location if connect(spark, location) is not None else None
 
 
 def _download(location: str) -> Any:

@@ -92,10 +92,10 @@ def test_rebuild_recreates_missing_control_rows(lake: Lake) -> None:
     end = read_log_end(topic.log, pin=True)
     lake.topic("orders").merge(rebuild=True)
     before = read_versions(lake.root, "orders")
-    rebuilt, _ = rebuild.rebuild(
+    pending = rebuild.prepare_rebuild(
         topic.log, end.starts(), get_end_positions(end), known, bronze_version=end.version, now=lake.clock()
     )
-    assert (rebuilt, read_versions(lake.root, "orders")) == (None, before)
+    assert (pending.commit(), read_versions(lake.root, "orders")) == (None, before)
 
 
 @pytest.mark.long

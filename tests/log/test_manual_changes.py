@@ -94,7 +94,7 @@ def test_next_writer_finishes_interrupted_repair(lake: Lake, monkeypatch: pytest
     def cut(*_: Any, **__: Any) -> None:
         raise Cut
 
-    for module, name in ((repair.rebuild, "rebuild"), (repair.state, "complete_intent")):
+    for module, name in ((repair.rebuild, "prepare_rebuild"), (repair.state, "complete_intent")):
         with monkeypatch.context() as patch, pytest.raises(Cut):
             patch.setattr(module, name, cut)
             lake.topic("t").repair()
