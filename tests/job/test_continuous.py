@@ -182,6 +182,14 @@ def test_invalid_configuration_is_reported_once_and_ignored(loop):
     assert loop.read_report()["exit_code"] == 0
 
 
+def test_configuration_that_disappears_is_reported_once_and_kept(loop):
+    (loop.folder / "lakelog.toml").unlink()
+    loop.advance(3)
+    (message,) = loop.messages
+    assert message.endswith("lakelog.toml is no longer found. The run continues with the previous settings.")
+    assert loop.read_report()["exit_code"] == 0
+
+
 def test_session_settings_need_a_restart(loop):
     configure(loop.folder, PRICES + '[session]\nmemory = "8g"\n')
     loop.advance(2)

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from lakelog.api.base_lake import BaseLake, system_clock
-from lakelog.errors import Conflict, LakelogError
+from lakelog.errors import Conflict, InvalidConfig, LakelogError
 from lakelog.job.config.settings import Settings
 from lakelog.job.interrupt import Interrupted
 from lakelog.job.leases import lease
@@ -150,6 +150,8 @@ class ContinuousRun:
         current = self._settings
         try:
             loaded = self._load_settings()
+            if current is not None and current.file is not None and loaded.file != current.file:
+                raise InvalidConfig(f"{current.file} is no longer found.")
         except LakelogError as error:
             if current is None:
                 raise
