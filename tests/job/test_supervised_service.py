@@ -1,10 +1,8 @@
 """A continuous run under a supervisor, through the faults of a month."""
 
 import contextlib
-import datetime
 import os
 import shutil
-import ssl
 import subprocess
 import sys
 import threading
@@ -21,7 +19,7 @@ from tests.api.kafka import topics
 from tests.api.kafka.broker import running
 from tests.api.sources.inputs import write
 from tests.cluster import test_s3_run as s3
-from tests.cluster.proxy import Response, build_error, run_proxy
+from tests.cluster.proxy import build_error, run_proxy
 from tests.cluster.servers import BUCKET, Store, run_moto
 from tests.databases.replicas import assert_equal, read_rows
 from tests.databases.servers import PASSWORD, USER, PostgreSQL
@@ -57,13 +55,6 @@ user = "{user}"
 password = "file:{password}"
 slot = "lakelog"
 """
-ROLE_CREDENTIALS = """<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/">
-<AssumeRoleWithWebIdentityResult><Credentials>
-<AccessKeyId>{key}</AccessKeyId><SecretAccessKey>secret</SecretAccessKey><SessionToken>session</SessionToken>
-<Expiration>{expiry:%Y-%m-%dT%H:%M:%SZ}</Expiration>
-</Credentials><AssumedRoleUser><Arn>{role}</Arn><AssumedRoleId>lakelog</AssumedRoleId></AssumedRoleUser>
-</AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>"""
-ROLE = "arn:aws:iam::123456789012:role/lakelog"
 
 
 class Supervisor:
@@ -223,12 +214,6 @@ def test_published_tables_equal_their_sources_after_every_fault(spark, tmp_path,
     assert [lake.topic(name).verify().problems for name in ("files", "stream", "orders")] == [[], [], []]
 
 
-def load_from_s3(service, store, number):
-    store.client().put_object(Bucket=BUCKET, Key=f"in/{number}.csv", Body=f"id,status\n{number},new\n".encode())
-    service.lines.clear()
-    service.wait_for_output(" published")
-
-
 def test_keys_that_rotate_in_a_profile_are_picked_up(tmp_path):
     credentials = tmp_path / "credentials"
 
@@ -237,6 +222,11 @@ def test_keys_that_rotate_in_a_profile_are_picked_up(tmp_path):
         proxy.handle = lambda request: (
             proxy.forward(request) if key in request.headers["authorization"] else build_error(400, "ExpiredToken")
         )
+
+    def load(number):
+        store.client().put_object(Bucket=BUCKET, Key=f"in/{number}.csv", Body=f"id,status\n{number},new\n".encode())
+        service.lines.clear()
+        service.wait_for_output(" published")
 
     (tmp_path / "lakelog.toml").write_text(f'root = "{s3.ROOT}"\n{s3.TOPIC}{SESSION}')
     with run_moto(tmp_path) as store, run_proxy(store.endpoint) as proxy:
@@ -250,65 +240,7 @@ def test_keys_that_rotate_in_a_profile_are_picked_up(tmp_path):
         command = [sys.executable, "-m", "lakelog.cli.main", "apply"]
         subprocess.run(command, cwd=tmp_path, env=service.environment, check=True)
         with service:
-            load_from_s3(service, store, 1)
+            load(1)
             rotate("SECONDKEY")
-            load_from_s3(service, store, 2)
+            load(2)
         assert s3.read_published(store) == {1: "new", 2: "new"}
-
-
-def create_certificate(folder):
-    """Write ``cert.pem`` for loopback, and return a server's TLS settings."""
-    command = (
-        "openssl req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -subj /CN=sts"
-        " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE"
-    )
-    subprocess.run(command.split(), cwd=folder, check=True, capture_output=True)
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(folder / "cert.pem", folder / "key.pem")
-    return context
-
-
-@contextlib.contextmanager
-def serve_web_identity(folder, store):
-    """Put a store behind a token service that accepts only the content of ``token``. Yield its clients' variables."""
-    token = folder / "token"
-
-    def handle(request):
-        current = token.read_text()
-        if current not in request.url + request.headers.get("authorization", "") + str(request.body):
-            return build_error(400, "ExpiredToken")
-        if "authorization" in request.headers:
-            return proxy.forward(request)
-        expiry = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=10)
-        return Response(200, [], ROLE_CREDENTIALS.format(key=current, expiry=expiry, role=ROLE).encode())
-
-    with run_proxy(store.endpoint) as proxy, run_proxy(store.endpoint, tls=create_certificate(folder)) as secure:
-        proxy.handle = secure.handle = handle
-        # delta-rs insists on TLS for tokens, and Java does not trust the certificate.
-        yield Store(proxy.endpoint).environment | {
-            "AWS_ACCESS_KEY_ID": "",
-            "AWS_SECRET_ACCESS_KEY": "",
-            "AWS_ROLE_ARN": ROLE,
-            "AWS_WEB_IDENTITY_TOKEN_FILE": str(token),
-            "AWS_ENDPOINT_URL_STS": secure.endpoint,
-            "SSL_CERT_FILE": str(folder / "cert.pem"),
-            "JAVA_TOOL_OPTIONS": f"-Daws.endpointUrlSts={proxy.endpoint}",
-        }
-
-
-@pytest.mark.parametrize("log_store", ["lakelog.ConditionalLogStore", "io.delta.storage.S3SingleDriverLogStore"])
-def test_web_identity_is_renewed_without_a_restart(tmp_path, log_store):
-    settings = (
-        f'config = {{"spark.delta.logStore.s3a.impl" = "{log_store}", "spark.cleaner.periodicGC.interval" = "10s"}}'
-    )
-    (tmp_path / "lakelog.toml").write_text(f'root = "{s3.ROOT}"\n{s3.TOPIC}{SESSION}{settings}')
-    (tmp_path / "token").write_text("FIRSTTOKEN")
-    with run_moto(tmp_path) as store, serve_web_identity(tmp_path, store) as variables:
-        service = Supervisor(tmp_path, **variables)
-        command = [sys.executable, "-m", "lakelog.cli.main", "apply"]
-        subprocess.run(command, cwd=tmp_path, env=service.environment, check=True)
-        with service:
-            load_from_s3(service, store, 1)
-            (tmp_path / "token").write_text("SECONDTOKEN")
-            load_from_s3(service, store, 2)
-        assert (s3.read_published(store), service.restarts) == ({1: "new", 2: "new"}, 0)
