@@ -216,8 +216,10 @@ class Settings:
 
     def describe_unapplied(self, topic: Topic) -> str:
         """Return a warning if a topic lacks declared settings, as after an edit or a move of the file, or else ""."""
+        if topic.name not in self.topics:
+            return ""
         try:
-            declared = parse(self.topics[topic.name].settings) if topic.name in self.topics else {}
+            declared = parse(self.topics[topic.name].settings)
         except InvalidConfig as error:
             return f"{self.file}: topics.{topic.name}: {error}"
         wanted, actual = TopicConfig(declared), topic.config

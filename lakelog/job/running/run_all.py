@@ -68,17 +68,15 @@ def run_all(
     requests: Sequence[RunRequest],
     signals: Signals,
     *,
-    parallel: int | None = 1,
     bookkeeper: Bookkeeper | None = None,
 ) -> RunSummary:
-    """Run topics in order, up to ``parallel`` at a time. A failed topic does not stop the others, but a signal does.
+    """Run topics in order, `Engines.parallel` at a time. A failed topic does not stop the others, but a signal does.
 
     Topics that another run holds come last. This process then holds no other lease, so that two processes cannot wait
     for each other.
     """
     if not requests:
         return RunSummary(0, None, [])
-    engines.parallel = parallel
     bookkeeper = bookkeeper or Bookkeeper()
     journal = _Journal(engines, signals, bookkeeper)
     error = None
@@ -101,7 +99,8 @@ def run_all(
 
 def _split_into_stages(engines: Engines, requests: Sequence[RunRequest]) -> list[list[RunRequest]]:
     """Start a new stage at each topic that loads the published table of one before it, which has to finish first."""
-    has_tables = any(isinstance(source, TableSource) for request in requests for source in request.sources)
+    if not any(isinstance(source, TableSource) for request in requests for source in request.sources):
+        return [list(requests)]
     stages: list[list[RunRequest]] = [[]]
     published: list[TableRef | None] = []
     for request in requests:
@@ -110,10 +109,9 @@ def _split_into_stages(engines: Engines, requests: Sequence[RunRequest]) -> list
             stages.append([])
             published.clear()
         stages[-1].append(request)
-        if has_tables:
-            # The topic's own run reports why it cannot be opened.
-            with contextlib.suppress(LakelogError):
-                published.append(target.locate(engines.open_topic(request.name).log))
+        # The topic's own run reports why it cannot be opened.
+        with contextlib.suppress(LakelogError):
+            published.append(target.locate(engines.open_topic(request.name).log))
     return stages
 
 

@@ -61,7 +61,7 @@ def start_run(
         result = _report_failed_start(settings, options, explain_failure(settings, caller, options.topic, caught))
     else:
         if options.topic is None:
-            result = run_all(engines, requests, caller.signals, parallel=options.parallel)
+            result = run_all(engines, requests, caller.signals)
             result = add_databases(result, plans, caller)
             if options.snapshot is not None and (result.error or {}).get("error") != Interrupted.name:
                 result = _snapshot_lake(engines, result, options.snapshot, options.keep, caller)
