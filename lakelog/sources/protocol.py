@@ -127,7 +127,7 @@ class Source(ABC):
         return None
 
     def find_due_time(self, compared: int) -> int | None:
-        """If a topic is compared with this source regularly, return when the comparison after one at a time is due."""
+        """Return when the next comparison is due, given the time of the last. None if this source is never compared."""
         return None
 
     @abstractmethod
