@@ -127,7 +127,7 @@ def test_a_growing_table_and_its_neighbors_survive_kills_and_races(spark, tmp_pa
 
 
 def test_topics_of_a_catalog_share_its_system_tables_and_feed_each_other(spark, tmp_path):
-    """A catalog has no table locks, so the first snapshots race to create the registry and to write to it."""
+    """The first snapshots race to create the registry and to write to it."""
     with create_schema(spark) as schema:
         lake = Lake(spark, schema)
         config, feeds = declare(tmp_path, schema, '"max.snapshot.interval.ms" = 1')
