@@ -102,7 +102,7 @@ def validate_schema(log: TopicLog, at: int | None = None) -> StructType:
         Damaged: Another writer added columns, which a merge cannot fill.
     """
     schema = history.read_pinned(log.spark, log.silver, at).schema
-    expected = silver.build_latest_schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).names
+    expected = silver.build_latest_schema(log).names
     foreign = [name for name in schema.names if name not in expected]
     if foreign:
         raise Damaged(

@@ -17,6 +17,7 @@ from lakelog.ingest.values.native import parse_key
 from lakelog.latest.decimal_bounds import widen_bound
 from lakelog.model import delta_types
 from lakelog.model.delta_types import DeltaType
+from lakelog.model.equality import make_hashable
 from lakelog.model.names import quote_identifier
 from lakelog.storage.deltars.arrow_types import to_arrow_type
 from lakelog.storage.deltars.dialect import build_field_sql
@@ -99,7 +100,7 @@ class KeyFilter:
         return set(self._list_hashable(pyarrow.array(self.keys, to_arrow_type(self.key_type))))
 
     def _list_hashable(self, keys: pyarrow.Array) -> list[Any]:
-        return [_replace_nan(key) for key in column_to_python(keys, self.key_type)]
+        return [make_hashable(key) for key in column_to_python(keys, self.key_type)]
 
     @property
     def _is_exact(self) -> bool:
@@ -113,12 +114,6 @@ class KeyFilter:
             return "false"
         fields = _list_fields(("key",), self.key_type, self.keys)
         return " AND ".join(_build_condition(*field, spark=spark) for field in fields) or "true"
-
-
-def _replace_nan(value: Any) -> Any:
-    if isinstance(value, tuple):
-        return tuple(map(_replace_nan, value))
-    return "NaN" if value != value else value
 
 
 def _list_fields(

@@ -15,6 +15,7 @@ from lakelog.metadata.progress import (
     LogPosition,
     Progress,
     format_new_epoch_advice,
+    get_end_positions,
     read_progress,
     require_within_log,
 )
@@ -134,12 +135,9 @@ def plan_merge(
     require_writable(log, end)
     evolution.require_same_types(log)
     if state is None or needs_rebuild:
-        require_complete_log(log, log.name, end, remedy=format_incomplete_log_advice(log, state))
+        require_complete_log(log, end, remedy=format_incomplete_log_advice(log, state))
         _require_span(log, options, MergeRange.of(end.starts(), get_end_positions(end)))
-        pending = rebuild.prepare_rebuild(
-            log, end.starts(), get_end_positions(end), known_rows, bronze_version=end.version, now=now
-        )
-        return MergePlan(end, end.ends(), pending)
+        return MergePlan(end, end.ends(), rebuild.prepare_rebuild(log, end, known_rows, now=now))
     require_rule(log, state)
     require_same_log(log, state, end)
     require_no_gap(log, state, end)
@@ -324,14 +322,6 @@ def require_no_gap(log: TopicLog, state: Progress, end: LogEnd) -> None:
                 expected=min_offset,
                 actual=state.next[index],
             )
-
-
-def get_end_positions(end: LogEnd) -> dict[int, LogPosition]:
-    """Convert the log end to a position for each partition."""
-    return {
-        index: LogPosition(tail.end, tail.state.epoch_at(tail.end - 1), tail.batch)
-        for index, tail in sorted(end.tails.items())
-    }
 
 
 def _choose_end_positions(

@@ -20,7 +20,8 @@ from lakelog.metadata.control_rows import (
     parse_control,
     read_control_rows,
 )
-from lakelog.metadata.progress import LogPosition, Progress
+from lakelog.metadata.progress import LogPosition, Progress, get_end_positions
+from lakelog.metadata.tail import LogEnd
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.retry import raise_if_locked
 from lakelog.model.spark_functions import F
@@ -41,7 +42,10 @@ class UnreadableControlRows:
     version: int
 
 
-def read_rebuild_baseline(log: TopicLog) -> list[dict[str, Any]] | UnreadableControlRows | None:
+Baseline = list[dict[str, Any]] | UnreadableControlRows | None
+
+
+def read_rebuild_baseline(log: TopicLog) -> Baseline:
     """Read the raw control rows that guard a rebuild, or None if the table is missing."""
     try:
         version = tables.read_latest_version(log.spark, log.silver)
@@ -53,16 +57,7 @@ def read_rebuild_baseline(log: TopicLog) -> list[dict[str, Any]] | UnreadableCon
         return None
 
 
-def prepare_rebuild(
-    log: TopicLog,
-    starts: Mapping[int, int],
-    positions: Mapping[int, LogPosition],
-    known: list[dict[str, Any]] | UnreadableControlRows | None,
-    *,
-    bronze_version: int,
-    now: int,
-    remember: Mapping[int, int] | None = None,
-) -> PendingCommit:
+def prepare_rebuild(log: TopicLog, end: LogEnd, known: Baseline, *, now: int, remember: bool = False) -> PendingCommit:
     """Compute the commit that replaces the latest table by the entire log under the current rule. Resets the counts.
 
     This also works if the table is missing, has missing or duplicate control rows, or belongs to another log (its
@@ -70,17 +65,14 @@ def prepare_rebuild(
     table is still missing. Unreadable control rows are first deleted in a separate commit.
 
     Args:
-        log: The topic's log.
-        starts: The log start offset of each partition.
-        positions: The log end of each partition.
+        end: The pinned log end.
         known: The result of `read_rebuild_baseline`. Read it before the log end, so that any later merge or restore is
             detected.
-        bronze_version: The version of the log table at that end.
-        now: The current time in milliseconds.
-        remember: For a cleaned log, the offset in each partition below which tombstones may have been removed. If the
-            rule is unchanged, the table's own record of those deletes is carried over, up to the log end.
+        remember: If the rule is unchanged, carry over the table's own record of the deletes that may have been cleaned
+            from the log, up to the log end.
     """
-    start = dict(starts)
+    start = end.starts()
+    positions = get_end_positions(end)
     ends = {index: position.end for index, position in positions.items()}
     counts: dict[int, dict[str, int]] = {}
     data, winners = None, None
@@ -88,14 +80,14 @@ def prepare_rebuild(
     generation, ours = _compute_next_generation(log, readable, now)
     # Versions stored under a different rule are not comparable, and may even have a different type.
     comparable = log.rule.versioned and known is not None and ours and _has_same_rule(log, readable)
-    remembered = silver.read_cleaned_deletes(log, remember) if comparable and remember is not None else None
-    if any(end > start[index] for index, end in ends.items()):
+    remembered = silver.read_cleaned_deletes(log, end.deletes_from()) if comparable and remember else None
+    if any(stop > start[index] for index, stop in ends.items()):
         # Comparing with remembered versions needs every winner's rank, which the fast path does not compute.
         use_fast_path = remembered is None and is_large_range(start, ends)
         compared = (
-            compute_initial_changes(log, start, ends, bronze_version)
+            compute_initial_changes(log, start, ends, end.version)
             if use_fast_path
-            else compare(log, rank_range(log, start, ends, bronze_version), None)
+            else compare(log, rank_range(log, start, ends, end.version), None)
         )
         changes = compared.changes
         if remembered is not None:
@@ -113,14 +105,7 @@ def prepare_rebuild(
     )
 
 
-def create(
-    log: TopicLog,
-    positions: Mapping[int, LogPosition],
-    known: list[dict[str, Any]] | UnreadableControlRows | None,
-    *,
-    replace: bool,
-    now: int,
-) -> bool:
+def create(log: TopicLog, positions: Mapping[int, LogPosition], known: Baseline, *, replace: bool, now: int) -> bool:
     """Create an empty latest table whose progress is at the log end.
 
     With ``replace``, the existing table is replaced if its control rows still equal ``known``. If ``known`` is None,
@@ -137,14 +122,7 @@ def create(
 
 
 def _commit_table(
-    log: TopicLog,
-    after: Progress,
-    data: DataFrame | None,
-    known: list[dict[str, Any]] | UnreadableControlRows | None,
-    *,
-    replace: bool,
-    ours: bool,
-    now: int,
+    log: TopicLog, after: Progress, data: DataFrame | None, known: Baseline, *, replace: bool, ours: bool, now: int
 ) -> int | None:
     """Commit the rows and progress if the control rows still equal ``known``. Return the version, or None.
 
@@ -160,11 +138,8 @@ def _commit_table(
         current = tables.read(log.spark, log.silver)
         # Spark Connect resolves the table only at this point.
         with translate_errors(log.silver):
-            control = (
-                guard_control_rows(control, current, compute_fingerprint(known))
-                if has_control_columns(current.columns)
-                else control
-            )
+            if has_control_columns(current.columns):
+                control = guard_control_rows(control, current, compute_fingerprint(row.values() for row in known))
     rows = control if data is None else data.unionAll(control)
     try:
         if replace and ours:

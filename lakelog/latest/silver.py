@@ -36,16 +36,16 @@ if TYPE_CHECKING:
     from pyspark.sql.types import DataType, StructType
 
 
-def build_latest_schema(key: DataType, value: DataType, version: DataType) -> StructType:
+def build_latest_schema(log: TopicLog) -> StructType:
     """Return the latest table's schema."""
     return build_schema(
         bucket="integer",
         partition="integer",
-        key=key,
-        value=value,
+        key=log.types.key,
+        value=log.types.value,
         headers=HEADERS,
         timestamp="timestamp",
-        version=version,
+        version=log.rule.version_type(log.types.value),
         offset="long",
         epoch="integer",
         tombstone="boolean",
@@ -207,7 +207,7 @@ def build_progress_frame(log: TopicLog, state: Progress, now: int, replaces: Pro
     )
     frame = frames.create_local_frame(log.spark, ddl, rows).coalesce(1)
     values = {**{name: F.col(name) for name in frame.columns}, "merged_at": build_timestamp(now, "partition")}
-    fields = build_latest_schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).fields
+    fields = build_latest_schema(log).fields
     columns = [values.get(field.name, F.lit(None).cast(field.dataType)).alias(field.name) for field in fields]
     return frame.select(*columns, *(["match_offset", "match_digest"] if replaces else []))
 
@@ -219,7 +219,7 @@ def to_stored_rows(log: TopicLog, rows: DataFrame, now: int, *extra_columns: Col
         "merged_at": build_timestamp(now, "partition"),
         "control": F.lit(None).cast("string"),
     }
-    fields = build_latest_schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).fields
+    fields = build_latest_schema(log).fields
     return rows.select(
         *[fixed.get(field.name, F.col(field.name)).alias(field.name) for field in fields], *extra_columns
     )
@@ -292,7 +292,7 @@ def carry_over_deletes(
     outranked = same & (F.col("rank") < F.col("r_rank"))
     winners = changes.join(deletes.select(*key_columns, log.rule.rank().alias("r_rank")), outranked, "left_anti")
     retained = deletes.join(winners.select(*key_columns), same, "left_anti")
-    names = build_latest_schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).names
+    names = build_latest_schema(log).names
     return winners, retained.select(
         *[F.lit(REMEMBERED).alias(name) if name == "control" else F.col(name) for name in names]
     )

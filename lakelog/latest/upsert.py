@@ -19,10 +19,9 @@ from lakelog.latest.compare import CHANGE_COUNTS, ChangeSet, build_duplicate_key
 from lakelog.latest.fold import RankedRange, rank_range
 from lakelog.latest.initial_load import compute_initial_changes, count_initial_files, is_large_range
 from lakelog.latest.offset_filters import build_bitmap_filter, build_offset_filter
-from lakelog.metadata.control_rows import CONTROL_BUCKET, PROGRESS_MOVED, select_fingerprint
-from lakelog.metadata.progress import LogPosition, Progress, build_row_digest_sql
+from lakelog.metadata.control_rows import CONTROL_BUCKET, PROGRESS_MOVED, build_fingerprint_sql
+from lakelog.metadata.progress import ROW_DIGEST_SQL, LogPosition, Progress
 from lakelog.model import limits
-from lakelog.model.names import TableRef
 from lakelog.model.records import round_offset_down
 from lakelog.model.retry import raise_if_locked
 from lakelog.model.spark_functions import F
@@ -115,10 +114,9 @@ def prepare_upsert(
     files with replaced rows, or writes deletion vectors. A first merge reads no stored rows, but reads a large log
     three times and sorts it.
     """
-    table = log.silver
     ends = {index: position.end for index, position in positions.items()}
     records = sum(ends.values()) - sum(state.next.values())
-    reader = open_table(log.spark, table)
+    reader = open_table(log.spark, log.silver)
     is_small = small_merge.is_small(reader, records)
     rows = limits.estimate_rows(records, reader.size()) if is_small else None
     ranked = None
@@ -132,7 +130,7 @@ def prepare_upsert(
         compared = compare(log, ranked, None if state.empty else state.version)
     winners = PendingChanges(compared.changes, MergeStep(state.next, ends, compared.counts), state.version, positions)
     after = state.after(positions, compared.counts)
-    upsert = Upsert(log, table, reader, ranked, compared, state, after, now)
+    upsert = Upsert(log, reader, ranked, compared, state, after, now)
     write = (
         partial(small_merge.commit, log, compared, state, after, now)
         if is_small and upsert.rewrites_most
@@ -141,7 +139,7 @@ def prepare_upsert(
 
     def commit() -> int | None:
         try:
-            with tables.translate_errors(table), small_statement(log.spark, rows):
+            with tables.translate_errors(log.silver), small_statement(log.spark, rows):
                 return write()
         except Exception as error:
             if get_condition(error).startswith("DELTA_MULTIPLE_SOURCE_ROW"):
@@ -163,7 +161,7 @@ def write_progress(log: TopicLog, before: Progress, after: Progress, *, now: int
             control,
             log.silver,
             on=f"t.bucket = {CONTROL_BUCKET} AND t.bucket = s.bucket AND t.partition = s.partition"
-            f" AND s.match_digest = {build_row_digest_sql('t')}",
+            f" AND s.match_digest = {ROW_DIGEST_SQL}",
             clauses=f"WHEN MATCHED THEN UPDATE SET * {ABORT_CLAUSE}",
             scatter=False,
             user_metadata=after.to_commit_metadata(),
@@ -183,7 +181,6 @@ class Upsert:
     """A pending commit: the changed rows, and the progress before and after."""
 
     log: TopicLog
-    table: TableRef
     reader: TableReader
     ranked: RankedRange | None
     compared: ChangeSet
@@ -313,12 +310,12 @@ class Upsert:
         source = silver.to_stored_rows(self.log, self.compared.changes, self.now, *match).unionAll(control)
         return tables.merge(
             source if self.ranked is None else self.ranked.broadcast_if_small(source, "key", "value"),
-            self.table,
+            self.log.silver,
             on=(
                 f"t.{self._bucket_filter} AND t.bucket = s.bucket"
                 f"{_build_target_filter(self.log, self.compared, [mark.offset for mark in self.before.marks.values()])}"
                 " AND t.partition = s.partition AND t.offset = s.match_offset"
-                f" AND (s.match_digest IS NULL OR s.match_digest = {build_row_digest_sql('t')})"
+                f" AND (s.match_digest IS NULL OR s.match_digest = {ROW_DIGEST_SQL})"
             ),
             clauses="WHEN MATCHED THEN UPDATE SET * WHEN NOT MATCHED"
             f" AND s.bucket > {CONTROL_BUCKET} THEN INSERT * {ABORT_CLAUSE}",
@@ -333,7 +330,7 @@ class Upsert:
         The surviving rows are read in the same transaction.
         """
         log, compared = self.log, self.compared
-        names = silver.build_latest_schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).names
+        names = silver.build_latest_schema(log).names
         join_keys = ("bucket", "partition", "offset")
         surviving = self._current.filter(F.col("bucket").isin(compared.buckets)).filter(key_filter)
         if self.ranked is not None and compared.least is not None:
@@ -353,7 +350,7 @@ class Upsert:
         with plan_once(log.spark, self.ranked is not None and self.ranked.size <= limits.SINGLE_TASK_MAX_RECORDS):
             return tables.replace(
                 layout.sort_into_files(log.config, rows, files).unionAll(guarded),
-                self.table,
+                self.log.silver,
                 where,
                 user_metadata=self.after.to_commit_metadata(),
                 conf=conf,
@@ -364,7 +361,8 @@ def guard_control_rows(control: DataFrame, current: DataFrame, expected: str) ->
     """Make writing ``control`` fail unless the control rows of ``current`` have the expected fingerprint."""
     stop = F.raise_error(F.lit(PROGRESS_MOVED)).cast("int")
     gate = F.when(F.col("fingerprint") == F.lit(expected), F.col("bucket")).otherwise(stop)
-    rows = control.join(F.broadcast(select_fingerprint(current)), F.lit(True), "left").withColumn("bucket", gate)
+    stored = current.filter(F.col("bucket") == CONTROL_BUCKET).selectExpr(f"{build_fingerprint_sql()} AS fingerprint")
+    rows = control.join(F.broadcast(stored), F.lit(True), "left").withColumn("bucket", gate)
     return rows.select(*control.columns)
 
 

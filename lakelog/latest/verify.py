@@ -130,7 +130,7 @@ def verify(log: TopicLog, snapshots: Snapshots, share: float = 1.0) -> Verified:
     ]
     if not problems:
         # Report appends lost to a Delta RESTORE, with the error that the next writer would get.
-        problems += _check_latest_commit(log)
+        problems += find_commit_problems(log)
     with tables.translate_errors(log.table):
         records, new_problems = inspection.check_log(log)
     problems += new_problems
@@ -185,7 +185,8 @@ def _check_key_placement(log: TopicLog, progress: Progress) -> list[str]:
     ]
 
 
-def _check_latest_commit(log: TopicLog) -> list[str]:
+def find_commit_problems(log: TopicLog) -> list[str]:
+    """Return the error that a writer would get from the log's recent commits, if any."""
     try:
         check_latest_commit(log)
     except Damaged as error:
@@ -278,10 +279,8 @@ def _describe_missing_snapshot(lost: Sequence[SnapshotPosition]) -> str:
     return f"no readable snapshot (files of {names} are missing)" if lost else "no snapshot"
 
 
-def _explain_unverified(end: LogEnd, lost: Sequence[SnapshotPosition]) -> str | None:
+def _explain_unverified(end: LogEnd, lost: Sequence[SnapshotPosition]) -> str:
     incomplete = [tail.state for _, tail in sorted(end.tails.items()) if tail.state.needs_snapshot]
-    if not incomplete:
-        return None
     return (
         f"{incomplete[0].missing_description}, and there is {_describe_missing_snapshot(lost)} after which the log is"
         " complete, so the latest table was not recomputed. Take a snapshot so that later merges can be verified"

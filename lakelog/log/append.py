@@ -120,7 +120,7 @@ def find_committed(log: TopicLog, options: AppendOptions, now: int) -> Appended 
     token = options.parsed_token
     if token is None or (original := token.remembered(log, now)) is None:
         return None
-    return _build_repeated_result(log, log.name, token, original)
+    return _build_repeated_result(log, token, original)
 
 
 def capture_end(log: TopicLog, options: AppendOptions, known: LogEnd | None) -> CapturedEnd:
@@ -133,7 +133,7 @@ def capture_end(log: TopicLog, options: AppendOptions, known: LogEnd | None) -> 
     advanced = None if known is None else advance_log_end(log, known)
     end = options.as_of or advanced or read_log_end(log, known=known)
     if options.epoch not in (None, end.epoch):
-        end = _reread_log_end(log, log.name, options.epoch)
+        end = _reread_log_end(log, options.epoch)
     elif end is not advanced and end is not known:
         require_same_settings(log)
     if log.config.flag("check.expected.offsets"):
@@ -203,12 +203,12 @@ def admit_and_commit(
         batch_id, conditions = _admit_batch(log, gate, batch, conditions, captured.end, now)
         try:
             try:
-                result, end = _commit_batch(log, log.name, batch, conditions, captured.end, checked, now, batch_id)
+                result, end = _commit_batch(log, batch, conditions, captured.end, checked, now, batch_id)
             except ExpectedOffsetMismatch:
                 if not captured.cached:
                     raise
-                fresh = _reread_log_end(log, log.name, captured.end.epoch)
-                result, end = _commit_batch(log, log.name, batch, conditions, fresh, checked, now, batch_id)
+                fresh = _reread_log_end(log, captured.end.epoch)
+                result, end = _commit_batch(log, batch, conditions, fresh, checked, now, batch_id)
         except TokenAlreadyCommitted:
             # An append that looked interrupted has committed after all, or another took over the quarantined records.
             continue
@@ -221,7 +221,7 @@ def admit_and_commit(
         return replace(result, warnings={**request.warnings, **batch.warnings}), end
 
 
-def _reread_log_end(log: TopicLog, name: str, epoch: int | None) -> LogEnd:
+def _reread_log_end(log: TopicLog, epoch: int | None) -> LogEnd:
     """Reread the log end and check that the writer's epoch and settings are still current.
 
     Raises:
@@ -230,7 +230,7 @@ def _reread_log_end(log: TopicLog, name: str, epoch: int | None) -> LogEnd:
     """
     commit_cache.end_trust()
     end = read_log_end(log)
-    check_epoch(name, epoch, end.epoch)
+    check_epoch(log.name, epoch, end.epoch)
     require_same_settings(log)
     return end
 
@@ -255,7 +255,6 @@ def _admit_batch(
 
 def _commit_batch(
     log: TopicLog,
-    name: str,
     batch: Batch,
     conditions: bronze.AppendConditions,
     captured: LogEnd,
@@ -267,7 +266,7 @@ def _commit_batch(
     mark = conditions.token
     if not batch.records and mark is None and conditions.mirrored is None:
         check_expected_offsets(log, batch, conditions.expectations, captured.ends(), per_key=False)
-        return Appended(name, {}, None, 0, None, None, False, offsets_checked), captured
+        return Appended(log.name, {}, None, 0, None, None, False, offsets_checked), captured
     try:
         version, assignments, end = append_under_lock(
             log, batch, batch_id=batch_id, now=now, conditions=conditions, captured=captured
@@ -275,10 +274,10 @@ def _commit_batch(
     except TokenAlreadyCommitted as first:
         if mark is None or not first.answer:
             raise
-        return _build_repeated_result(log, name, mark, first.answer), None
+        return _build_repeated_result(log, mark, first.answer), None
     offsets = {partition: (assignment.start, assignment.end) for partition, assignment in sorted(assignments.items())}
     token = None if mark is None or isinstance(mark, QuarantineMarker) else mark.text
-    return Appended(name, offsets, version, batch.records, batch_id, token, False, offsets_checked), end
+    return Appended(log.name, offsets, version, batch.records, batch_id, token, False, offsets_checked), end
 
 
 def fence_batch(log: TopicLog, batch: str, *, now: int) -> bool:
@@ -368,9 +367,11 @@ def check_epoch(name: str, epoch: int | None, current: int) -> None:
     )
 
 
-def _build_repeated_result(log: TopicLog, name: str, token: Token, original: Mapping[str, Any]) -> Appended:
+def _build_repeated_result(log: TopicLog, token: Token, original: Mapping[str, Any]) -> Appended:
     """Rebuild the original result of a committed token."""
     # The caller did not know of that append, and will look at the log again.
     commit_cache.end_trust()
     version = bronze.find_batch_version(log, original["batch"])
-    return Appended(name, original["offsets"], version, original["records"], original["batch"], token.text, True, None)
+    return Appended(
+        log.name, original["offsets"], version, original["records"], original["batch"], token.text, True, None
+    )

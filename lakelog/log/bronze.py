@@ -30,11 +30,11 @@ from lakelog.model.arguments import require_partition
 from lakelog.model.limits import SINGLE_TASK_MAX_RECORDS
 from lakelog.model.log_state import PartitionState
 from lakelog.model.merge_steps import BatchEnd
-from lakelog.model.mirroring import assign_batch_offsets, require_mirror_source
+from lakelog.model.mirroring import require_mirror_source
 from lakelog.model.names import TableRef, format_sql_list
 from lakelog.model.records import Types, build_lookup, build_timestamp, build_zero
 from lakelog.model.retry import Attempts
-from lakelog.model.segments import OffsetAssignment, PartitionBatch, Tail
+from lakelog.model.segments import OffsetAssignment, PartitionBatch, Tail, assign_offsets
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
@@ -113,7 +113,10 @@ def plan_append(
 ) -> AppendPlan:
     """Plan an append at a log end, for the Spark writer and the native one. No I/O."""
     limits = {"segment_bytes": log.config.number("segment.bytes"), "segment_ms": log.config.roll_ms()}
-    assignments = assign_batch_offsets(end.tails, shares, conditions.mirrored, **limits)
+    if conditions.mirrored is None:
+        assignments = {index: assign_offsets(end.tails[index], shares[index], **limits) for index in sorted(shares)}
+    else:
+        assignments = conditions.mirrored.assign(end.tails, shares, **limits)
     tails = {index: _advance_tail(tail, assignments.get(index), batch_id) for index, tail in end.tails.items()}
     metadata = build_metadata(
         "append",

@@ -18,7 +18,8 @@ from typing import Any, NamedTuple
 
 from lakelog.ingest.identity import InputIdentity
 from lakelog.log.source_positions import find_superseded
-from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, Token, encode_result, read_token_rows
+from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, Token, TokenRow, encode_result, read_token_rows
+from lakelog.metadata.log_rows import build_control_row
 from lakelog.model.names import format_sql_list
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import commit_cache
@@ -128,9 +129,7 @@ class SourceToken(Token):
                 **({"compared": self.compared} if self.compared else {}),
                 **encode_result(offsets, records),
             }
-            control_rows.append(
-                (TOKEN_PARTITION, self.segment, row_offset, True, epoch, batch, json.dumps(content, sort_keys=True))
-            )
+            control_rows.append(build_control_row(TOKEN_PARTITION, self.segment, row_offset, epoch, content, batch))
         return control_rows
 
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
@@ -139,15 +138,11 @@ class SourceToken(Token):
         row_offsets = self.row_offsets
         if not row_offsets or _is_known_to_be_new(log, self.source, [entry.name for entry in self.entries]):
             return None
-        condition = (
-            f"segment = {compute_source_segment(self.source)} AND `offset` IN ({format_sql_list(row_offsets.values())})"
-        )
+        condition = f"segment = {self.segment} AND `offset` IN ({format_sql_list(row_offsets.values())})"
         for row, content in read_token_rows(log, condition):
             if content["digest"] in row_offsets:
-                offsets = {
-                    int(index): (int(low), int(high)) for index, (low, high) in content["offsets"].items() if low < high
-                }
-                return {"batch": row["batch"], "records": int(content["records"]), "offsets": offsets}
+                found = TokenRow(row["batch"], content, row["ms"])
+                return {"batch": found.batch, "records": found.records, "offsets": found.offsets}
         return None
 
     def forgotten(self, log: TopicLog, now: int) -> int | None:

@@ -13,6 +13,7 @@ from lakelog.log.conditions import build_key_error, build_offset_error
 from lakelog.log.direct_insert import build_file
 from lakelog.log.native_scan import IS_RECORD
 from lakelog.log.native_view import LogView
+from lakelog.model.equality import make_hashable
 from lakelog.model.expected_offsets import UNCONDITIONAL, ExpectedEnd
 from lakelog.model.names import format_sql_list
 from lakelog.storage import commit_cache
@@ -62,8 +63,8 @@ def _is_duplicate(view: LogView, records: Sequence[Record], start: int) -> bool:
     stored = view.read_range(records[0].partition, start, start + len(records)).toArrow()
     rows = zip(*(to_python(stored[name]) for name in CONTENT_COLUMNS), strict=True)
     return stored.num_rows == len(records) and all(
-        _make_comparable([key, value, headers or [], tombstone])
-        == _make_comparable([record.key, record.value, record.headers or [], record.tombstone])
+        make_hashable([key, value, headers or [], tombstone])
+        == make_hashable([record.key, record.value, record.headers or [], record.tombstone])
         and (not record.stamped or timestamp == record.timestamp)
         for record, (key, value, headers, tombstone, timestamp) in zip(records, rows, strict=True)
     )
@@ -76,24 +77,17 @@ def _check_keys(view: LogView, batch: NativeBatch) -> None:
         f'SELECT "partition", "key", "offset" FROM t WHERE "offset" >= {lowest}'  # noqa: S608
         f' AND "partition" IN ({format_sql_list(batch.shares)})'
     )
-    keys = [(record.partition, _make_comparable(record.key)) for record in batch.rows]
+    keys = [(record.partition, make_hashable(record.key)) for record in batch.rows]
     last = dict.fromkeys(keys, -1)
     for table, condition in ((view.log.silver, '"bucket" >= 0'), (view.log.table, IS_RECORD)):
         for rows in Table(table).query_batches(f"{query} AND {condition}"):
             for partition, key, offset in zip(*map(to_python, rows.columns), strict=True):
-                if key is not None and last.get(stored := (partition, _make_comparable(key)), offset) < offset:
+                if key is not None and last.get(stored := (partition, make_hashable(key)), offset) < offset:
                     last[stored] = offset
     for record, key in zip(batch.rows, keys, strict=True):
         if UNCONDITIONAL < record.expected_offset <= last[key]:
             raise build_key_error(view.log, record.number, record.partition, record.expected_offset, last[key])
         last[key] = view.end.tails[record.partition].end + record.position
-
-
-def _make_comparable(value: Any) -> Any:
-    """Make a value hashable, with NaN equal to itself as in Spark."""
-    if isinstance(value, (dict, list, tuple)):
-        return tuple(map(_make_comparable, value.values() if isinstance(value, dict) else value))
-    return "NaN" if value != value else value
 
 
 def commit(view: LogView, batch: NativeBatch, plan: AppendPlan, *, batch_id: str, now: int) -> bool:

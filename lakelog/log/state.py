@@ -98,7 +98,7 @@ def require_writable(log: TopicLog, end: LogEnd) -> None:
         )
 
 
-def require_complete_log(log: TopicLog, name: str, end: LogEnd, *, remedy: str = "") -> None:
+def require_complete_log(log: TopicLog, end: LogEnd, *, remedy: str = "") -> None:
     """Check that the log still has every record ever appended.
 
     A change of compaction strategy needs this, because a removed record could win under the new strategy. ``remedy`` is
@@ -111,9 +111,9 @@ def require_complete_log(log: TopicLog, name: str, end: LogEnd, *, remedy: str =
         state = tail.state
         if not state.is_complete:
             raise LogIncomplete(
-                f"{name}: records below offset {max(state.start, state.cleaned)} were removed from partition {index}"
-                f" (original start offset {state.origin}, now {state.start}). Some of them might win under a different"
-                f" compaction strategy. Nothing was changed.{remedy}",
+                f"{log.name}: records below offset {max(state.start, state.cleaned)} were removed from partition"
+                f" {index} (original start offset {state.origin}, now {state.start}). Some of them might win under a"
+                f" different compaction strategy. Nothing was changed.{remedy}",
                 expected=state.origin,
                 actual=max(state.start, state.cleaned),
                 partition=index,
@@ -122,8 +122,16 @@ def require_complete_log(log: TopicLog, name: str, end: LogEnd, *, remedy: str =
         _, problems = inspection.check_log(log)
     if problems:
         raise LogIncomplete(
-            f"{name}: the log is damaged: {'; '.join(problems[:3])}. Nothing was changed. Run {verify_hint(name)}."
+            f"{log.name}: the log is damaged: {'; '.join(problems[:3])}. Nothing was changed."
+            f" Run {verify_hint(log.name)}."
         )
+
+
+def open_intent(log: TopicLog, end: LogEnd, operation: str, arguments: Mapping[str, Any], *, now: int) -> Intent | None:
+    """Commit an intent to every partition. If the state has changed since ``end``, write nothing and return None."""
+    intent = Intent(operation, uuid.uuid4().hex, arguments)
+    states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
+    return intent if change_state(log, end, states, "intent", now=now) else None
 
 
 def complete_intent(log: TopicLog, intent: Intent, *, now: int, known: LogEnd | None = None) -> None:

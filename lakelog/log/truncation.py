@@ -14,6 +14,7 @@ from lakelog.log.state import build_state_metadata, build_state_row
 from lakelog.log.tokens import TOKEN_PARTITION
 from lakelog.metadata.log_rows import build_control_frame, build_segment_filter, read_log_rows
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.config import LONG_MAX
 from lakelog.model.log_state import PartitionState
 from lakelog.model.names import format_sql_list, quote_identifier
 from lakelog.model.retry import raise_if_locked
@@ -27,7 +28,6 @@ from lakelog.storage.statement import lock_for_commit, override_conf
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-MAX_LONG = 2**63 - 1
 DeleteRange = tuple[int, int, int, int, int, str | None]
 # Partition, segment, first and last offset, batch, and whether the rows are control rows.
 RowRange = tuple[int, int, int, int, str, bool]
@@ -93,7 +93,7 @@ def truncate_tail(
     rows = [*(build_state_row(state, log.uuid) for state in states.values()), *more, *ledger_rows]
     range_ddl = "m_segment_low BIGINT, m_segment_high BIGINT, m_low BIGINT, m_high BIGINT"
     ranges: list[DeleteRange] = [
-        (index, 0, MAX_LONG, truncation.drop, MAX_LONG, None) for index, truncation in sorted(cuts.items())
+        (index, 0, LONG_MAX, truncation.drop, LONG_MAX, None) for index, truncation in sorted(cuts.items())
     ]
     ranges += [(TOKEN_PARTITION, segment, segment, offset, offset, batch) for segment, offset, batch in removed_tokens]
     touched = format_sql_list({*cuts, TOKEN_PARTITION})

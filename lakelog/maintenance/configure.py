@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import json
-import uuid
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -43,7 +42,7 @@ def validate_rule_change(log: TopicLog, rule: OrderingRule) -> None:
     with contextlib.suppress(Damaged):
         if read_progress(log).rule == rule:
             return
-    state.require_complete_log(log, log.name, read_log_end(log))
+    state.require_complete_log(log, read_log_end(log))
 
 
 def change_settings(
@@ -100,9 +99,7 @@ def widen(log: TopicLog, value: DataType, *, now: int) -> None:
         state.require_writable(log, end)
         # Recheck after a concurrent type change. Types change only under an intent, so this is valid for ``end``.
         plan_type_changes(_read_value_type(log), value)
-        intent = Intent(CONFIGURE, uuid.uuid4().hex, arguments)
-        states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
-        if state.change_state(log, end, states, "intent", now=now):
+        if intent := state.open_intent(log, end, CONFIGURE, arguments, now=now):
             return complete_type_change(log, read_log_end(log), intent, now=now)
 
 

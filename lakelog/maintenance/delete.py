@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import uuid
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Conflict, Damaged, Invalid, InvalidRequest, LakelogError
@@ -14,7 +13,7 @@ from lakelog.maintenance import maintain
 from lakelog.maintenance.create import get_topic_tables, is_foreign
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.tail import scan_log_end
-from lakelog.model.log_state import DELETE, Intent
+from lakelog.model.log_state import DELETE
 from lakelog.model.names import TableRef
 from lakelog.model.retry import Attempts
 from lakelog.model.topic_log import TopicLog
@@ -42,9 +41,7 @@ def begin(log: TopicLog, *, now: int) -> None:
                 end.intent is not None and end.intent.operation == DELETE
             ):
                 return
-            intent = Intent(DELETE, uuid.uuid4().hex)
-            states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
-            if state.change_state(log, end, states, "intent", now=now):
+            if state.open_intent(log, end, DELETE, {}, now=now):
                 return
         except Conflict:
             raise

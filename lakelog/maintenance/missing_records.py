@@ -10,12 +10,12 @@ from lakelog.errors import Damaged, NotFound
 from lakelog.latest import erased, merge, silver
 from lakelog.latest.verify import Snapshots
 from lakelog.log import batch_rows, bronze, withdrawn
-from lakelog.log.truncation import MAX_LONG
 from lakelog.metadata import inspection
 from lakelog.metadata.inspection import Problem, ProblemKind
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import LogEnd
 from lakelog.model import positions
+from lakelog.model.config import LONG_MAX
 from lakelog.model.log_state import PartitionState
 from lakelog.model.records import build_lookup
 from lakelog.model.spark_functions import F
@@ -163,7 +163,7 @@ class MissingRecords:
             if index in self.spans.counted
         }
         claimed = withdrawn.describe_orphaned_tokens(
-            log, {index: (firsts.get(index, at), MAX_LONG) for index, at in writable_ends.items()}, now=now
+            log, {index: (firsts.get(index, at), LONG_MAX) for index, at in writable_ends.items()}, now=now
         )
         if claimed:
             messages.append(

@@ -14,14 +14,14 @@ from dataclasses import replace
 
 from lakelog.errors import Conflict, Damaged, NotFound
 from lakelog.latest import erased, evolution, merge, rebuild, recompute
-from lakelog.latest.verify import BaseSnapshot, Snapshots, TopicView
+from lakelog.latest.verify import BaseSnapshot, Snapshots, TopicView, find_commit_problems
 from lakelog.log import state
 from lakelog.maintenance import missing_records, replay
 from lakelog.maintenance.missing_records import MissingRanges, MissingRecords
 from lakelog.metadata import inspection, positions
 from lakelog.metadata.inspection import Problem, ProblemKind
 from lakelog.metadata.progress import read_progress
-from lakelog.metadata.tail import LogEnd, check_latest_commit, read_log_end, scan_log_end
+from lakelog.metadata.tail import LogEnd, read_log_end, scan_log_end
 from lakelog.model.hints import repair_hint
 from lakelog.model.log_state import REPAIR, RESTORE, Intent, PartitionState
 from lakelog.model.results import Repaired
@@ -245,15 +245,7 @@ def finish(log: TopicLog, intent: Intent, *, now: int) -> int | None:
         end = read_log_end(log, pin=True)
         if end.intent is None or end.intent.id != intent.id:
             return tables.read_latest_version(log.spark, log.silver)
-        pending = rebuild.prepare_rebuild(
-            log,
-            end.starts(),
-            merge.get_end_positions(end),
-            known,
-            bronze_version=end.version,
-            now=now,
-            remember=end.deletes_from(),
-        )
+        pending = rebuild.prepare_rebuild(log, end, known, now=now, remember=True)
         if (version := pending.commit()) is not None:
             state.complete_intent(log, intent, now=now)
             return version
@@ -302,11 +294,7 @@ def _describe_rebuild(base: RestoreTarget | None, ends: Mapping[int, int], loses
 
 def _detect_manual_changes(log: TopicLog, *, with_silver: bool) -> list[str]:
     """Detect manual changes to the log from its commit history and, optionally, from silver's merge progress."""
-    problems = []
-    try:
-        check_latest_commit(log)
-    except Damaged as error:
-        problems.append(str(error))
+    problems = find_commit_problems(log)
     if with_silver:
         with contextlib.suppress(Damaged):
             merged = read_progress(log, from_rows=True)
@@ -336,15 +324,7 @@ def _repair_silver(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired
                 merged, version = replay.restore_and_replay(log, intent, now=now)
                 return Repaired(log.name, problems, actions, end.epoch, merged.to_offsets, merged.records, version)
             continue
-        pending = rebuild.prepare_rebuild(
-            log,
-            end.starts(),
-            merge.get_end_positions(end),
-            known,
-            bronze_version=end.version,
-            now=now,
-            remember=end.deletes_from(),
-        )
+        pending = rebuild.prepare_rebuild(log, end, known, now=now, remember=True)
         if (version := pending.commit()) is not None:
             step = pending.step
             return Repaired(log.name, problems, actions, end.epoch, step.ends, step.total("records"), version)
@@ -363,7 +343,7 @@ def _check_silver(log: TopicLog, end: LogEnd, snapshots: Snapshots) -> tuple[lis
         merge.require_same_log(log, merged, end)
         merge.require_no_gap(log, merged, end)
         if merged.rule != log.rule:
-            state.require_complete_log(log, log.name, end, remedy=merge.format_incomplete_log_advice(log, merged))
+            state.require_complete_log(log, end, remedy=merge.format_incomplete_log_advice(log, merged))
         evolution.validate_schema(log, merged.version)
         chosen = (
             snapshots.base(log, TopicView(end, merged, erased.read_erasures(log.spark, log.root, log.uuid)))

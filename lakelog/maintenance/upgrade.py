@@ -6,8 +6,6 @@ topic is read-only until it is upgraded, because an older lakelog may still be w
 
 from __future__ import annotations
 
-import dataclasses
-import json
 import uuid
 
 from lakelog.latest import derived_views, upsert, views
@@ -72,11 +70,6 @@ def _record_merged_batches(log: TopicLog, *, now: int) -> None:
         end = read_log_end(log, pin=True)
         merged = {index: offset - 1 for index, offset in before.next.items() if offset > 0}
         batches = bronze.find_batches_ending_at(log, merged, end.version) if merged else {}
-        marks = {
-            index: dataclasses.replace(
-                mark, control=json.dumps({**before.controls[index], "batch": batches.get(index)}, sort_keys=True)
-            )
-            for index, mark in before.marks.items()
-        }
+        marks = {index: mark.with_fields(batch=batches.get(index)) for index, mark in before.marks.items()}
         if upsert.write_progress(log, before, Progress(marks, external=before.external), now=now):
             return

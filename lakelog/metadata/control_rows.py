@@ -9,12 +9,11 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from lakelog.model.names import TableRef
-from lakelog.model.spark_functions import F
 from lakelog.storage import tables
 from lakelog.storage.reader import TableReader, open_table
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame, Row, SparkSession
+    from pyspark.sql import Row, SparkSession
 
 CONTROL_BUCKET = -1
 # Error marker that aborts a statement if a control row has changed since it was read.
@@ -57,20 +56,10 @@ def parse_control(row: Row | Mapping[str, Any]) -> dict[str, Any]:
     return {}
 
 
-def compute_fingerprint(rows: Iterable[Mapping[str, Any]]) -> str:
-    """Hash all control rows, valid or not. `select_fingerprint` computes the same value in Spark."""
-    return hash_rows(tuple(row.values()) for row in rows)
-
-
-def hash_rows(rows: Iterable[tuple[Any, ...]]) -> str:
-    """Hash control rows given as tuples, skipping NULL fields as ``concat_ws`` does."""
+def compute_fingerprint(rows: Iterable[Iterable[Any]]) -> str:
+    """Hash the fields of all control rows, valid or not, as `build_fingerprint_sql` does. Both skip NULL fields."""
     texts = sorted(" ".join(str(field) for field in row if field is not None) for row in rows)
     return hashlib.sha256("\n".join(texts).encode()).hexdigest()
-
-
-def select_fingerprint(silver: DataFrame) -> DataFrame:
-    """Compute the control rows' hash inside a query, as a single row with the column ``fingerprint``."""
-    return silver.filter(F.col("bucket") == CONTROL_BUCKET).selectExpr(f"{build_fingerprint_sql()} AS fingerprint")
 
 
 def build_fingerprint_sql(condition: str = "true", window: str = "") -> str:

@@ -8,12 +8,9 @@ Its row is kept after that, so a returning consumer can still validate its posit
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
 
 from lakelog.errors import InvalidRequest
-from lakelog.model.config import TopicConfig
 from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Position
@@ -34,22 +31,13 @@ class Registration:
     committed_ms: int
     expires_ms: int
 
-    @classmethod
-    def from_row(cls, row: Mapping[str, Any], config: TopicConfig) -> Registration:
-        """Build a registration from the columns group_id, offsets, epoch, uuid and ms."""
-        position = Position.from_dict(
-            {"offsets": json.loads(row["offsets"]), "epoch": row["epoch"], "uuid": row["uuid"]}
-        )
-        return cls(row["group_id"], position, row["ms"], row["ms"] + config.number("offsets.retention.ms"))
-
     def is_active(self, now: int) -> bool:
         """Return whether the registration has not expired, and so still blocks truncation."""
         return now < self.expires_ms
 
 
-def get_table(root: str) -> TableRef:
-    """Return the lake's positions table."""
-    return TableRef.of(root, "_lakelog", "positions")
+def _get_table(root: str) -> SmallTable:
+    return SmallTable(TableRef.of(root, "_lakelog", "positions"), COLUMNS, ("topic",))
 
 
 def validate_group_name(group: str) -> None:
@@ -64,8 +52,13 @@ def read_groups(log: TopicLog) -> list[Registration]:
         SELECT group_id, offsets, epoch, uuid, unix_millis(committed_at) AS ms
         FROM t WHERE topic = :topic AND uuid = :uuid
     """
-    rows = select_if_exists(log.spark, get_table(log.root), query, topic=log.name, uuid=log.uuid)
-    return [Registration.from_row(row, log.config) for row in sorted(rows, key=lambda row: row["group_id"])]
+    rows = select_if_exists(log.spark, _get_table(log.root).table, query, topic=log.name, uuid=log.uuid)
+    groups = []
+    for row in sorted(rows, key=lambda row: row["group_id"]):
+        position = Position.from_dict({**row, "offsets": json.loads(row["offsets"])})
+        expires_ms = row["ms"] + log.config.number("offsets.retention.ms")
+        groups.append(Registration(row["group_id"], position, row["ms"], expires_ms))
+    return groups
 
 
 def commit(log: TopicLog, group: str, position: Position, *, now: int) -> Registration:
@@ -75,34 +68,18 @@ def commit(log: TopicLog, group: str, position: Position, *, now: int) -> Regist
     """
     offsets = json.dumps({str(index): offset for index, offset in sorted(position.offsets.items())})
     clauses = "WHEN MATCHED THEN UPDATE SET * WHEN NOT MATCHED THEN INSERT *"
-    _open_table(log).merge(
-        log.spark,
-        [_build_row(log, group, offsets, position.epoch, now)],
-        on=_build_match_condition(log),
-        clauses=clauses,
-    )
+    _merge_group(log, group, clauses, offsets=offsets, epoch=position.epoch, now=now)
     return Registration(group, position, now, now + log.config.number("offsets.retention.ms"))
-
-
-def _open_table(log: TopicLog) -> SmallTable:
-    return SmallTable(get_table(log.root), COLUMNS, ("topic",))
-
-
-def _build_match_condition(log: TopicLog) -> str:
-    return f"t.topic = {quote_literal(log.name)} AND t.topic = s.topic AND t.group_id = s.group_id"
-
-
-def _build_row(log: TopicLog, group: str, offsets: str, epoch: int, now: int) -> tuple[Any, ...]:
-    return (log.name, log.uuid, group, offsets, epoch, as_datetime(now))
 
 
 def unregister(log: TopicLog, group: str) -> bool:
     """Unregister a group with one small MERGE. Return whether it was registered."""
-    if _open_table(log).read(log.spark) is None:
+    if _get_table(log.root).read(log.spark) is None:
         return False
-    return _open_table(log).merge(
-        log.spark,
-        [_build_row(log, group, "", 0, 0)],
-        on=_build_match_condition(log),
-        clauses="WHEN MATCHED THEN DELETE",
-    )
+    return _merge_group(log, group, "WHEN MATCHED THEN DELETE", offsets="", epoch=0, now=0)
+
+
+def _merge_group(log: TopicLog, group: str, clauses: str, *, offsets: str, epoch: int, now: int) -> bool:
+    row = (log.name, log.uuid, group, offsets, epoch, as_datetime(now))
+    same_group = f"t.topic = {quote_literal(log.name)} AND t.topic = s.topic AND t.group_id = s.group_id"
+    return _get_table(log.root).merge(log.spark, [row], on=same_group, clauses=clauses)

@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Damaged, NotFound
 from lakelog.metadata.commit_metadata import is_restore, preserves_data
-from lakelog.metadata.control_rows import collect_control_rows, hash_rows, read_control_rows
+from lakelog.metadata.control_rows import collect_control_rows, compute_fingerprint, read_control_rows
+from lakelog.metadata.tail import LogEnd
 from lakelog.model.hints import repair_hint
 from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule
@@ -44,6 +45,8 @@ COUNTS = (
 ROLLBACK_SEARCH_LIMIT = 50
 # The commit metadata key, and the maximum length in characters. Larger progress is stored only in the control rows.
 METADATA_KEY, MAX_METADATA_LENGTH = "lakelog.progress", 32_768
+# `PartitionProgress.digest` of the target row of a MERGE.
+ROW_DIGEST_SQL = "sha2(concat_ws(' ', t.offset, t.epoch, t.control), 256)"
 
 
 def format_new_epoch_advice() -> str:
@@ -65,6 +68,14 @@ class LogPosition:
     batch: str | None
 
 
+def get_end_positions(end: LogEnd) -> dict[int, LogPosition]:
+    """Convert the log end to a position for each partition."""
+    return {
+        index: LogPosition(tail.end, tail.state.epoch_at(tail.end - 1), tail.batch)
+        for index, tail in sorted(end.tails.items())
+    }
+
+
 @dataclass(frozen=True)
 class PartitionProgress:
     """A partition's control row: the last merged offset, its epoch, and the remaining fields as JSON."""
@@ -78,11 +89,9 @@ class PartitionProgress:
         """A hash of the row, which a merge uses to detect concurrent changes."""
         return hashlib.sha256(f"{self.offset} {self.epoch} {self.control}".encode()).hexdigest()
 
-
-def build_row_digest_sql(row: str = "") -> str:
-    """Build the SQL equivalent of `PartitionProgress.digest`. ``row`` is an optional table alias."""
-    alias = f"{row}." if row else ""
-    return f"sha2(concat_ws(' ', {alias}offset, {alias}epoch, {alias}control), 256)"
+    def with_fields(self, **fields: Any) -> PartitionProgress:
+        """Return the row with these fields set in its JSON."""
+        return replace(self, control=json.dumps({**json.loads(self.control), **fields}, sort_keys=True))
 
 
 @dataclass(frozen=True)
@@ -137,12 +146,7 @@ class Progress:
 
     def with_restore_id(self, identity: str) -> Progress:
         """Tag the progress with a restore ID, which fences every merge that read the previous progress."""
-        marks = {
-            index: PartitionProgress(
-                mark.offset, mark.epoch, json.dumps({**self.controls[index], "restore": identity}, sort_keys=True)
-            )
-            for index, mark in self.marks.items()
-        }
+        marks = {index: mark.with_fields(restore=identity) for index, mark in self.marks.items()}
         return Progress(marks, external=self.external)
 
     @property
@@ -207,8 +211,8 @@ class Progress:
 
     @property
     def fingerprint(self) -> str:
-        """A hash of all control rows, equal to the result of `select_fingerprint`."""
-        return hash_rows((index, mark.offset, mark.epoch, mark.control) for index, mark in self.marks.items())
+        """A hash of all control rows, equal to the result of `build_fingerprint_sql`."""
+        return compute_fingerprint((index, mark.offset, mark.epoch, mark.control) for index, mark in self.marks.items())
 
     def totals(self) -> dict[str, int]:
         """Sum the counts of all partitions since the table was created or rebuilt."""

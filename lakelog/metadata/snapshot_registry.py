@@ -7,7 +7,7 @@ visible snapshot is always complete. Writes MERGE on (topic UUID, key), so only 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
@@ -15,6 +15,7 @@ from lakelog.errors import NotFound
 from lakelog.model.arguments import validate_text
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import TableRef, quote_literal
+from lakelog.model.ordering import OrderingRule
 from lakelog.model.point_in_time import EXAMPLE_TIMESTAMP
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Snapshot
@@ -75,8 +76,6 @@ class SnapshotEntry:
 
     def to_result(self, root: str, *, created: bool = False) -> Snapshot:
         """Convert the entry to the public result type."""
-        from lakelog.model.ordering import OrderingRule
-
         copy_table = self.table(root)
         return Snapshot(
             self.topic,
@@ -125,9 +124,8 @@ class SnapshotEntry:
         )
 
 
-def get_table(root: str) -> TableRef:
-    """Return the lake's registry table."""
-    return TableRef.of(root, "_lakelog", "snapshots")
+def _get_table(root: str) -> SmallTable:
+    return SmallTable(TableRef.of(root, "_lakelog", "snapshots"), COLUMNS)
 
 
 def read_entries(spark: SparkSession | None, root: str, uuid: str | None = None) -> list[SnapshotEntry]:
@@ -136,12 +134,8 @@ def read_entries(spark: SparkSession | None, root: str, uuid: str | None = None)
         SELECT {", ".join(ENTRY_COLUMNS)}, unix_millis(created_at) AS created, unix_millis(kept_until) AS kept_until
         FROM t WHERE :uuid IN (uuid, '')
     """
-    return sort_entries(map(SnapshotEntry.from_row, select_if_exists(spark, get_table(root), query, uuid=uuid or "")))
-
-
-def sort_entries(unsorted: Iterable[SnapshotEntry]) -> list[SnapshotEntry]:
-    """Sort entries by topic, epoch and end offsets."""
-    return sorted(unsorted, key=lambda entry: (entry.topic, entry.id.order, entry.name or ""))
+    rows = select_if_exists(spark, _get_table(root).table, query, uuid=uuid or "")
+    return sorted(map(SnapshotEntry.from_row, rows), key=lambda entry: (entry.topic, entry.id.order, entry.name or ""))
 
 
 def filter_visible(candidates: Sequence[SnapshotEntry]) -> list[SnapshotEntry]:
@@ -250,10 +244,6 @@ def with_later_expiry(entry: SnapshotEntry, kept_until: int | None) -> SnapshotE
 
 
 def _merge_entries(spark: SparkSession, root: str, changed: Sequence[SnapshotEntry], clauses: str) -> bool:
-    return _open_table(root).merge(
+    return _get_table(root).merge(
         spark, [entry.to_row() for entry in changed], on="t.uuid = s.uuid AND t.key = s.key", clauses=clauses
     )
-
-
-def _open_table(root: str) -> SmallTable:
-    return SmallTable(get_table(root), COLUMNS)

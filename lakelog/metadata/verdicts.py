@@ -54,42 +54,20 @@ def record(log: TopicLog, verdict: Verdict, *, now: int) -> None:
         "epochs": _stringify_keys(verdict.to_epochs),
         "batches": _stringify_keys(verdict.to_batches),
     }
-    common = (verdict.run, log.uuid, verdict.topic, verdict.door, verdict.version)
-    rows: list[tuple[Any, ...]] = [
-        (
-            *common,
-            None,
-            None,
-            None,
-            verdict.outcome,
-            None,
-            None,
-            verdict.records,
-            None,
-            None,
-            verdict.suite,
-            time,
-            json.dumps(details),
-        )
-    ]
-    rows += [
-        (
-            *common,
-            finding.rule,
-            finding.type,
-            finding.severity,
-            finding.outcome,
-            finding.observed,
-            finding.description,
-            finding.checked,
-            finding.failing,
-            json.dumps(finding.keys),
-            verdict.suite,
-            time,
-            None,
-        )
-        for finding in verdict.findings
-    ]
+    common = {
+        "run": verdict.run,
+        "uuid": log.uuid,
+        "topic": verdict.topic,
+        "door": verdict.door,
+        "version": verdict.version,
+        "suite": verdict.suite,
+        "at": time,
+    }
+    summary = {**common, "outcome": verdict.outcome, "checked": verdict.records, "details": json.dumps(details)}
+    # Each field of a finding is stored in the column of the same name.
+    findings = [{**common, **vars(finding), "keys": json.dumps(finding.keys)} for finding in verdict.findings]
+    names = [column.split()[0] for column in COLUMNS.split(", ")]
+    rows = [tuple(row.get(name) for name in names) for row in [summary, *findings]]
     frame = frames.create_local_frame(log.spark, COLUMNS, rows).coalesce(1)
     with small_statement(log.spark):
         if table_properties.read(log.spark, table) is None:

@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from lakelog.model.names import quote_identifier
 
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
+
+
+def make_hashable(value: Any) -> Any:
+    """Make a Python value hashable, with NaN equal to itself as in Spark."""
+    if isinstance(value, (dict, list, tuple)):
+        return tuple(map(make_hashable, value.values() if isinstance(value, dict) else value))
+    return "NaN" if value != value else value
 
 
 def build_comparable_sql(value: str, data_type: DataType) -> str:

@@ -125,12 +125,11 @@ class PartitionState:
             deletes_from=first,
         )
 
-    def next_epoch(self, batch: str, first: int, *, number: int | None = None, **changes: Any) -> PartitionState:
+    def next_epoch(self, batch: str, first: int, *, number: int, **changes: Any) -> PartitionState:
         """Return the next state, with a new epoch at offset ``first``. Drop epochs that start at or after it."""
         changes.setdefault("rolled", min(self.rolled, first))
         before = tuple(pair for pair in self.epochs if pair[1] < first)
-        epoch = self.epoch + 1 if number is None else number
-        return self.next(batch, epoch=epoch, epochs=(*before, (epoch, first)), **changes)
+        return self.next(batch, epoch=number, epochs=(*before, (number, first)), **changes)
 
     def restart_at_snapshot(
         self, batch: str, first: int, *, number: int, last: int, taken: int, **changes: Any

@@ -67,28 +67,9 @@ class MirroredRanges:
                 assignment = assign_offsets(tail, batch, segment_bytes=segment_bytes, segment_ms=segment_ms)
                 if not batch.records:
                     # An empty batch must not set the segment's first timestamp.
-                    assignment = replace(
-                        assignment, first_ms=None if assignment.rolls or tail.first_ms is None else tail.first_ms
-                    )
+                    assignment = replace(assignment, first_ms=None if assignment.rolls else tail.first_ms)
                 assignments[partition] = replace(assignment, end=end, holes=end - first - batch.records)
         return assignments
-
-
-def assign_batch_offsets(
-    tails: Mapping[int, Tail],
-    batches: Mapping[int, PartitionBatch],
-    mirrored: MirroredRanges | None,
-    *,
-    segment_bytes: int,
-    segment_ms: int,
-) -> dict[int, OffsetAssignment]:
-    """Assign offsets to a batch: the next offsets of each partition, or the source's offsets when mirroring."""
-    if mirrored is not None:
-        return mirrored.assign(tails, batches, segment_bytes=segment_bytes, segment_ms=segment_ms)
-    return {
-        partition: assign_offsets(tails[partition], batch, segment_bytes=segment_bytes, segment_ms=segment_ms)
-        for partition, batch in sorted(batches.items())
-    }
 
 
 def require_mirror_source(log: object, tails: Mapping[int, Tail], mirrored: MirroredRanges | None) -> None:

@@ -49,9 +49,7 @@ class OrderingRule:
                 unversioned=config.text("tombstone.unversioned"),
             )
         if strategy == "column":
-            columns = tuple(
-                name.strip() for name in config.text("compaction.strategy.column").split(",") if name.strip()
-            )
+            columns = tuple(config.names("compaction.strategy.column"))
             return cls("column", columns=columns, unversioned=config.text("tombstone.unversioned"))
         return cls("timestamp" if strategy == "timestamp" else "offset")
 

@@ -8,7 +8,6 @@ A record's violations are stored as a bitmask, so that filtering, counting and r
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
@@ -135,7 +134,7 @@ def evaluate_rules(rows: DataFrame, types: Types, rules: RowRules, now: int, *, 
         F.when(F.coalesce(F.expr(rule.condition), F.lit(False)), zero).otherwise(F.lit(1 << index).cast("bigint"))
         for index, rule in enumerate(rules.rules)
     ]
-    violations = functools.reduce(lambda left, right: left + right, bits, zero)
+    violations = sum(bits, zero)
     if unless is not None:
         violations = F.when(F.col(f"{ORIGINAL_PREFIX}{unless}").isNull(), violations).otherwise(zero)
     return wide.select(

@@ -34,7 +34,14 @@ from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine, requeue
 from lakelog.snapshots import epochs, retention
-from lakelog.snapshots.plan import KEEP, RestoreTarget, get_copy_name, get_copy_table, read_progress_from
+from lakelog.snapshots.plan import (
+    KEEP,
+    RestoreTarget,
+    get_copy_name,
+    get_copy_table,
+    get_truncated_ranges,
+    read_progress_from,
+)
 from lakelog.snapshots.time_travel import StateLocation
 from lakelog.storage import history, table_properties, tables
 from lakelog.storage.catalog import keep_required
@@ -138,11 +145,7 @@ def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
     if plan.epoch is not None and end.epoch < plan.epoch:
         # The requeued records are about to be quarantined as RESTORED. Their originals must not be requeued again.
         requeue.close_appended(log, now=now)
-        truncate_from = {
-            index: truncation.leave
-            for index, truncation in plan.cuts.items()
-            if truncation.leave < end.tails[index].end
-        }
+        truncate_from = {index: first for index, (first, _) in get_truncated_ranges(plan.cuts, end).items()}
         quarantine.add_truncated(log, truncate_from, before=plan.epoch, source=f"restore {intent.id}", now=now)
         _truncate_log(log, plan, intent, end, now=now)
     state.complete_intent(log, intent, now=now, known=_restore_silver(log, plan, intent, end, now=now))

@@ -7,10 +7,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from lakelog.errors import LakelogError, Refused
-from lakelog.latest.merge import get_end_positions
 from lakelog.metadata import extent, snapshot_registry
 from lakelog.metadata.control_rows import read_last_merge_time
-from lakelog.metadata.progress import Progress, read_progress, read_stored_progress
+from lakelog.metadata.progress import Progress, get_end_positions, read_progress, read_stored_progress
 from lakelog.metadata.snapshot_registry import SnapshotEntry
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.durations import FOREVER

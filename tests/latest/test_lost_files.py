@@ -12,7 +12,6 @@ from pyspark.sql import SparkSession
 
 from lakelog import Damaged, Lake, LogIncomplete, NotFound, Topic
 from lakelog.latest import rebuild
-from lakelog.latest.merge import get_end_positions
 from lakelog.metadata.tail import read_log_end
 from tests.conftest import CliResult, Clock
 from tests.storage.deltars.damages import list_data_files
@@ -92,9 +91,7 @@ def test_rebuild_recreates_missing_control_rows(lake: Lake) -> None:
     end = read_log_end(topic.log, pin=True)
     lake.topic("orders").merge(rebuild=True)
     before = read_versions(lake.root, "orders")
-    pending = rebuild.prepare_rebuild(
-        topic.log, end.starts(), get_end_positions(end), known, bronze_version=end.version, now=lake.clock()
-    )
+    pending = rebuild.prepare_rebuild(topic.log, end, known, now=lake.clock())
     assert (pending.commit(), read_versions(lake.root, "orders")) == (None, before)
 
 

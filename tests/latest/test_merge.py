@@ -10,9 +10,8 @@ import pytest
 
 from lakelog import Lake
 from lakelog.latest import fold, upsert
-from lakelog.latest.merge import get_end_positions
 from lakelog.latest.offset_filters import build_bitmap_filter
-from lakelog.metadata.progress import read_progress, read_stored_progress
+from lakelog.metadata.progress import get_end_positions, read_progress, read_stored_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.records import round_offset_down
 from lakelog.storage import table_properties, tables

@@ -10,15 +10,13 @@ from lakelog.errors import Conflict
 from lakelog.latest.layout import build_rewrite_conf
 from lakelog.latest.silver import REMEMBERED
 from lakelog.metadata.control_rows import CONTROL_BUCKET, PROGRESS_MOVED
-from lakelog.metadata.progress import Progress, build_row_digest_sql
+from lakelog.metadata.progress import ROW_DIGEST_SQL, Progress
 from lakelog.model.derived import REMEMBERED_HEADERS
 from lakelog.model.names import format_sql_list, quote_literal
+from lakelog.model.records import MAX_TIMESTAMP_MS
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, tables
 from lakelog.storage.errors import has_error_marker
-
-# The latest allowed horizon: the end of the year 9999, which every client can represent.
-MAX_HORIZON_MS = 253_402_300_799_999
 
 
 @dataclass(frozen=True)
@@ -81,9 +79,8 @@ class TombstoneUpdate:
             f"UPDATE SET value = NULL, headers = {REMEMBERED_HEADERS.format('t.headers')},"
             f" control = {quote_literal(REMEMBERED)}, delete_horizon = timestamp_millis({self.now})"
         )
-        stamped = (
-            f"UPDATE SET delete_horizon = timestamp_millis({min(self.now + self.delete_retention_ms, MAX_HORIZON_MS)})"
-        )
+        # Every client can represent the times up to the end of the year 9999.
+        horizon_ms = min(self.now + self.delete_retention_ms, MAX_TIMESTAMP_MS)
         rows = f"t.bucket >= 0 AND (({expire}) OR ({stamp}) OR ({forget}))"
         rows = rows if moved is None else f"(({rows}) OR ({moved}))"
         marks = {} if self.known is None else self.known.marks
@@ -100,7 +97,7 @@ class TombstoneUpdate:
                     f"WHEN MATCHED AND t.bucket = {CONTROL_BUCKET} THEN {abort}"
                     f" WHEN MATCHED AND {expire} AND {delete_now} THEN DELETE"
                     f" WHEN MATCHED AND {expire} THEN {keep_version}"
-                    f" WHEN MATCHED AND {stamp} THEN {stamped}"
+                    f" WHEN MATCHED AND {stamp} THEN UPDATE SET delete_horizon = timestamp_millis({horizon_ms})"
                     " WHEN MATCHED THEN DELETE"
                 ),
                 scatter=False,
@@ -126,7 +123,7 @@ class TombstoneUpdate:
         if self.failed:
             exclusions.append(f"t.partition IN ({format_sql_list(self.failed)})")
         due = f"t.control IS NOT NULL AND unix_millis(t.delete_horizon) <= {self.now - self.version_retention_ms}"
-        moved = f"t.bucket = {CONTROL_BUCKET} AND NOT s.known <=> {build_row_digest_sql('t')}"
+        moved = f"t.bucket = {CONTROL_BUCKET} AND NOT s.known <=> {ROW_DIGEST_SQL}"
         return due + "".join(f" AND NOT ({condition})" for condition in exclusions), moved
 
 

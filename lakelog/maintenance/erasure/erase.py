@@ -74,11 +74,6 @@ class KeyDigests:
         }
         return cls(collected[0]["digest"], tuple(sorted(hash_key_text(log.uuid, text) for text in texts)))
 
-    @classmethod
-    def from_intent(cls, intent: Intent) -> KeyDigests:
-        """Parse the digests from an intent."""
-        return cls(intent.arguments["digest"], tuple(intent.arguments["quoted"]))
-
     def build_match_sql(self, log: TopicLog) -> str:
         """Build the condition that a row of the topic has the key."""
         return f"{build_key_digest_sql(log.uuid, log.types.key)} = '{self.digest}'"
@@ -224,13 +219,8 @@ def begin(log: TopicLog, target: KeyDigests, copies: Sequence[str], end: LogEnd,
     merged = read_progress(log, from_rows=True)
     merge.require_rule(log, merged)
     merge.require_no_gap(log, merged, end)
-    intent = Intent(
-        ERASE,
-        uuid.uuid4().hex,
-        {"digest": target.digest, "quoted": list(target.quoted), "copies": list(copies), "at": now},
-    )
-    states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
-    return intent if state.change_state(log, end, states, "intent", now=now) else None
+    arguments = {"digest": target.digest, "quoted": list(target.quoted), "copies": list(copies), "at": now}
+    return state.open_intent(log, end, ERASE, arguments, now=now)
 
 
 def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
@@ -239,7 +229,7 @@ def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
     Raises:
         Conflict: every attempt hit a commit conflict.
     """
-    target = KeyDigests.from_intent(intent)
+    target = KeyDigests(intent.arguments["digest"], tuple(intent.arguments["quoted"]))
     # The open intent blocks appends, so every process sees the same end offsets.
     erasure = Erasure(log.uuid, intent.id, target.digest, end.epoch, end.ends(), intent.arguments["at"])
     erased.add(log.spark, log.root, erasure)

@@ -18,7 +18,7 @@ from lakelog.maintenance.revert.evidence import Evidence
 from lakelog.maintenance.revert.places import LoadOrder
 from lakelog.maintenance.revert.target import Target
 from lakelog.metadata.control_rows import CONTROL_BUCKET, PROGRESS_MOVED
-from lakelog.metadata.progress import Progress, build_row_digest_sql
+from lakelog.metadata.progress import ROW_DIGEST_SQL, Progress
 from lakelog.model.derived import INHERITED, PARTIAL, VERSION, read_header
 from lakelog.model.json_values import to_json_value
 from lakelog.model.limits import INTERPRETED_MAX_ROWS, SINGLE_TASK_MAX_RECORDS
@@ -285,7 +285,7 @@ def _select_new_rows(log: TopicLog, changes: Changes, now: int, extra: Sequence[
     columns |= {"bucket": build_bucket(log), "merged_at": build_timestamp(now, "partition")}
     # A tombstone starts its retention again, because consumers have to read it again.
     columns["delete_horizon"] = F.when(F.col("new.control").isNotNull(), columns["delete_horizon"])
-    names = silver.build_latest_schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).names
+    names = silver.build_latest_schema(log).names
     rows = changes.keys.filter("replaces")
     return rows.select(*[columns.get(name, F.col(name)).alias(name) for name in names], *map(F.expr, extra))
 
@@ -320,7 +320,7 @@ def _commit_by_merge(log: TopicLog, changes: Changes, after: Progress, metadata:
         source,
         log.silver,
         on="t.bucket = s.bucket AND t.partition = s.partition AND t.offset = s.match_offset"
-        f" AND (s.match_digest IS NULL OR s.match_digest = {build_row_digest_sql('t')})",
+        f" AND (s.match_digest IS NULL OR s.match_digest = {ROW_DIGEST_SQL})",
         clauses="WHEN MATCHED AND s.offset IS NULL THEN DELETE WHEN MATCHED THEN UPDATE SET *"  # noqa: S608
         f" WHEN NOT MATCHED AND s.bucket = {CONTROL_BUCKET}"
         f" THEN INSERT (bucket) VALUES (CAST(raise_error('{PROGRESS_MOVED}') AS INT))"

@@ -44,9 +44,7 @@ LOGGER = logging.getLogger("lakelog")
 
 def begin(log: TopicLog, target: Target, end: LogEnd, *, now: int) -> Intent | None:
     """Commit the intent to every partition. If the log state changed concurrently, write nothing and return None."""
-    intent = Intent(REVERT, uuid.uuid4().hex, {"loads": dict(target.choice), "at": now})
-    states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
-    return intent if state.change_state(log, end, states, "intent", now=now) else None
+    return state.open_intent(log, end, REVERT, {"loads": dict(target.choice), "at": now}, now=now)
 
 
 def format_source(intent: Intent) -> str:

@@ -43,16 +43,15 @@ class ExportOccurrences:
     held: Sequence[Holder]
 
 
-def get_table(root: str) -> TableRef:
-    """Return the lake's exports table."""
-    return TableRef.of(root, "_lakelog", "exports")
+def _get_table(log: TopicLog) -> SmallTable:
+    return SmallTable(TableRef.of(log.root, "_lakelog", "exports"), COLUMNS)
 
 
 def register(log: TopicLog, directory: str, *, now: int) -> None:
     """Register an export before it is written, with one small MERGE. The first call creates the table."""
     row = (log.uuid, log.name, directory, as_datetime(now))
     clauses = "WHEN MATCHED THEN UPDATE SET t.exported_at = s.exported_at WHEN NOT MATCHED THEN INSERT *"
-    _open_table(log).merge(log.spark, [row], on="t.uuid = s.uuid AND t.directory = s.directory", clauses=clauses)
+    _get_table(log).merge(log.spark, [row], on="t.uuid = s.uuid AND t.directory = s.directory", clauses=clauses)
 
 
 def find_key(log: TopicLog, digest: str) -> ExportOccurrences:
@@ -65,19 +64,15 @@ def find_key(log: TopicLog, digest: str) -> ExportOccurrences:
 def erase_key(log: TopicLog, digest: str) -> ExportOccurrences:
     """Remove a key from the topic's exports. Idempotent."""
     # The lock only works on a local disk. Elsewhere, a second process notices the missing files and reports them.
-    with table_lock(log.spark, get_table(log.root)):
+    with table_lock(log.spark, _get_table(log).table):
         return _visit_exports(log, lambda directory, metadata: _rewrite_without_key(log, directory, metadata, digest))
 
 
-def _open_table(log: TopicLog) -> SmallTable:
-    return SmallTable(get_table(log.root), COLUMNS)
-
-
 def _list_directories(log: TopicLog) -> list[str]:
-    rows = _open_table(log).read(log.spark)
+    rows = _get_table(log).read(log.spark)
     if rows is None:
         return []
-    with tables.translate_errors(get_table(log.root)), small_statement(log.spark):
+    with tables.translate_errors(_get_table(log).table), small_statement(log.spark):
         return sorted(row[0] for row in rows.filter(F.col("uuid") == log.uuid).select("directory").collect())
 
 

@@ -63,7 +63,8 @@ def load(
             )
         log = _build_topic_log(spark, root, name, metadata, defaults)
         erasures = erased.read_erasures(spark, root, metadata.uuid)
-        state = _build_progress(metadata, log.uuid)
+        marks = {int(index): PartitionProgress(*mark) for index, mark in metadata.marks.items()}
+        state = Progress({index: mark.with_fields(topic=log.uuid) for index, mark in marks.items()})
         version = _create_silver(log, directory, metadata, state, erasures, now=now)
         states = {
             int(index): _build_partition_state(
@@ -90,9 +91,8 @@ def _create_silver(
     log: TopicLog, directory: str, metadata: Manifest, state: Progress, erasures: Sequence[Erasure], *, now: int
 ) -> int:
     """Create silver, replacing one left by an interrupted import. Return its version."""
-    silver_schema = silver.build_latest_schema(log.types.key, log.types.value, log.rule.version_type(log.types.value))
     # Older exports have no ``control`` column. It is read as NULL.
-    latest = log.spark.read.schema(silver_schema).parquet(f"{directory.rstrip('/')}/{SILVER}")
+    latest = log.spark.read.schema(silver.build_latest_schema(log)).parquet(f"{directory.rstrip('/')}/{SILVER}")
     rows = erased.exclude_erased(latest, metadata.uuid, erasures).unionAll(silver.build_progress_frame(log, state, now))
     exists = table_properties.read(log.spark, log.silver) is not None
     return tables.create(
@@ -137,16 +137,6 @@ def _build_properties(metadata: Manifest, identity: str) -> dict[str, str]:
         TYPES: metadata.types,
         **{PREFIX + name: text for name, text in metadata.settings.items()},
     }
-
-
-def _build_progress(metadata: Manifest, identity: str) -> Progress:
-    """Return the exported merge progress with the new topic's UUID."""
-    marks = {}
-    for index, (offset, epoch, control) in metadata.marks.items():
-        marks[int(index)] = PartitionProgress(
-            offset, epoch, json.dumps({**json.loads(control), "topic": identity}, sort_keys=True)
-        )
-    return Progress(marks)
 
 
 def _build_partition_state(
