@@ -17,6 +17,7 @@ from lakelog.ingest.files.tasks import list_input_files
 from lakelog.ingest.identity import normalize_path
 from lakelog.ingest.options import format_option
 from lakelog.model.names import strip_file_scheme
+from lakelog.model.spark_functions import F
 from lakelog.storage.errors import SOURCE_CHANGED
 
 if TYPE_CHECKING:
@@ -81,16 +82,12 @@ def list_as_given(spark: SparkSession, paths: Sequence[str]) -> list[str]:
 
 def rank_sources(uris: Sequence[str], src: Column) -> Column:
     """Prefix a column of file URIs with each file's position in ``uris``."""
-    from pyspark.sql import functions as F
-
     rank = look_up_file({uri: RANK_FORMAT % rank for rank, uri in enumerate(uris)}, src, "string")
     return F.concat(F.coalesce(rank, F.raise_error(F.lit(SOURCE_CHANGED)).cast("string")), src)
 
 
 def look_up_file(values: Mapping[str, Any], src: Column, sql_type: str) -> Column:
     """Build the column of each row's entry in ``values``, whose keys are file URIs. It is NULL for other files."""
-    from pyspark.sql import functions as F
-
     # Spark writes a URI without a host with one slash or with three.
     by_uri = {strip_file_scheme(uri).replace(":///", ":/", 1): value for uri, value in values.items()}
     lookup = F.from_json(F.lit(json.dumps(by_uri)), f"map<string,{sql_type}>")

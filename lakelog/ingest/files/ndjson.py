@@ -18,6 +18,7 @@ from lakelog.ingest.values import serialization as values
 from lakelog.ingest.values.texts import NO_FORMATS, escape_invalid_utf8, parse_text
 from lakelog.ingest.values.variant import COLLISION, convert_headers, convert_variant
 from lakelog.model.records import RECORD_FIELDS, Types, coalesce_problems, find_timestamp_problem, from_ms
+from lakelog.model.spark_functions import F
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
@@ -36,8 +37,6 @@ END_MARKER = uuid.uuid4().hex
 
 def serialize_records(spark: SparkSession, records: Iterable[Mapping[str, Any]], types: Types) -> DataFrame:
     """Serialize Python records as a DataFrame of NDJSON lines, consuming them in batches."""
-    from pyspark.sql import functions as F
-
     lines, parts = values.serialize_records(records, {"key": types.key, "value": types.value}), []
     while batch := [(line,) for line in itertools.islice(lines, BATCH_RECORDS)]:
         parts.append(frames.create_local_frame(spark, "text STRING", batch).coalesce(1))
@@ -65,8 +64,6 @@ def parse_lines(
     and ``partial`` are as in `split_objects`. With ``keep_text``, the rows keep their line as ``text``. Lines that were
     filtered bring their original number as ``line``. Lines that `canonical_json` has converted have no text.
     """
-    from pyspark.sql import functions as F
-
     numbered = lines if "line" in lines.columns else lines.withColumn("line", F.monotonically_increasing_id())
     converted = [CANONICAL] if CANONICAL in lines.columns else []
     is_converted = F.col(CANONICAL).isNotNull() if converted else F.lit(False)
@@ -173,8 +170,6 @@ def parse_lines(
 
 def _read_converted() -> dict[str, Column]:
     """Return the request's columns for a line that `canonical_json` has converted. The others are NULL."""
-    from pyspark.sql import functions as F
-
     record = F.col(CANONICAL)
     return {
         **{name: record[name] for name in ("partition", "key", "value")},
@@ -186,7 +181,6 @@ def _read_converted() -> dict[str, Column]:
 
 def _find_layout_problem(types: Types, *, mapped: bool, ignore_unknown: bool) -> Column:
     """Report an object that is neither a key/value record nor a row of the topic's flat columns."""
-    from pyspark.sql import functions as F
 
     def report_first(names: str, advice: str) -> Column:
         return F.concat(F.lit("has an unknown field "), F.expr(f"get({names}, 0)"), F.lit(advice))
@@ -221,15 +215,11 @@ def _find_layout_problem(types: Types, *, mapped: bool, ignore_unknown: bool) ->
 
 def is_single_value(halves: Column) -> Column:
     """Test whether the wrapped text is exactly one JSON value."""
-    from pyspark.sql import functions as F
-
     return (F.size(halves) == 2) & F.map_contains_key(halves, END_MARKER)
 
 
 def describe_invalid_json(text: Column) -> Column:
     """Explain why a line is not valid JSON, recognizing byte order marks and duplicate field names."""
-    from pyspark.sql import functions as F
-
     reason = F.when(
         text.startswith("\ufeff"),
         "begins with a byte order mark: save the file as UTF-8 without it",
@@ -248,7 +238,6 @@ def describe_invalid_json(text: Column) -> Column:
 
 def _find_duplicate(names: Column) -> Column:
     """Return the first duplicate in an array of names."""
-    from pyspark.sql import functions as F
 
     def again(every: Column) -> Column:
         return F.try_element_at(F.filter(every, lambda name, at: F.array_position(every, name) <= at), F.lit(1))
@@ -259,8 +248,6 @@ def _find_duplicate(names: Column) -> Column:
 
 def has_lone_surrogate(text: Column) -> Column:
     """Test for an escaped unpaired surrogate, which Spark's parser would turn into a question mark."""
-    from pyspark.sql import functions as F
-
     # Replace escaped backslashes instead of removing them, or the escapes on both sides would look like a pair.
     escapes = F.regexp_replace(text, r"\\\\", "_")
     alone = F.regexp_replace(escapes, r"(?i)\\ud[89ab][0-9a-f]{2}\\ud[c-f][0-9a-f]{2}", "").rlike(
@@ -270,8 +257,6 @@ def has_lone_surrogate(text: Column) -> Column:
 
 
 def _parse_scalar(json: Column, sql_type: str, tag: str, message: str) -> tuple[Column, Column]:
-    from pyspark.sql import functions as F
-
     value, actual_tag = F.try_variant_get(json, "$", sql_type), F.schema_of_variant(json)
     invalid = json.isNotNull() & (actual_tag != "VOID") & ((actual_tag != tag) | value.isNull())
     return value, F.when(invalid, F.lit(message))

@@ -12,6 +12,7 @@ from lakelog.errors import InvalidRequest
 from lakelog.ingest.files import arrow, int96
 from lakelog.ingest.files.file_order import look_up_file
 from lakelog.ingest.files.tasks import escape_glob, resolve_local_files
+from lakelog.model.spark_functions import F
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession
@@ -59,8 +60,6 @@ class Footers:
 
     def find_absent(self, src: Column) -> Column | None:
         """Build the array of columns that only other files have. Return None if all files have the same."""
-        from pyspark.sql import functions as F
-
         every = {name.lower(): name for names in self.columns.values() for name in names}
         absent = {
             uri: [every[name] for name in sorted(missing)]

@@ -12,6 +12,7 @@ from lakelog.ingest.columns import build_names_sql, fold_name
 from lakelog.ingest.files.file_order import look_up_file
 from lakelog.ingest.identity import normalize_path
 from lakelog.model.records import RECORD_FIELDS
+from lakelog.model.spark_functions import F
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
@@ -65,8 +66,6 @@ def build_columns(partitions: Partitions, src: Column) -> dict[str, Column]:
 
 def add_to_objects(partitions: Partitions, src: Column, text: Column) -> Column:
     """Add the partition columns to the JSON text of flat rows. A field of the row itself takes precedence."""
-    from pyspark.sql import functions as F
-
     members = {
         uri: {fold_name(name): f"{json.dumps(name)}:{json.dumps(value)}," for name, value in values.items()}
         for uri, values in partitions.items()

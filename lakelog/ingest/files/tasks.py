@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import unquote
 
 from lakelog.ingest.files import detection
+from lakelog.model.spark_functions import F
 from lakelog.storage.filesystem import to_volume_path
 from lakelog.storage.location import resolve_local_path
 
@@ -96,8 +97,6 @@ def spread_rows(rows: DataFrame, sizes: Collection[int]) -> DataFrame:
 
     Each run of consecutive rows gets its own ``block``, which keeps the input order.
     """
-    from pyspark.sql import functions as F
-
     if max(sizes, default=0) < max(SPREAD_BYTES, sum(sizes) // 8):
         return rows
     tasks = min(math.ceil(sum(sizes) / SPREAD_BYTES), MAX_SPREAD_TASKS)
@@ -119,8 +118,6 @@ def map_files(
         read: Takes a file's URI and its decompressed byte stream, and yields batches that match ``schema``.
         schema: The output columns as DDL.
     """
-    from pyspark.sql import functions as F
-
     ship_modules(getattr(read, "func", read).__module__)
     files = spark.read.format("binaryFile").load(list(paths))
     remote = not all(uri.startswith("file:") or to_volume_path(uri) for uri in list_input_files(files))

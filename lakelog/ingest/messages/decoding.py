@@ -24,6 +24,7 @@ from lakelog.ingest.messages.parsing import describe_not_json
 from lakelog.ingest.values.conversion import convert_column
 from lakelog.ingest.values.variant import OBJECT, convert_variant
 from lakelog.model.config import did_you_mean
+from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
 
 if TYPE_CHECKING:
@@ -83,8 +84,6 @@ class Decoding:
 
     def read_text(self, rows: DataFrame, side: str) -> DataFrame:
         """Add a side's JSON as the column ``SIDE_text``, and any error in its wire format as ``SIDE_problem``."""
-        from pyspark.sql import functions as F
-
         text, problem = F.col(side).cast("string"), F.lit(None).cast("string")
         if side in self.readers:
             rows = rows.withColumn(f"{side}_wire", self.readers[side].to_json(rows, side))
@@ -107,8 +106,6 @@ class Decoding:
         Raises:
             InvalidRequest: The side has no format, and its type needs one.
         """
-        from pyspark.sql import functions as F
-
         if side == "key" and (key_field := self.find_text_key(data_type)):
             return rows, Decoded(*text_keys.decode_text_key(key_field))
         if side not in self.forms:
@@ -217,7 +214,6 @@ def _validate_format(side: str, text: str, where: str) -> None:
 
 
 def _keep_raw(side: str, data_type: DataType) -> Decoded:
-    from pyspark.sql import functions as F
     from pyspark.sql.types import BinaryType
 
     if data_type.simpleString() not in ("binary", "string"):
@@ -233,8 +229,6 @@ def _keep_raw(side: str, data_type: DataType) -> Decoded:
 
 def _find_syntax_problem(side: str) -> Column:
     """Build the error message for a side that is not JSON. It is NULL for valid JSON and for a NULL side."""
-    from pyspark.sql import functions as F
-
     text = F.col(f"{side}_text")
     framed = (
         f"{side} is not JSON; it starts like a Schema Registry message, so set the decode option schema.registry.url"
@@ -252,8 +246,6 @@ def _find_syntax_problem(side: str) -> Column:
 
 def _strip_schema(json: Column) -> Column:
     """Remove the schema that Kafka Connect's JSON converter may wrap around a message."""
-    from pyspark.sql import functions as F
-
     fields = F.try_variant_get(json, "$", "map<string,variant>")
     wrapped = (F.size(fields) == 2) & F.map_contains_key(fields, "schema") & F.map_contains_key(fields, "payload")
     return F.when(F.coalesce(wrapped, F.lit(False)), F.try_element_at(fields, F.lit("payload"))).otherwise(json)

@@ -26,6 +26,7 @@ from lakelog.model.changes import POSITION_ORDERING
 from lakelog.model.config import did_you_mean
 from lakelog.model.mirroring import MirroredRanges
 from lakelog.model.records import HEADERS, UNUSED_FIELD, Types, coalesce_problems, find_timestamp_problem, format_ddl
+from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
 from lakelog.storage import tables
 
@@ -117,8 +118,6 @@ class KafkaRecords(RecordSource):
         A field that is always null has ``NullType``. ``declared`` gives the key of messages that have none, and the
         types that an encoding leaves open. The value of a change event does not repeat the key columns.
         """
-        from pyspark.sql import functions as F
-
         topic = {side: convert_to_shape(getattr(declared, side)) if declared else VOID for side in SIDES}
         columns = {name: shape for side in SIDES for name, shape in _list_fields(topic[side]).items()}
         form, messages, raw_shapes = self.decoding.value_format, self.read_json(), dict[str, Shape]()
@@ -182,8 +181,6 @@ class KafkaRecords(RecordSource):
         )
 
     def _decode_in_spark(self, types: Types, raw: bool, ignore_unknown: bool) -> DataFrame:
-        from pyspark.sql import functions as F
-
         rows = self._complete_frame().withColumn("row_order", F.monotonically_increasing_id())
         rows, key = self.decoding.decode_side(rows, "key", types.key)
         has_fields = is_struct(types.value) and "value" in self.decoding.forms
@@ -338,7 +335,6 @@ def _require_json(decoding: Decoding) -> None:
 
 def _format_message() -> Column:
     """Format an invalid message as JSON for the quarantine. Bytes that are not UTF-8 are shown in hexadecimal."""
-    from pyspark.sql import functions as F
 
     def format_side(side: str) -> Column:
         text = F.col(side).cast("string")

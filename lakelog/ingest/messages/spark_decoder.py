@@ -34,6 +34,7 @@ from lakelog.model.changes import (
 from lakelog.model.mirroring import MirroredRanges
 from lakelog.model.origins import ChangeSummary, ServerProgress
 from lakelog.model.records import HEADERS, Types, build_schema, find_timestamp_problem, from_ms
+from lakelog.model.spark_functions import F
 from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
@@ -67,7 +68,6 @@ def decode_messages(
 
     Cost: One Spark job reads the messages once. The records are kept in memory or on local disk.
     """
-    from pyspark.sql import functions as F
     from pyspark.sql.pandas.types import to_arrow_schema
     from pyspark.sql.types import ArrayType, StringType
 
@@ -152,8 +152,6 @@ def decode_messages(
 
 def _summarize(rows: DataFrame) -> list[Row]:
     """Count the records of each kind and origin, and find how far their positions reach."""
-    from pyspark.sql import functions as F
-
     flags = ("problem IS NULL AS valid", "position IS NULL AS unpositioned", "unavailable IS NOT NULL AS incomplete")
     groups = rows.groupBy("event", "origin", "notices", *map(F.expr, flags))
     return groups.agg(F.expr("count(*) AS records"), *map(F.expr, PROGRESS_SQL)).collect()

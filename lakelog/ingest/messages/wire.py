@@ -18,6 +18,7 @@ from lakelog.ingest.messages.avro_reader import AvroReader
 from lakelog.ingest.messages.protobuf_reader import ProtobufReader
 from lakelog.ingest.messages.schema_registry import RegisteredSchema, SchemaRegistry
 from lakelog.ingest.messages.values import NANOSECOND_OPTION
+from lakelog.model.spark_functions import F
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -113,8 +114,6 @@ class WireReader:
         Cost: With a registry, one Spark job reads the messages to find their schema ids. Binary formats are decoded
         by Python workers, Avro about a tenth as fast as Spark reads JSON.
         """
-        from pyspark.sql import functions as F
-
         data = F.col(side).cast("binary")
         schema_id, payload = _split_frame(rows, side)
         if ANY_ID in self.files:
@@ -167,15 +166,11 @@ class WireReader:
 
 
 def _build_result(json: Column | None = None, problem: Column | str | None = None) -> Column:
-    from pyspark.sql import functions as F
-
     return F.struct(F.lit(json).cast("string").alias("json"), F.lit(problem).cast("string").alias("problem"))
 
 
 def _split_frame(rows: DataFrame, side: str) -> tuple[Column, Column]:
     """Return the schema id or GUID as text (NULL for an unframed message), and the payload without it."""
-    from pyspark.sql import functions as F
-
     data, header = F.col(side).cast("binary"), F.lit(None).cast("binary")
     if "headers" in rows.columns:
         matches = F.filter("headers", lambda entry: entry["key"] == f"__{side}_schema_id")
@@ -192,8 +187,6 @@ def _split_frame(rows: DataFrame, side: str) -> tuple[Column, Column]:
 
 def _collect_schema_ids(rows: DataFrame, schema_id: Column, side: str) -> list[tuple[str, str | None]]:
     """Return the schema ids, each with the subject that Confluent's serializers derive from the Kafka topic."""
-    from pyspark.sql import functions as F
-
     subject = F.concat("topic", F.lit(f"-{side}")) if "topic" in rows.columns else F.lit(None).cast("string")
     uses = rows.select(schema_id.alias("id"), subject.alias("subject")).dropna(subset="id")
     distinct = uses.distinct().limit(MAX_SCHEMAS_PER_BATCH + 1).collect()
@@ -207,7 +200,6 @@ def _collect_schema_ids(rows: DataFrame, schema_id: Column, side: str) -> list[t
 
 def _read_binary(schema_id: Column, payload: Column, readers: Mapping[str, Reader]) -> Column:
     from pyspark import cloudpickle
-    from pyspark.sql import functions as F
 
     for module in (avro_reader, protobuf_reader):
         cloudpickle.register_pickle_by_value(module)  # type: ignore[no-untyped-call]

@@ -23,6 +23,7 @@ from lakelog.model.records import (
     list_nested_types,
     make_nullable,
 )
+from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
 
 if TYPE_CHECKING:
@@ -53,8 +54,6 @@ def build_unknown_column_error(
 
 def interpret_as_utc(column: Column) -> Column:
     """Interpret a timestamp without a time zone as UTC, regardless of the session's time zone."""
-    from pyspark.sql import functions as F
-
     return F.concat(column.cast("string"), F.lit("Z")).try_cast(LTZ)
 
 
@@ -79,7 +78,6 @@ def convert_column(
     Raises:
         InvalidRequest: The types have no lossless conversion.
     """
-    from pyspark.sql import functions as F
     from pyspark.sql.types import ArrayType, DecimalType, MapType, StructType
 
     source, target = (
@@ -140,7 +138,6 @@ def complete_conversion(
     text: Column, known: Column, type_name: str, name: str, formats: ValueFormats
 ) -> tuple[Column, Column]:
     """Apply `convert_column` to a CSV column, except where `canonical` has found the value ``known`` already."""
-    from pyspark.sql import functions as F
 
     def evaluate(build: Callable[[Column], Column]) -> Column:
         # Spark interprets a lambda. Generated code for the rules would be too long for the JVM to compile.
@@ -163,16 +160,12 @@ def _require_value(
     column: Column, converted: Column, target: str, name: str, formats: ValueFormats | None
 ) -> tuple[Column, Column]:
     """Return a converted column, and a problem wherever the conversion turned a value into NULL."""
-    from pyspark.sql import functions as F
-
     message = F.concat(F.lit(name), describe_mismatch(column.cast("string"), target, formats))
     return converted, F.when(column.isNotNull() & converted.isNull(), message)
 
 
 def _convert_number(column: Column, source: str, target: str) -> Column:
     """Convert between numeric types. The result is NULL if it would have other digits."""
-    from pyspark.sql import functions as F
-
     text = column.cast("string")
     if target in FLOATS:
         cast = column.cast(target)
@@ -189,8 +182,6 @@ def _convert_number(column: Column, source: str, target: str) -> Column:
 def _convert_array(
     column: Column, source: ArrayType, target: ArrayType, name: str, ignore_unknown: bool
 ) -> tuple[Column, Column]:
-    from pyspark.sql import functions as F
-
     def convert(element: Column) -> tuple[Column, Column]:
         value, problem = convert_column(
             element, source.elementType, target.elementType, f"{name}[]", text=False, ignore_unknown=ignore_unknown
@@ -204,7 +195,6 @@ def _convert_array(
 def _convert_map(
     column: Column, source: MapType, target: MapType, name: str, ignore_unknown: bool
 ) -> tuple[Column, Column]:
-    from pyspark.sql import functions as F
     from pyspark.sql.types import ArrayType
 
     keys, key_problem = _convert_array(
@@ -222,7 +212,6 @@ def _convert_map(
 
 def _clear_variant_nulls(column: Column, data_type: DataType) -> Column:
     """Replace VARIANT nulls with SQL NULL, as when reading NDJSON."""
-    from pyspark.sql import functions as F
     from pyspark.sql.types import ArrayType, MapType, StructType
 
     if "variant" not in (inner.simpleString() for inner in list_nested_types(data_type)):
@@ -245,7 +234,6 @@ def has_invalid_utf8(column: Column, data_type: DataType) -> Column | None:
 
     Spark would store such a string, and other readers of the table would fail on it.
     """
-    from pyspark.sql import functions as F
     from pyspark.sql.types import ArrayType, MapType, StringType, StructType
 
     if isinstance(data_type, StringType):
@@ -277,8 +265,6 @@ def _combine_or(conditions: Sequence[Column]) -> Column | None:
 def _convert_struct(
     column: Column, source: StructType, target: StructType, name: str, ignore_unknown: bool
 ) -> tuple[Column, Column | None]:
-    from pyspark.sql import functions as F
-
     # The fields of key and value are the topic's columns. Deeper fields must match exactly.
     renames = match_names(source.names, target.names) if name in ("key", "value") else {}
     sources = {renames.get(field, field): field for field in source.names}
@@ -314,8 +300,6 @@ def convert_timestamp(
     Raises:
         InvalidRequest: The column has any other type.
     """
-    from pyspark.sql import functions as F
-
     if data_type is None:
         return F.lit(None).cast(LTZ), F.lit(None).cast("string")
     source = data_type.simpleString()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from lakelog.ingest.options import ValueFormats
+from lakelog.model.spark_functions import F
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
@@ -20,8 +21,6 @@ ABBREVIATED = r"[+-]?\d(\.\d+)?[eE]\+1[1-9]"
 
 def parse_integer(text: Column, type_name: str, *, ambiguous: str) -> Column:
     """Parse an integer, also from ``3.0`` or ``3e2``, unless the text matches the pattern ``ambiguous``."""
-    from pyspark.sql import functions as F
-
     number = text.try_cast("decimal(38,0)")
     is_exact = text.rlike(rf"\A(?!\s*({ambiguous})\s*\z){NUMBER}") & has_same_digits(text, number)
     return F.when(~text.rlike("[.eE]"), text.try_cast(type_name)).when(is_exact, number.try_cast(type_name))
@@ -29,8 +28,6 @@ def parse_integer(text: Column, type_name: str, *, ambiguous: str) -> Column:
 
 def parse_decimal(text: Column, precision: int, scale: int) -> Column:
     """Parse a decimal without rounding it."""
-    from pyspark.sql import functions as F
-
     number = text.try_cast(f"decimal({precision},{scale})")
     is_plain = text.rlike(rf"\A-?\d+(\.\d{{0,{scale}}})?\z")
     return F.when(is_plain | (text.rlike(NUMBER) & has_same_digits(text, number)), number)
@@ -38,23 +35,17 @@ def parse_decimal(text: Column, precision: int, scale: int) -> Column:
 
 def parse_float(text: Column, type_name: str) -> Column:
     """Parse a FLOAT or DOUBLE within its range, or a literal NaN or infinity."""
-    from pyspark.sql import functions as F
-
     number = text.try_cast(type_name)
     return F.when((text.rlike(NUMBER) & is_finite(number)) | text.rlike(NON_FINITE), number)
 
 
 def is_finite(value: Column) -> Column:
     """Test whether a FLOAT or DOUBLE is neither infinite nor NaN, which Spark orders above infinity."""
-    from pyspark.sql import functions as F
-
     return F.abs(value) < float("inf")
 
 
 def has_same_digits(text: Column, number: Column) -> Column:
     """Test whether a number has the significant digits of the text it was cast from, and so was not rounded."""
-    from pyspark.sql import functions as F
-
     insignificant = r"\A[^1-9eE]+|(?<=[1-9])[0.\s]*+([eE].*)?\z|[eE].*|\D"
     return F.regexp_replace(text, insignificant, "") == F.regexp_replace(number.cast("string"), insignificant, "")
 
@@ -66,8 +57,6 @@ def has_separators(formats: ValueFormats) -> bool:
 
 def normalize_separators(text: Column, formats: ValueFormats) -> Column:
     """Rewrite a number with a decimal point and without grouping. NULL if it does not follow the stated format."""
-    from pyspark.sql import functions as F
-
     if not has_separators(formats):
         return text
     point, group = "," if formats.decimal_comma else ".", formats.thousands_separator or ""

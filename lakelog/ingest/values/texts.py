@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.ingest.options import ValueFormats, format_option
 from lakelog.ingest.values import numbers, times
+from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
 
 if TYPE_CHECKING:
@@ -64,8 +65,6 @@ def parse_text(text: Column, type_name: str, formats: ValueFormats | None) -> Co
 
 def describe_mismatch(text: Column, type_name: str, formats: ValueFormats | None) -> Column:
     """Build `` should be TYPE but is TEXT``, with a hint if one applies. ``text`` may be JSON."""
-    from pyspark.sql import functions as F
-
     quoted = F.substring(text, 1, 60)
     if hints := list_hints(type_name, formats):
         # The hints are appended, and one replacement removes all but the first that applies. Separate conditions
@@ -150,7 +149,5 @@ def _suggest_formats(option: str, clock: str) -> str:
 
 def escape_invalid_utf8(text: Column) -> Column:
     """Return a string unchanged if it is valid UTF-8, otherwise its bytes as ``{"hex": "…"}``."""
-    from pyspark.sql import functions as F
-
     as_hex = F.concat(F.lit('{"hex": "'), F.lower(F.hex(text)), F.lit('"}'))
     return F.when(F.is_valid_utf8(text), text).otherwise(as_hex)

@@ -9,6 +9,7 @@ from lakelog.errors import InvalidRequest
 from lakelog.ingest.options import ValueFormats, format_option
 from lakelog.ingest.values.numbers import parse_decimal
 from lakelog.model.records import LTZ, MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
+from lakelog.model.spark_functions import F
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
@@ -48,8 +49,6 @@ PATTERN_FIELD = re.compile(r"yy|yyyy|M{1,4}|dd?|DDD|HH?|hh?|mm?|ss?|S{1,9}|a|VV|
 
 def parse_time(text: Column, type_name: str, formats: ValueFormats) -> Column:
     """Parse a ``date``, ``timestamp`` or ``timestamp_ntz``. A stated format replaces all spellings but ISO 8601."""
-    from pyspark.sql import functions as F
-
     pattern = choose_pattern(type_name, formats)
     if pattern is None:
         return _parse_iso(text, type_name, fallback=_rewrite_as_iso(text))
@@ -110,8 +109,6 @@ def _find_pattern_problem(pattern: str) -> str | None:
 
 
 def _parse_pattern(text: Column, type_name: str, pattern: str) -> Column:
-    from pyspark.sql import functions as F
-
     text, layout = F.trim(text), F.lit(pattern)
     matches = F.try_to_timestamp(text, layout).isNotNull()
     if "S" * 7 in pattern:
@@ -126,8 +123,6 @@ def _parse_pattern(text: Column, type_name: str, pattern: str) -> Column:
 
 def _parse_iso(text: Column, type_name: str, *, fallback: Column | None) -> Column:
     """Parse ISO 8601, in UTC unless it has a zone. ``fallback`` is evaluated only if ``text`` has no usual form."""
-    from pyspark.sql import functions as F
-
     pattern = DATETIME_PATTERNS[type_name]
     other = None if fallback is None else F.regexp_extract(fallback, pattern, 1)
     if type_name != "timestamp":
@@ -147,8 +142,6 @@ def _rewrite_as_iso(text: Column) -> Column:
     One replacement covers all spellings, which keeps the plan small: groups that did not match are empty, and a
     lookahead finds the number of a month in a table that is appended to the text for that purpose.
     """
-    from pyspark.sql import functions as F
-
     table = "".join(f" {name}={number}" for number, name in enumerate(MONTHS.split(), 1))
     iso = "-".join("".join(f"${{{part}{index}}}" for index in range(len(SPELLINGS))) for part in "ymd")
     rewritten = F.regexp_replace(F.concat(text, F.lit(table)), rf"(?i)\A\s*(?:{'|'.join(SPELLINGS)})(?!\d)", iso)
@@ -157,16 +150,12 @@ def _rewrite_as_iso(text: Column) -> Column:
 
 def convert_micros(micros: Column, type_name: str) -> Column:
     """Convert microseconds since 1970 to a date or timestamp. NULL if out of range, or if a date has a time of day."""
-    from pyspark.sql import functions as F
-
     valid = micros.between(MIN_TIMESTAMP_MS * 1000, MAX_TIMESTAMP_MS * 1000 + 999)
     return F.when(valid, convert_valid_micros(micros, type_name))
 
 
 def convert_valid_micros(micros: Column, type_name: str) -> Column:
     """Apply `convert_micros` to a number that is known to be within the years 1 to 9999."""
-    from pyspark.sql import functions as F
-
     if type_name == "date":
         day = 86_400_000_000
         return F.when(micros % day == 0, F.date_from_unix_date((micros / day).cast("int")))

@@ -12,6 +12,7 @@ from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.values import numbers, times
 from lakelog.ingest.values.texts import NO_FORMATS, describe_mismatch, is_exact_number, parse_text
 from lakelog.model.records import MAX_INLINE_FIELDS, coalesce_problems, format_ddl
+from lakelog.model.spark_functions import F
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
@@ -48,8 +49,6 @@ def convert_variant(
     Returns:
         The converted value, and an error message that is NULL for valid values.
     """
-    from pyspark.sql import functions as F
-
     remedy = None if ignore_unknown else "" if where == "key" else describe_unknown_field_remedy()
     value, problem = _Converter(document, formats, remedy).convert(json, data_type, F.lit(where), fields)
     problems = _detect_envelopes(json, data_type, where)
@@ -61,7 +60,6 @@ def convert_variant(
 
 def _detect_envelopes(json: Column, data_type: DataType, where: str) -> list[Column]:
     """Build the errors for undecoded Debezium messages. Ignoring their fields as unknown would store rows of NULLs."""
-    from pyspark.sql import functions as F
     from pyspark.sql.types import StructType
 
     problems = []
@@ -93,7 +91,6 @@ class _Converter:
     remedy: str | None
 
     def convert(self, json: Column, data_type: DataType, where: Column, fields: Column | None = None) -> Conversion:
-        from pyspark.sql import functions as F
         from pyspark.sql.types import ArrayType, MapType, StructType
 
         name = data_type.simpleString()
@@ -120,15 +117,11 @@ class _Converter:
 
     def _report_null(self, json: Column, converted: Column, type_name: str, where: Column) -> Column:
         """Report a JSON value other than null whose conversion is NULL."""
-        from pyspark.sql import functions as F
-
         message = F.concat(where, describe_mismatch(F.to_json(json), type_name, self.formats))
         return F.when(converted.isNull() & F.try_variant_get(json, "$", "string").isNotNull(), message)
 
     def _is_rounded(self, json: Column) -> Column:
         """Test whether digits were lost because Spark parses an exponent, or over 38 digits, as a DOUBLE."""
-        from pyspark.sql import functions as F
-
         # Java prints some doubles with spurious digits, so the printed form is searched too.
         texts = F.concat_ws(" ", self.document, F.try_variant_get(json, "$", "string"))
         imprecise = F.regexp_extract_all(texts, F.lit(IMPRECISE), 0).try_cast("array<double>")
@@ -137,8 +130,6 @@ class _Converter:
 
     def _convert_scalar(self, json: Column, data_type: DataType) -> Column:
         """Convert a JSON scalar. The result is NULL unless there is one lossless reading."""
-        from pyspark.sql import functions as F
-
         name, tag, text = data_type.simpleString(), F.schema_of_variant(json), F.try_variant_get(json, "$", "string")
         if name == "string":
             return F.when(tag == "STRING", text)
@@ -162,8 +153,6 @@ class _Converter:
         return parsed
 
     def _convert_collection(self, json: Column, name: str, element_type: DataType, where: Column) -> Conversion:
-        from pyspark.sql import functions as F
-
         is_map, path = name.startswith("map"), F.concat(where, F.lit("[]"))
         elements = F.try_variant_get(json, "$", OBJECT if is_map else "array<variant>")
 
@@ -181,8 +170,6 @@ class _Converter:
 
     def _convert_keys(self, json: Column, entries: Conversion, key_type: DataType, where: Column) -> Conversion:
         """Convert the keys of a map, which JSON writes as strings."""
-        from pyspark.sql import functions as F
-
         names, path = F.map_keys(F.try_variant_get(json, "$", OBJECT)), F.concat(where, F.lit("[]"))
         keys = F.transform(names, lambda name: self.convert(name.cast("variant"), key_type, path)[0]())
         is_valid = F.size(F.array_distinct(F.array_compact(keys))) == F.size(names)
@@ -196,8 +183,6 @@ class _Converter:
 
     def _convert_struct(self, json: Column, struct: StructType, where: Column, matched: Column | None) -> Conversion:
         """Convert an object, with one expression per field, or one per type that many fields share."""
-        from pyspark.sql import functions as F
-
         fields = F.try_variant_get(json, "$", OBJECT) if matched is None else matched
         by_type: dict[DataType, list[str]] = {}
         for field in struct.fields:
@@ -250,15 +235,11 @@ class _Converter:
 
 def _bind(column: Column, use: Callable[[Column], Column]) -> Column:
     """Evaluate an expression once, however often ``use`` refers to it."""
-    from pyspark.sql import functions as F
-
     return F.transform(F.array(column), use)[0]
 
 
 def _pick_first(problems: Column) -> Column:
     """Return the first non-NULL element of an array."""
-    from pyspark.sql import functions as F
-
     return F.try_element_at(F.array_compact(problems), F.lit(1))
 
 
@@ -267,8 +248,6 @@ def convert_headers(json: Column) -> tuple[Column, Column]:
 
     Integers become 8 big-endian bytes, strings UTF-8, and ``{"hex": …}`` the given bytes. Null stays null.
     """
-    from pyspark.sql import functions as F
-
     absent = json.isNull() | (F.schema_of_variant(json) == "VOID")
     pairs = F.try_variant_get(json, "$", "array<array<variant>>")
 
