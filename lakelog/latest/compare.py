@@ -179,10 +179,8 @@ def collect_metrics(log: TopicLog, ranked: RankedRange, rows: DataFrame, change:
     if log.rule.versioned:
         best, lost, no_version, lost_to_deleted = _classify_losers(log)
         tie = keyed & F.col("version").isNotNull() & best.isNotNull() & (best["version"] == F.col("version")) & ~lost
-        late, after_delete = (
-            F.count_if(lost & ~no_version & ~lost_to_deleted),
-            F.count_if(lost & ~no_version & lost_to_deleted),
-        )
+        late = F.count_if(lost & ~no_version & ~lost_to_deleted)
+        after_delete = F.count_if(lost & ~no_version & lost_to_deleted)
         ties, ignored = F.count_if(tie), F.count_if(lost & no_version)
     live, was_live = ~F.col("tombstone"), F.col("old_offset").isNotNull() & ~F.col("old_tombstone")
     totals = [F.count(F.lit(1)).alias("records"), F.count_if(~keyed).alias("unkeyed")]

@@ -169,7 +169,12 @@ def commit_merge(log: TopicLog, plan: MergePlan) -> Merged:
         raise StaleMerge
     if plan.winners is not None and not plan.winners.rebuild:
         commit_cache.inherit(log.silver, version)
-    return _build_result(log.name, version, plan.pending, plan.end.ends())
+    step = plan.pending.step
+    log_ends = plan.end.ends()
+    counts: dict[str, Any] = {count: step.total(count) for count in COUNTS}
+    counts["remaining"] = sum(log_ends[index] - end for index, end in step.ends.items())
+    counts |= {"late_after_delete_examples": step.late_after_delete, "advice": plan.pending.advice}
+    return Merged(log.name, version, dict(sorted(step.start.items())), dict(sorted(step.ends.items())), **counts)
 
 
 def _require_span(log: TopicLog, options: MergeOptions, actual: MergeRange) -> None:
@@ -193,11 +198,7 @@ def _resolve_positions(log: TopicLog, state: Progress, end: LogEnd, ends: Mappin
     """Resolve end offsets to log positions. An offset that is not a batch boundary resolves to the log end."""
     last, start = get_end_positions(end), state.next
     inside = {index: stop for index, stop in ends.items() if index in last and start[index] < stop < last[index].end}
-    batch_ids = (
-        bronze.find_batches_ending_at(log, {index: stop - 1 for index, stop in inside.items()}, end.version)
-        if inside
-        else {}
-    )
+    batch_ids = bronze.find_batches_ending_at(log, {index: stop - 1 for index, stop in inside.items()}, end.version)
     advanced = {
         index: LogPosition(stop, end.tails[index].state.epoch_at(stop - 1), batch_ids[index])
         for index, stop in inside.items()
@@ -290,8 +291,7 @@ def find_mismatched_batches(log: TopicLog, state: Progress, end: LogEnd) -> dict
     }
     in_log = {index: end.tails[index].batch for index in merged if end.tails[index].end == state.next[index]}
     behind = {index: state.next[index] - 1 for index in merged if index not in in_log}
-    if behind:
-        in_log |= bronze.find_batches_ending_at(log, behind, end.version)
+    in_log |= bronze.find_batches_ending_at(log, behind, end.version)
     return {
         index: BatchMismatch(batch, in_log.get(index))
         for index, batch in sorted(merged.items())
@@ -333,10 +333,8 @@ def _choose_end_positions(
     if max_records is None or sum(all_ends[index] - start[index] for index in all_ends) <= max_records:
         return last
     batches = bronze.read_batch_ends(log, start, end.version)
-    steps, batch_ids = (
-        plan_step_ends(start, batches, max_records),
-        {(batch_end.partition, batch_end.end): batch_end.batch for batch_end in batches},
-    )
+    steps = plan_step_ends(start, batches, max_records)
+    batch_ids = {(batch_end.partition, batch_end.end): batch_end.batch for batch_end in batches}
     return {
         index: last[index]
         if step == all_ends[index]
@@ -345,11 +343,3 @@ def _choose_end_positions(
         )
         for index, step in steps.items()
     }
-
-
-def _build_result(name: str, version: int | None, pending: upsert.PendingCommit, all_ends: Mapping[int, int]) -> Merged:
-    step = pending.step
-    remaining = sum(all_ends[index] - end for index, end in step.ends.items())
-    counts: dict[str, Any] = {count: step.total(count) for count in COUNTS}
-    counts |= {"remaining": remaining, "late_after_delete_examples": step.late_after_delete, "advice": pending.advice}
-    return Merged(name, version, dict(sorted(step.start.items())), dict(sorted(step.ends.items())), **counts)

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import InvalidConfig
 from lakelog.latest import erased, silver
 from lakelog.log import bronze
+from lakelog.metadata.log_rows import filter_spans
 from lakelog.metadata.progress import Progress
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.records import build_lookup
@@ -259,11 +260,9 @@ def _hash_time() -> Column:
 
 def _sample_keys(rows: DataFrame, share: float) -> DataFrame:
     """Keep a deterministic fraction of the keys."""
-    return (
-        rows
-        if share >= 1
-        else rows.filter(F.pmod(F.xxhash64("partition", "key"), F.lit(SAMPLE_BUCKETS)) < round(share * SAMPLE_BUCKETS))
-    )
+    if share >= 1:
+        return rows
+    return rows.filter(F.pmod(F.xxhash64("partition", "key"), F.lit(SAMPLE_BUCKETS)) < round(share * SAMPLE_BUCKETS))
 
 
 def compute_winners(
@@ -291,19 +290,7 @@ def compute_winners(
     from pyspark.sql import Window
 
     starts = dict.fromkeys(ends, 0) if base is None else base.ends
-    limits = frames.create_local_frame(
-        log.spark,
-        "l_partition INT, l_start BIGINT, l_end BIGINT",
-        [(i, starts[i], end) for i, end in sorted(ends.items())],
-    )
-    inside = (
-        (F.col("partition") == F.col("l_partition"))
-        & (F.col("offset") >= F.col("l_start"))
-        & (F.col("offset") < F.col("l_end"))
-    )
-    rows = (
-        bronze.read_records(log, at=at).join(F.broadcast(limits), inside, "left_semi").filter(F.col("key").isNotNull())
-    )
+    rows = filter_spans(log, bronze.read_records(log, at=at), starts, ends).filter(F.col("key").isNotNull())
     columns = ("partition", "key", "value", "headers", "offset", "tombstone", "version", "timestamp", "epoch")
     rows = _sample_keys(rows, share).withColumn("version", log.rule.version()).select(*columns)
     if base is not None:
@@ -311,11 +298,8 @@ def compute_winners(
     # An expired delete appears on neither side of the comparison, but still defeats older records.
     rows = rows.withColumn("remembered", F.lit(False)).withColumn("stamped", F.lit(False))
     if remembered and log.rule.versioned:
-        rows = rows.unionAll(
-            _sample_keys(silver.read_remembered_versions(log, silver_at), share).select(
-                *columns, F.lit(True), F.lit(False)
-            )
-        )
+        deletes = _sample_keys(silver.read_remembered_versions(log, silver_at), share)
+        rows = rows.unionAll(deletes.select(*columns, F.lit(True), F.lit(False)))
     if remembered and deletes_from is not None and any(deletes_from.values()):
         stamped = _sample_keys(silver.read_expiring_tombstones(log, deletes_from, silver_at), share)
         rows = rows.unionAll(stamped.select(*columns, F.lit(False), F.lit(True)))

@@ -128,7 +128,8 @@ def prepare_upsert(
     else:
         ranked = rank_range(log, state.next, ends, bronze_version)
         compared = compare(log, ranked, None if state.empty else state.version)
-    winners = PendingChanges(compared.changes, MergeStep(state.next, ends, compared.counts), state.version, positions)
+    step = MergeStep(state.next, ends, compared.counts, compared.late_after_delete)
+    winners = PendingChanges(compared.changes, step, state.version, positions)
     after = state.after(positions, compared.counts)
     upsert = Upsert(log, reader, ranked, compared, state, after, now)
     write = (
@@ -149,7 +150,6 @@ def prepare_upsert(
                 raise
             return None
 
-    step = MergeStep(state.next, ends, compared.counts, compared.late_after_delete)
     return PendingCommit(winners, step, commit, upsert.suggest_deletion_vectors())
 
 

@@ -60,10 +60,8 @@ class TopicView:
         """
         for _ in range(MAX_READ_ATTEMPTS):
             version = tables.read_latest_version(log.spark, log.silver)
-            erasures, log_version = (
-                erased.read_erasures(log.spark, log.root, log.uuid),
-                tables.read_latest_version(log.spark, log.table),
-            )
+            erasures = erased.read_erasures(log.spark, log.root, log.uuid)
+            log_version = tables.read_latest_version(log.spark, log.table)
             if tables.read_latest_version(log.spark, log.silver) == version:
                 break
         # Even if every attempt raced, silver's version was read first, so the log contains all that silver does.

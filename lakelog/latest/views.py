@@ -20,6 +20,7 @@ from lakelog.model.config import did_you_mean
 from lakelog.model.names import TableRef, quote_identifier, quote_schema
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.spark_functions import F
+from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_widening_sql
 from lakelog.storage import tables
 from lakelog.storage.catalog import skip_if_restricted
@@ -96,15 +97,6 @@ def build_view_queries(
     }
 
 
-def build_create_statements(topic: str, schema: str, silver: TableRef, bronze: TableRef, types: Types) -> list[str]:
-    """Build the CREATE VIEW statements that expose a topic to any reader of the catalog."""
-    definitions = build_view_queries(topic, silver, bronze, types)
-    return [
-        f"CREATE OR REPLACE VIEW {quote_schema(schema)}.{quote_identifier(name)} AS {select}"
-        for name, select in definitions.items()
-    ]
-
-
 def find_referenced_views(topic: str, topics: Collection[str], query: str, also: Set[str] = frozenset()) -> list[str]:
     """List a topic's views whose names appear as words in a query, except derived views that it defines itself.
 
@@ -132,9 +124,7 @@ def prepend_views(definitions: Mapping[str, str], query: str) -> str:
     if described and described[1].strip("`").lower() in definitions:
         query = f"DESCRIBE QUERY SELECT * FROM {described[1]}"  # noqa: S608 - the name is one of our views
     match = QUERY.match(query)
-    if match is None:
-        return query
-    if not definitions:
+    if match is None or not definitions:
         return query
     head, rest = query[: match.end("head")], query[match.end("head") :]
     views = ", ".join(f"{quote_identifier(name)} AS ({select})" for name, select in definitions.items())
@@ -143,16 +133,15 @@ def prepend_views(definitions: Mapping[str, str], query: str) -> str:
     return f"{head} WITH {views} {inner}"
 
 
-def create(spark: SparkSession, topic: str, schema: str, silver: TableRef, bronze: TableRef, types: Types) -> None:
+def create(log: TopicLog) -> None:
     """Create or replace a topic's views in its catalog schema. Does nothing for a path-based lake."""
-    if "/" in schema:
+    if "/" in log.root:
         return
     skipped: list[str] = []
-    statements = build_create_statements(topic, schema, silver, bronze, types)
-    for name, statement in zip(list_view_names(topic), statements, strict=True):
-        with skip_if_restricted(skipped), tables.translate_errors(topic):
-            if name != topic or not _is_table(spark, schema, name):
-                spark.sql(statement)
+    for name, select in build_view_queries(log.name, log.silver, log.table, log.types).items():
+        with skip_if_restricted(skipped), tables.translate_errors(log.name):
+            if name != log.name or not _is_table(log.spark, log.root, name):
+                log.spark.sql(f"CREATE OR REPLACE VIEW {quote_schema(log.root)}.{quote_identifier(name)} AS {select}")
     if skipped:
         logging.getLogger("lakelog").warning("%s Query the topic with `lakelog sql` or Lake.sql().", skipped[0])
 

@@ -137,9 +137,8 @@ def capture_end(log: TopicLog, options: AppendOptions, known: LogEnd | None) -> 
     elif end is not advanced and end is not known:
         require_same_settings(log)
     if log.config.flag("check.expected.offsets"):
-        parse_expected_offsets(
-            options.expected_offset, log.partitions
-        )  # Reject invalid offsets before the input is read.
+        # Reject invalid offsets before the input is read.
+        parse_expected_offsets(options.expected_offset, log.partitions)
     return CapturedEnd(end, cached=end is advanced)
 
 
@@ -294,13 +293,12 @@ def fence_batch(log: TopicLog, batch: str, *, now: int) -> bool:
     attempts = Attempts(log.name, limit=bronze.ATTEMPTS, error=exhausted)
     while attempts.start_next():
         end = read_log_end(log)
+        tails = {0: end.tails[0]}
         row = build_control_frame(log.spark, log.types, [QuarantineMarker.of(batch).void(end.epoch)], now)
         text = build_metadata("void", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
         try:
-            if (
-                guard.insert(log, row, {0: end.tails[0]}, None, now=now, count=1, user_metadata=text, of_state=True)
-                is not None
-            ):
+            version = guard.insert(log, row, tails, None, now=now, count=1, user_metadata=text, of_state=True)
+            if version is not None:
                 return not tokens.find_marked_batches(log, [batch])
         except Conflict as error:
             raise_if_locked(error)

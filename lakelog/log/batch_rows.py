@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from lakelog.metadata.log_rows import build_control_row
+from lakelog.metadata.log_rows import any_of, build_control_row
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import tables
@@ -33,27 +33,11 @@ def rebuild_missing_rows(log: TopicLog, last: LastBatches) -> BatchRows:
     rows = []
     for index, (offset, batch, epoch) in sorted(last.items()):
         orphan = orphans.pop((index, batch), None)
-        rows.append(
-            build_batch_row(
-                index,
-                orphan["segment"] if orphan else segments.get(index, 0),
-                offset,
-                epoch,
-                orphan["records"] if orphan else 0,
-                batch,
-            )
-        )
-    rows += [
-        build_batch_row(
-            summary["partition"],
-            summary["segment"],
-            summary["last"],
-            summary["epoch"],
-            summary["records"],
-            summary["batch"],
-        )
-        for summary in orphans.values()
-    ]
+        segment = orphan["segment"] if orphan else segments.get(index, 0)
+        records = orphan["records"] if orphan else 0
+        rows.append(build_batch_row(index, segment, offset, epoch, records, batch))
+    for (index, batch), row in orphans.items():
+        rows.append(build_batch_row(index, row["segment"], row["last"], row["epoch"], row["records"], batch))
     return rows
 
 
@@ -72,9 +56,7 @@ def _find_orphan_batches(table: DataFrame) -> DataFrame:
 
 def _find_segments(table: DataFrame, offsets: Mapping[int, int]) -> dict[int, int]:
     """Find the segment that contains the given offset of each partition."""
-    condition = F.lit(False)
-    for index, offset in sorted(offsets.items()):
-        condition |= (F.col("partition") == index) & (F.col("offset") <= offset)
+    condition = any_of([(F.col("partition") == index) & (F.col("offset") <= last) for index, last in offsets.items()])
     rows: list[Row] = table.filter(condition).groupBy("partition").agg(F.max("segment").alias("segment")).collect()
     return {row["partition"]: row["segment"] for row in rows}
 

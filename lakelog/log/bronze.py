@@ -261,12 +261,8 @@ def _build_rows(
         "control": F.lit(None).cast("string"),
     }
     numbered = _assign_offsets(log, batch, plan.assignments, keep_offsets=conditions.mirrored is not None)
-    records = numbered.select(
-        *[
-            generated[column.name].alias(column.name) if column.name in generated else F.col(column.name)
-            for column in build_log_schema(log.types)
-        ]
-    )
+    names = build_log_schema(log.types).names
+    records = numbered.select(*[generated[name].alias(name) if name in generated else F.col(name) for name in names])
     control = plan.control_rows
     rows = records.unionAll(build_control_frame(log.spark, log.types, control, now))
     return rows.coalesce(1) if batch.records <= SINGLE_TASK_MAX_RECORDS else rows, batch.records + len(control)
@@ -363,9 +359,11 @@ def find_batches_ending_at(log: TopicLog, offsets: Mapping[int, int], at: int) -
 
     Partitions where no batch ends at that offset are omitted.
     """
+    if not offsets:
+        return {}
     trusted = commit_cache.get_trusted(log.table, at)
     known = {} if trusted is None else trusted.values.get(EARLIER_BATCHES, {})
-    if known and all(place in known for place in offsets.items()):
+    if all(place in known for place in offsets.items()):
         return {index: known[index, offset] for index, offset in offsets.items()}
     rows = open_log(log, at).select(
         "SELECT `partition`, `offset`, batch FROM t WHERE segment >= 0 AND control IS NOT NULL"

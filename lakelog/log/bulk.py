@@ -83,9 +83,8 @@ def load(
     if isinstance(identity, InputIdentity):
         identity.require_unchanged()
         # Resume under the legacy identity if an older lakelog version started this load.
-        load_id = (
-            identity.earlier if identity.earlier is not None and read_chunk_tokens(log, identity.earlier) else load_id
-        )
+        if identity.earlier is not None and read_chunk_tokens(log, identity.earlier):
+            load_id = identity.earlier
     # Capture the epoch first: the resume position is valid only within it.
     initial_end = read_log_end(log)
     if gate is not None:
@@ -127,10 +126,8 @@ def load(
             version, assignments, end = append_under_lock(
                 log, part, batch_id=uuid.uuid4().hex, now=now, conditions=conditions, captured=captured
             )
-            written, chunk_spans = (
-                part.records,
-                {index: (assignment.start, assignment.end) for index, assignment in assignments.items()},
-            )
+            written = part.records
+            chunk_spans = {index: (assignment.start, assignment.end) for index, assignment in assignments.items()}
         except TokenAlreadyCommitted as known:
             # Another process is running the same load, possibly with a different chunk size.
             written, chunk_spans, end = known.answer["records"], known.answer["offsets"], None

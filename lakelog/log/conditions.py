@@ -85,11 +85,9 @@ def build_offset_error(
     log: TopicLog, record: int, partition: int, expected: int, actual: int, end: int, duplicate_offset: int | None
 ) -> ExpectedOffsetMismatch:
     """Build the error for a record that would not get its expected offset."""
-    duplicate_hint = (
-        f" The log already has identical records starting at offset {duplicate_offset}."
-        if duplicate_offset is not None
-        else ""
-    )
+    duplicate_hint = ""
+    if duplicate_offset is not None:
+        duplicate_hint = f" The log already has identical records starting at offset {duplicate_offset}."
     return ExpectedOffsetMismatch(
         f"{log.table}: record {record} expected offset {expected} of partition {partition}, but would get {actual}:"
         f" the log ends at {end}.{duplicate_hint} Nothing was written. Read from the expected offset"

@@ -45,10 +45,8 @@ def build_append_guard(rows: str, log: TopicLog, tails: Mapping[int, Tail], toke
     - It reads the last record itself. Checking only that nothing follows it would read no file, and so would miss a
       concurrent truncation.
     """
-    from_segment, from_offset = (
-        min(tail.segment for tail in tails.values()),
-        min(tail.end for tail in tails.values()) - 1,
-    )
+    from_segment = min(tail.segment for tail in tails.values())
+    from_offset = min(tail.end for tail in tails.values()) - 1
     non_empty = sum(1 for tail in tails.values() if tail.batch is not None)
     past_end = f"offset - {_build_partition_case({index: tail.end for index, tail in tails.items()})}"
     batch = _build_partition_case({index: quote_literal(tail.batch or "") for index, tail in tails.items()})

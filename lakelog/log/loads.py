@@ -65,6 +65,10 @@ class Appends:
         """Return an id that the chunks of a bulk load share. Any other load has its own."""
         return next((content["load"] for _, content in self.tokens.get(batch, ()) if "load" in content), batch)
 
+    def is_dump(self, batch: str) -> bool:
+        """Return whether a load has the differences of a dump, and is not reverted."""
+        return any("dump" in row.content and row.records for row in self.batches[batch])
+
     def _describe(self, batch: str) -> Load:
         rows, contents = self.batches[batch], [content for _, content in self.tokens.get(batch, ())]
         entries = [content for content in contents if content["type"] == ledger.ROW_TYPE]

@@ -93,8 +93,5 @@ def find_offsets_for_time(log: TopicLog, end: LogEnd, ms: int) -> dict[int, int]
     """
     rows = bronze.read_records(log, at=end.version).filter(F.col("timestamp") >= F.timestamp_millis(F.lit(ms)))
     with tables.translate_errors(log.table):
-        first_offsets = {
-            row["partition"]: row["first"]
-            for row in rows.groupBy("partition").agg(F.min("offset").alias("first")).collect()
-        }
+        first_offsets: dict[int, int] = dict(rows.groupBy("partition").agg(F.min("offset")).collect())
     return {index: first_offsets.get(index, tail.end) for index, tail in sorted(end.tails.items())}

@@ -11,8 +11,8 @@ from lakelog.errors import Conflict
 from lakelog.log import withdrawn
 from lakelog.log.guard import STATE_MOVED, build_state_assertion, build_state_guard
 from lakelog.log.state import build_state_metadata, build_state_row
-from lakelog.log.tokens import TOKEN_PARTITION
-from lakelog.metadata.log_rows import build_control_frame, build_segment_filter, read_log_rows
+from lakelog.log.tokens import TOKEN_PARTITION, read_token_rows
+from lakelog.metadata.log_rows import WITHDRAWN_SEGMENT, build_control_frame, build_segment_filter, read_log_rows
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.config import LONG_MAX
 from lakelog.model.log_state import PartitionState
@@ -87,9 +87,9 @@ def truncate_tail(
     restore_points = {
         index: (truncation.leave, truncation.end, epochs.get(index)) for index, truncation in cuts.items()
     }
-    removed_tokens, ledger_rows = withdrawn.plan_ledger_changes(
-        log, restore_points, max(state.epoch for state in states.values())
-    )
+    stored = read_token_rows(log, f"segment >= 0 OR segment = {WITHDRAWN_SEGMENT}")
+    new_epoch = max(state.epoch for state in states.values())
+    removed_tokens, ledger_rows = withdrawn.compute_ledger_changes(stored, restore_points, new_epoch)
     rows = [*(build_state_row(state, log.uuid) for state in states.values()), *more, *ledger_rows]
     range_ddl = "m_segment_low BIGINT, m_segment_high BIGINT, m_low BIGINT, m_high BIGINT"
     ranges: list[DeleteRange] = [
@@ -185,9 +185,8 @@ def drop_segments(log: TopicLog, end: LogEnd, segments: Sequence[tuple[int, int]
     read_log_rows(log).createOrReplaceTempView(view)
     try:
         # The dummy row forces the guard to run and is then filtered out, so the segments are replaced with no rows.
-        row = build_control_frame(
-            log.spark, log.types, [build_state_row(tail.state, log.uuid) for tail in known.values()][:1], 0
-        )
+        any_tail = next(iter(known.values()))
+        row = build_control_frame(log.spark, log.types, [build_state_row(any_tail.state, log.uuid)], 0)
         row.createOrReplaceTempView(f"{view}_row")
         empty = log.spark.sql(
             f"SELECT * FROM {quote_identifier(f'{view}_row')}"  # noqa: S608

@@ -96,16 +96,10 @@ def require_valid(log: TopicLog, end: LogEnd, position: Position, snapshots: Sna
             epoch=end.epoch,
         )
     if result.answer == SNAPSHOT:
-        index = next(
-            index
-            for index, tail in sorted(end.tails.items())
-            if _classify_partition(log, position, index, end).answer == SNAPSHOT
-        )
-        place = (
-            None
-            if result.ends is None
-            else SnapshotPosition(result.epoch or 0, result.ends, version=result.version, id=result.snapshot)
-        )
+        index = min(index for index in end.tails if _classify_partition(log, position, index, end).answer == SNAPSHOT)
+        place = None
+        if result.ends is not None:
+            place = SnapshotPosition(result.epoch or 0, result.ends, version=result.version, id=result.snapshot)
         raise _build_range_error(log, end, index, position.offsets[index], place, needs_snapshot=True)
 
 
@@ -116,10 +110,8 @@ def require_within(log: TopicLog, end: LogEnd, partition: int | None, offset: in
         OffsetOutOfRange: it is not. Below the log start offset, the error names the snapshot to load.
     """
     partitions = sorted(end.tails) if partition is None else [partition]
-    first, last = (
-        min(partitions, key=lambda index: end.tails[index].state.start),
-        max(partitions, key=lambda index: end.tails[index].end),
-    )
+    first = min(partitions, key=lambda index: end.tails[index].state.start)
+    last = max(partitions, key=lambda index: end.tails[index].end)
     if offset > end.tails[last].end:
         raise _build_range_error(log, end, last, offset, None)
     if offset < end.tails[first].state.start:

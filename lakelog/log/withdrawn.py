@@ -26,24 +26,6 @@ if TYPE_CHECKING:
 RestorePoints = Mapping[int, tuple[int, int, int | None]]
 
 
-def plan_ledger_changes(
-    log: TopicLog, points: RestorePoints, new_epoch: int
-) -> tuple[list[tuple[int, int, str]], list[tuple[Any, ...]]]:
-    """Plan a restore's changes to the tokens and the ledger.
-
-    Args:
-        points: The restore point of each partition.
-        new_epoch: The epoch that the restore starts.
-
-    Returns:
-        The rows to delete, as (segment, offset, batch ID) because rows can share an offset, and the control rows to
-            write for withdrawn and reinstated entries.
-    """
-    return compute_ledger_changes(
-        read_token_rows(log, f"segment >= 0 OR segment = {WITHDRAWN_SEGMENT}"), points, new_epoch
-    )
-
-
 def read_resume_states(log: TopicLog, source: str) -> list[Mapping[str, Any]]:
     """Read the resume state of a source's withdrawn entries."""
     return [entry["more"] for entry in read_withdrawn_entries(log, source)]
@@ -75,18 +57,13 @@ def describe_orphaned_tokens(log: TopicLog, spans: Mapping[int, tuple[int, int]]
     with tables.translate_errors(log.table), small_statement(log.spark):
         parsed = [(row, json.loads(row["control"])) for row in token_rows.collect()]
         counts = {(row["partition"], row["batch"]): row["count"] for row in records.collect()}
-    valid = [
-        (row["batch"], content)
+    orphaned = {
+        _describe_token(content)
         for row, content in parsed
         if content["type"] == ledger.ROW_TYPE or row["ms"] > compute_expiry_cutoff(log, now)
-    ]
-    return sorted(
-        {
-            _describe_token(content)
-            for batch, content in valid
-            if _has_missing_records(batch, content["offsets"], spans, counts)
-        }
-    )
+        if _has_missing_records(row["batch"], content["offsets"], spans, counts)
+    }
+    return sorted(orphaned)
 
 
 def _has_missing_records(
@@ -105,17 +82,20 @@ def _has_missing_records(
 
 def _describe_token(content: Mapping[str, Any]) -> str:
     """Describe a token or ledger entry for a message."""
-    return (
-        f"{content['name']} of the source {content['source']}"
-        if content["type"] == ledger.ROW_TYPE
-        else f"the token {content['token']}"
-    )
+    if content["type"] == ledger.ROW_TYPE:
+        return f"{content['name']} of the source {content['source']}"
+    return f"the token {content['token']}"
 
 
 def compute_ledger_changes(
     rows: Sequence[tuple[Row | Mapping[str, Any], Mapping[str, Any]]], points: RestorePoints, new_epoch: int
 ) -> tuple[list[tuple[int, int, str]], list[tuple[Any, ...]]]:
-    """Compute the result of `plan_ledger_changes` from (row, parsed control JSON) pairs."""
+    """Plan the changes to the tokens and the ledger, given as (row, content), of a restore that starts ``new_epoch``.
+
+    Returns:
+        The rows to delete, as (segment, offset, batch ID) because rows can share an offset, and the control rows to
+            write for withdrawn and reinstated entries.
+    """
     to_delete, to_write = set(), []
     active = set()
     for row, content in rows:
@@ -140,14 +120,8 @@ def compute_ledger_changes(
         ):
             continue
         active.add((content["segment"], content["digest"]))
-        to_write.append(
-            _build_row(
-                content["segment"],
-                row,
-                new_epoch,
-                {name: value for name, value in content.items() if name != "segment"},
-            )
-        )
+        reinstated = {name: value for name, value in content.items() if name != "segment"}
+        to_write.append(_build_row(content["segment"], row, new_epoch, reinstated))
     return sorted(to_delete), to_write
 
 

@@ -123,7 +123,7 @@ def complete_type_change(log: TopicLog, end: LogEnd, intent: Intent, *, now: int
     table_properties.change(log.spark, log.table, {TYPES: evolution.serialize_types(log.types.key, value)})
     wider = dataclasses.replace(log, types=Types(log.types.key, value))
     evolution.reconcile(wider, tables.read(log.spark, log.silver).schema)
-    views.create(log.spark, log.name, log.root, log.silver, log.table, wider.types)
+    views.create(wider)
     derived_views.create(wider)
     state.complete_intent(wider, intent, now=now)
 

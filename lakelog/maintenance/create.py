@@ -65,10 +65,7 @@ def create_log(
         return False
     require_names_available(spark, root, name, target.resolve(spark, root, name, settings.get(target.SETTING, "")))
     properties = {
-        FORMAT: str(FORMAT_VERSION),
-        IDENTITY: str(uuid.uuid4()),
-        PARTITIONS: str(partitions),
-        TYPES: evolution.serialize_types(types.key, types.value),
+        **build_identity(str(uuid.uuid4()), partitions, evolution.serialize_types(types.key, types.value)),
         **({COMMENTS: json.dumps(comments)} if comments else {}),
         **{PREFIX + setting: text for setting, text in settings.items()},
     }
@@ -80,6 +77,11 @@ def create_log(
         table_properties.wait_for(spark, table, IDENTITY)
         return False
     return True
+
+
+def build_identity(topic_id: str, partitions: int, types: str) -> dict[str, str]:
+    """Build the properties that every log has. ``types`` is the result of `evolution.serialize_types`."""
+    return {FORMAT: str(FORMAT_VERSION), IDENTITY: topic_id, PARTITIONS: str(partitions), TYPES: types}
 
 
 def complete(log: TopicLog, *, now: int, unmerged: bool = False) -> None:
@@ -109,7 +111,7 @@ def complete(log: TopicLog, *, now: int, unmerged: bool = False) -> None:
         if not is_created:
             # A concurrent creator builds the same table from the same log.
             table_properties.wait_for(log.spark, log.silver, IDENTITY, log.uuid)
-    views.create(log.spark, log.name, log.root, log.silver, log.table, log.types)
+    views.create(log)
     derived_views.create(log)
 
 

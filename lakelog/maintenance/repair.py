@@ -114,10 +114,8 @@ def repair(
         if changed:
             epoch, states = _plan_next_epoch(log, end, gaps, intent.id, intent=intent)
         else:
-            epoch, states = (
-                end.epoch,
-                {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()},
-            )
+            epoch = end.epoch
+            states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
         rows, notes = gaps.batch_rows(log, end), gaps.describe(log, end, snapshots, now=now) if changed else []
         if state.change_state(log, end, states, "repair", now=now, more=rows):
             version = (

@@ -145,19 +145,6 @@ def truncate(
             return replace(planned, dry_run=False)
 
 
-def _require_consistent(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, dependents: LogDependents) -> None:
-    """Check that earlier removals are covered by a snapshot, and that the log has not diverged from ``snapshot``."""
-    require_covered(log, end, dependents)
-    if not positions.is_on_history(end.states(), end.ends(), snapshot):
-        raise OffsetOutOfRange(
-            f"{log.name}: {snapshot} contains records that a restore removed from the log. Nothing was changed."
-            " Truncate to a snapshot of the current log.",
-            starts=end.starts(),
-            ends=end.ends(),
-            snapshot=dict(snapshot.ends),
-        )
-
-
 def require_truncatable(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, dependents: LogDependents) -> None:
     """Run the checks of `truncate` without any I/O."""
     _raise_if_blocked(log, _plan(log, end, snapshot, dependents))
@@ -188,7 +175,15 @@ def _raise_if_blocked(log: TopicLog, planned: Truncated) -> None:
 
 def _plan(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, dependents: LogDependents) -> Truncated:
     """Plan a truncation without any I/O, and so without the counts."""
-    _require_consistent(log, end, snapshot, dependents)
+    require_covered(log, end, dependents)
+    if not positions.is_on_history(end.states(), end.ends(), snapshot):
+        raise OffsetOutOfRange(
+            f"{log.name}: {snapshot} contains records that a restore removed from the log. Nothing was changed."
+            " Truncate to a snapshot of the current log.",
+            starts=end.starts(),
+            ends=end.ends(),
+            snapshot=dict(snapshot.ends),
+        )
     starts = compute_new_starts(end.states(), snapshot)
     blocking = find_blockers(end.states(), end.ends(), starts, dependents, versioned=log.rule.versioned)
     refusal = _format_blocked_message(log.name, snapshot, blocking)

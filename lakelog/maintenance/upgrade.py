@@ -12,6 +12,7 @@ from lakelog.latest import derived_views, upsert, views
 from lakelog.log import bronze, state
 from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.names import TableRef
 from lakelog.model.retry import Attempts
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import table_properties
@@ -30,21 +31,20 @@ def upgrade(log: TopicLog, *, now: int) -> list[str]:
     changes = []
     if _write_state_rows(log, now=now):
         changes.append(f"{log.table}: a state row for each partition")
-    if _read_format(log, silver_too=False) < FORMAT_VERSION:
+    if _read_format(log, log.table) < FORMAT_VERSION:
         table_properties.change(log.spark, log.table, {FORMAT: str(FORMAT_VERSION)})
         changes.append(f"{log.table}: format {FORMAT_VERSION}")
-    if _read_format(log, silver_too=True) < FORMAT_VERSION:
+    if _read_format(log, log.silver) < FORMAT_VERSION:
         _record_merged_batches(log, now=now)
         table_properties.change(log.spark, log.silver, {FORMAT: str(FORMAT_VERSION)})
         changes.append(f"{log.silver}: format {FORMAT_VERSION}")
-    views.create(log.spark, log.name, log.root, log.silver, log.table, log.types)
+    views.create(log)
     derived_views.create(log)
     return changes
 
 
-def _read_format(log: TopicLog, *, silver_too: bool) -> int:
-    tables = [log.table, log.silver] if silver_too else [log.table]
-    return min(int((table_properties.read(log.spark, table) or {}).get(FORMAT, "1")) for table in tables)
+def _read_format(log: TopicLog, table: TableRef) -> int:
+    return int((table_properties.read(log.spark, table) or {}).get(FORMAT, "1"))
 
 
 def _write_state_rows(log: TopicLog, *, now: int) -> bool:
@@ -56,9 +56,8 @@ def _write_state_rows(log: TopicLog, *, now: int) -> bool:
         if not old:
             return False
         identity = uuid.uuid4().hex
-        if state.change_state(
-            log, end, {index: previous.next(identity) for index, previous in old.items()}, "upgrade", now=now
-        ):
+        states = {index: previous.next(identity) for index, previous in old.items()}
+        if state.change_state(log, end, states, "upgrade", now=now):
             return True
 
 
@@ -69,7 +68,7 @@ def _record_merged_batches(log: TopicLog, *, now: int) -> None:
         before = read_progress(log, from_rows=True)
         end = read_log_end(log, pin=True)
         merged = {index: offset - 1 for index, offset in before.next.items() if offset > 0}
-        batches = bronze.find_batches_ending_at(log, merged, end.version) if merged else {}
+        batches = bronze.find_batches_ending_at(log, merged, end.version)
         marks = {index: mark.with_fields(batch=batches.get(index)) for index, mark in before.marks.items()}
         if upsert.write_progress(log, before, Progress(marks, external=before.external), now=now):
             return

@@ -178,14 +178,8 @@ def find_external_changes(rows: Sequence[Row]) -> list[Row]:
 
 def filter_since_repair(rows: Sequence[Row]) -> list[Row]:
     """Return the commits after the latest repair still in effect. The repair dealt with all earlier ones."""
-    repaired = next(
-        (
-            row["version"]
-            for row in filter_unreverted(rows, surely=True)
-            if get_metadata(row).get("lakelog") == "repair"
-        ),
-        -1,
-    )
+    repairs = [row for row in filter_unreverted(rows, surely=True) if get_metadata(row).get("lakelog") == "repair"]
+    repaired = repairs[0]["version"] if repairs else -1
     return [row for row in rows if row["version"] > repaired]
 
 
@@ -235,11 +229,6 @@ def _format_reappend_advice(intro: str, rows: Sequence[Row], version: int) -> st
     return f" {intro}: {appends}. Read their records from those versions and append them again." if appends else ""
 
 
-def references_rows(metadata: Mapping[str, Any]) -> bool:
-    """Return whether commit metadata references the batch rows or state rows that the commit wrote."""
-    return bool(metadata.get("tails") or metadata.get("state"))
-
-
 def find_metadata_before(history: Callable[[int], Sequence[Row]], version: int) -> dict[str, Any]:
     """Return the latest metadata before ``version`` that references rows or (in older releases) an epoch.
 
@@ -250,11 +239,9 @@ def find_metadata_before(history: Callable[[int], Sequence[Row]], version: int) 
         candidates = [
             metadata for row in history(limit) if row["version"] < version and (metadata := get_metadata(row))
         ]
-        with_rows = next(
-            (metadata for metadata in candidates if references_rows(metadata) or "epoch" in metadata), None
-        )
-        if with_rows is not None:
-            return with_rows
+        for metadata in candidates:
+            if metadata.get("tails") or metadata.get("state") or "epoch" in metadata:
+                return metadata
     return candidates[0] if candidates else {}
 
 
@@ -284,7 +271,7 @@ def read_latest_metadata(
     checked = int(metadata.get("checked", -1)) if metadata else -1
     unseen = version - checked - 1 if metadata else version
     rows: Sequence[Row] = [newest]
-    if (metadata and unseen > 0) or not metadata:
+    if unseen > 0 or not metadata:
         rows = history(min(max(unseen, 1) + 1, HISTORY_CHECK_LIMIT))
         last = next((row for row in rows if get_metadata(row)), None)
         metadata = get_metadata(last) if last else {}
@@ -311,11 +298,8 @@ def _reject_external_changes(
     external = find_external_changes(rows)
     if external:
         last_good = int(external[-1]["version"]) - 1
-        caveat = (
-            ""
-            if external[-1] in filter_unreverted(rows, surely=True)
-            else " A later RESTORE by timestamp may not have reverted it."
-        )
+        is_in_effect = external[-1] in filter_unreverted(rows, surely=True)
+        caveat = "" if is_in_effect else " A later RESTORE by timestamp may not have reverted it."
         raise Damaged(
             f"{table}: another writer changed the log: {describe_commit(external[-1])}.{caveat} Only lakelog may write"
             f" to this table. Revert that commit (RESTORE to version {last_good}), append its records through lakelog,"
@@ -334,15 +318,10 @@ def _reject_external_changes(
             restore = timestamp_restores[0]
     if restore is not None:
         target = get_restore_target(restore)
-        advice = (
-            ""
-            if target is None
-            else _format_reappend_advice(
-                "The RESTORE reverted these appends",
-                [row for row in rows if row["version"] < restore["version"]],
-                target,
-            )
-        )
+        advice = ""
+        if target is not None:
+            earlier = [row for row in rows if row["version"] < restore["version"]]
+            advice = _format_reappend_advice("The RESTORE reverted these appends", earlier, target)
         raise Damaged(
             f"{table}: the log was restored manually: {describe_commit(restore)}. New records would reuse offsets that"
             f" consumers and the latest table may have seen. Run {repair_hint()} to start a new epoch at the log end"

@@ -149,29 +149,26 @@ def _compute_partition_stats(log: TopicLog) -> DataFrame:
     )
     batch_start = F.col("end") + 1 - F.coalesce("claimed", "records") - F.coalesce("holes", F.lit(0))
     # A batch that straddles the floor may have lost one record for each of its offsets below the floor.
-    shortfall, gap = (
-        F.col("claimed") - F.greatest(floor - batch_start, F.lit(0)) - F.col("records"),
-        batch_start - F.greatest("behind", floor),
-    )
+    shortfall = F.col("claimed") - F.greatest(floor - batch_start, F.lit(0)) - F.col("records")
+    gap = batch_start - F.greatest("behind", floor)
     counted = has_batch_row & (F.col("end") >= floor)
     lacking, between = F.when(counted & (shortfall > 0), shortfall), F.when(counted & (gap > 0), gap)
     hole = F.when(between.isNotNull(), F.greatest("behind", floor)).when(
         lacking.isNotNull(), F.greatest(batch_start, floor)
     )
+    lacks_batch_row = F.col("batch").isNotNull() & F.col("end").isNull()
+    sums = {
+        "records": F.col("records"),
+        "repeated_offsets": F.col("records") - F.col("offsets") + overlap,
+        "foreign_records": F.when(F.col("batch").isNull(), F.col("records")).otherwise(F.col("unmarked")),
+        "records_without_batch": F.when(lacks_batch_row, F.col("records") - F.col("unmarked")),
+        "missing": lacking,
+        "between": between,
+    }
     return (
         joined.groupBy("partition")
         .agg(
-            F.coalesce(F.sum("records"), F.lit(0)).alias("records"),
-            F.coalesce(F.sum((F.col("records") - F.col("offsets")) + overlap), F.lit(0)).alias("repeated_offsets"),
-            F.coalesce(
-                F.sum(F.when(F.col("batch").isNull(), F.col("records")).otherwise(F.col("unmarked"))), F.lit(0)
-            ).alias("foreign_records"),
-            F.coalesce(
-                F.sum(F.when(F.col("batch").isNotNull() & F.col("end").isNull(), F.col("records") - F.col("unmarked"))),
-                F.lit(0),
-            ).alias("records_without_batch"),
-            F.coalesce(F.sum(lacking), F.lit(0)).alias("missing"),
-            F.coalesce(F.sum(between), F.lit(0)).alias("between"),
+            *[F.coalesce(F.sum(column), F.lit(0)).alias(name) for name, column in sums.items()],
             F.min(hole).alias("hole"),
             F.max(F.when(lacking.isNotNull(), F.col("end") + 1).when(between.isNotNull(), batch_start)).alias("below"),
             F.count_if(has_batch_row & (F.col("last") > F.col("end"))).alias("outside"),
@@ -185,21 +182,15 @@ def _compute_partition_stats(log: TopicLog) -> DataFrame:
 def _compute_batch_stats(rows: DataFrame) -> DataFrame:
     """Compute each batch's actual contents per partition, alongside the counts stored in its batch row."""
     is_record = F.col("control").isNull()
-    row_type = F.get_json_object("control", "$.type")
-    end = F.when(row_type == "batch", F.col("offset"))
-    return (
-        rows.withColumn("is_record", is_record)
-        .groupBy("partition", "batch")
-        .agg(
-            F.count_if("is_record").alias("records"),
-            F.count_distinct(F.when(is_record, F.col("offset"))).alias("offsets"),
-            F.min(F.when(is_record, F.col("offset"))).alias("first"),
-            F.max(F.when(is_record, F.col("offset"))).alias("last"),
-            F.max(end).alias("end"),
-            F.max(F.when(row_type == "batch", F.get_json_object("control", "$.records").cast("bigint"))).alias(
-                "claimed"
-            ),
-            F.max(F.when(row_type == "batch", F.get_json_object("control", "$.holes").cast("bigint"))).alias("holes"),
-            F.count_if(is_record & (F.col("segment").isNull() | F.col("epoch").isNull())).alias("unmarked"),
-        )
+    is_batch_row = F.get_json_object("control", "$.type") == "batch"
+    record_offset = F.when(is_record, F.col("offset"))
+    return rows.groupBy("partition", "batch").agg(
+        F.count_if(is_record).alias("records"),
+        F.count_distinct(record_offset).alias("offsets"),
+        F.min(record_offset).alias("first"),
+        F.max(record_offset).alias("last"),
+        F.max(F.when(is_batch_row, F.col("offset"))).alias("end"),
+        F.max(F.when(is_batch_row, F.get_json_object("control", "$.records").cast("bigint"))).alias("claimed"),
+        F.max(F.when(is_batch_row, F.get_json_object("control", "$.holes").cast("bigint"))).alias("holes"),
+        F.count_if(is_record & (F.col("segment").isNull() | F.col("epoch").isNull())).alias("unmarked"),
     )

@@ -23,31 +23,24 @@ def compute_lag(log: TopicLog, end: LogEnd, groups: Sequence[Registration], *, n
             f"{log.name}: {len(groups)} consumer groups are too many to report at once. Forget the unused ones."
         )
     backlog = count_in_ranges(open_log(log, end.version), ranges) if ranges else {}
-    lags = [
-        _build_group_lag(end, group, *backlog.get(group.group, (0, None)), now, log.rule.versioned) for group in groups
-    ]
+    ends = sorted(end.ends().items())
+    lags = []
+    for group in groups:
+        records, first_ms = backlog.get(group.group, (0, None))
+        lag = GroupLag(
+            group.group,
+            group.position,
+            {index: max(stop - group.position.offsets.get(index, 0), 0) for index, stop in ends},
+            records,
+            None if first_ms is None else now - first_ms,
+            group.committed_ms,
+            group.expires_ms,
+            not group.is_active(now),
+            _classify_position(end, group.position, log.rule.versioned),
+        )
+        lags.append(lag)
     lags.sort(key=lambda entry: (-sum(entry.offsets.values()), entry.group))
     return Lag(log.name, end.ends(), end.epoch, lags)
-
-
-def _build_group_lag(
-    end: LogEnd, group: Registration, records: int, first: int | None, now: int, versioned: bool
-) -> GroupLag:
-    distance = {
-        index: max(tail.end - group.position.offsets.get(index, 0), 0) for index, tail in sorted(end.tails.items())
-    }
-    age = None if first is None else now - first
-    return GroupLag(
-        group.group,
-        group.position,
-        distance,
-        records,
-        age,
-        group.committed_ms,
-        group.expires_ms,
-        not group.is_active(now),
-        _classify_position(end, group.position, versioned),
-    )
 
 
 def _classify_position(end: LogEnd, position: Position, versioned: bool) -> str:

@@ -43,6 +43,14 @@ def build_segment_filter(segments: Mapping[int, Sequence[int]]) -> Column:
     return any_of(conditions) if conditions else F.lit(False)
 
 
+def filter_spans(log: TopicLog, rows: DataFrame, starts: Mapping[int, int], ends: Mapping[int, int]) -> DataFrame:
+    """Keep the rows whose offset is in [start, end) of their partition."""
+    spans = [(index, starts[index], end) for index, end in sorted(ends.items())]
+    limits = frames.create_local_frame(log.spark, "l_partition INT, l_start BIGINT, l_end BIGINT", spans)
+    inside = F.expr("`partition` = l_partition AND `offset` >= l_start AND `offset` < l_end")
+    return rows.join(F.broadcast(limits), inside, "left_semi")
+
+
 def any_of(conditions: Sequence[Column]) -> Column:
     """Combine conditions with OR in a balanced tree, because Spark Connect and Delta traverse it recursively."""
     if len(conditions) == 1:

@@ -115,17 +115,11 @@ def assemble(
         )
         # Sizes recorded before a restore no longer apply.
         cleaned_sizes = checkpoint.segments if epoch == tail.epoch else {}
-        segments = [
-            Segment(
-                segment.base,
-                segment.end,
-                *cleaned_sizes.get(segment.base, (segment.records, segment.octets)),
-                segment.first_ms,
-                segment.largest_ms,
-            )
-            for segment in appended.get(index, [])
-            if segment.end > segment.base
-        ]
+        segments = []
+        for segment in appended.get(index, []):
+            if segment.end > segment.base:
+                records, octets = cleaned_sizes.get(segment.base, (segment.records, segment.octets))
+                segments.append(replace(segment, records=records, octets=octets))
         logs[index] = PartitionLog(index, tail.state.start, tail.end, tail.active, checkpoint.dirty, tuple(segments))
         effective[index] = checkpoint
     return SegmentLayout(logs, effective)

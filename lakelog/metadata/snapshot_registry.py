@@ -207,10 +207,8 @@ def extend_expiry(spark: SparkSession, root: str, entry: SnapshotEntry) -> bool:
 
 def repoint(spark: SparkSession, root: str, *changed: SnapshotEntry) -> bool:
     """Point entries at a rebuilt or restored silver state. Return False if none referred to an older state."""
-    differs, older = (
-        "(t.generation <> s.generation OR t.rule <> s.rule)",
-        "(t.generation < s.generation OR t.version < s.version)",
-    )
+    differs = "(t.generation <> s.generation OR t.rule <> s.rule)"
+    older = "(t.generation < s.generation OR t.version < s.version)"
     return update(spark, root, *changed, when=f"{differs} AND {older}", columns=LOCATION_COLUMNS)
 
 
@@ -224,12 +222,8 @@ def register_copy(spark: SparkSession, root: str, before: SnapshotEntry, name: s
 def remove(spark: SparkSession, root: str, to_delete: Sequence[SnapshotEntry], *, as_known: bool = False) -> None:
     """Delete entries if they exist. With ``as_known``, skip those whose ``kept_until`` has changed."""
     if to_delete:
-        _merge_entries(
-            spark,
-            root,
-            to_delete,
-            f"WHEN MATCHED AND {SAME_SNAPSHOT}{' AND t.kept_until <=> s.kept_until' if as_known else ''} THEN DELETE",
-        )
+        unchanged = " AND t.kept_until <=> s.kept_until" if as_known else ""
+        _merge_entries(spark, root, to_delete, f"WHEN MATCHED AND {SAME_SNAPSHOT}{unchanged} THEN DELETE")
 
 
 def remove_topic(spark: SparkSession, root: str, uuid: str) -> None:

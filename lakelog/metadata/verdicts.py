@@ -19,6 +19,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, table_properties, tables
 from lakelog.storage.reader import select_if_exists
+from lakelog.storage.small_table import SmallTable
 from lakelog.storage.statement import small_statement
 from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION
 
@@ -98,11 +99,8 @@ def _stringify_keys(by_partition: Mapping[int, Any]) -> dict[str, Any]:
 
 def read_rows(log: TopicLog) -> DataFrame | None:
     """Return a topic's verdict rows as a lazy DataFrame, or None if the table does not exist."""
-    properties = table_properties.read(log.spark, locate_table(log.root))
-    if properties is None:
-        return None
-    table_properties.require_readable(str(locate_table(log.root)), properties)
-    return tables.read(log.spark, locate_table(log.root)).filter(F.col("uuid") == log.uuid)
+    rows = SmallTable(locate_table(log.root), COLUMNS).read(log.spark)
+    return None if rows is None else rows.filter(F.col("uuid") == log.uuid)
 
 
 def read_verdicts(log: TopicLog, *, door: str | None = None, limit: int = 100) -> list[Verdict]:

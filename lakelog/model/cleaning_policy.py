@@ -14,13 +14,11 @@ from lakelog.model.config import LONG_MAX, TopicConfig
 
 # Why a partition is cleaned, or not.
 FORCED, RATIO, OVERDUE = "forced", "dirty-ratio", "max-compaction-lag"
-NOT_DIRTY, BELOW_RATIO, OVER_BYTE_LIMIT, NO_COMPACTION, ERROR = (
-    "nothing-dirty",
-    "below-ratio",
-    "max-bytes",
-    "policy",
-    "error",
-)
+NOT_DIRTY = "nothing-dirty"
+BELOW_RATIO = "below-ratio"
+OVER_BYTE_LIMIT = "max-bytes"
+NO_COMPACTION = "policy"
+ERROR = "error"
 # Why a segment is not cleaned.
 ACTIVE, LAG, NOT_SELECTED = "active", "min-compaction-lag", "not-selected"
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 CONFIGURE, REPAIR, DELETE, RESTORE, TRUNCATE, ERASE = "configure", "repair", "delete", "restore", "truncate", "erase"
@@ -177,11 +177,7 @@ class PartitionState:
         if self.mirror is not None:
             content["mirror"] = self.mirror
         if self.intent is not None:
-            content["intent"] = {
-                "operation": self.intent.operation,
-                "id": self.intent.id,
-                "arguments": dict(self.intent.arguments),
-            }
+            content["intent"] = asdict(self.intent)
         return json.dumps(content, sort_keys=True)
 
     @classmethod

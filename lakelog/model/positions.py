@@ -87,11 +87,9 @@ def find_truncation(state: PartitionState, log_end: int, offset: int, epoch: int
     read past the previous epoch has lost nothing, unless the history is incomplete (see `is_history_discarded`).
     """
     rewind_to = find_divergence(state, log_end, offset, epoch)
-    return (
-        None
-        if rewind_to is None or (rewind_to[0] == offset and not is_history_discarded(state, offset, epoch))
-        else rewind_to
-    )
+    if rewind_to is not None and rewind_to[0] == offset and not is_history_discarded(state, offset, epoch):
+        return None
+    return rewind_to
 
 
 def is_history_discarded(state: PartitionState, offset: int, epoch: int) -> bool:

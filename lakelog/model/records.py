@@ -135,21 +135,7 @@ def parse_ddl(ddl: str) -> StructType | None:
 
 
 # Types that Delta can store, that support equality, and that mean the same in every input format.
-ATOMIC = (
-    "boolean",
-    "tinyint",
-    "smallint",
-    "int",
-    "bigint",
-    "float",
-    "double",
-    "decimal",
-    "string",
-    "binary",
-    "date",
-    "timestamp",
-    "timestamp_ntz",
-)
+ATOMIC = (*FIXED_WIDTHS, "decimal", "string", "binary")
 COMPLEX_TYPES = ("struct", "array", "map", "variant")
 INVALID_NAME_CHARACTERS = " ,;{}()\n\t="
 

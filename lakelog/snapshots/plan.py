@@ -16,7 +16,6 @@ from lakelog.metadata.control_rows import collect_control_rows
 from lakelog.metadata.progress import Progress, parse_control_rows, read_progress, read_stored_progress
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.loads import BatchRow
-from lakelog.model.names import TableRef
 from lakelog.model.records import build_lookup
 from lakelog.model.results import Restored
 from lakelog.model.snapshot_id import SnapshotId, find_common_end
@@ -297,16 +296,6 @@ def add_dry_run_counts(
     return dataclasses.replace(
         result, dry_run=True, records=records, added=keys["removed"], changed=keys["changed"], removed=keys["added"]
     )
-
-
-def get_copy_name(place: StateLocation) -> str | None:
-    """Return the name of the snapshot copy, or None for a version of silver."""
-    return place.entry.copy if place.entry is not None else None
-
-
-def get_copy_table(log: TopicLog, name: str | None) -> TableRef | None:
-    """Return the table of the named snapshot copy, if any."""
-    return None if name is None else TableRef.of(log.root, log.name, name)
 
 
 def get_truncated_ranges(truncations: Mapping[int, Truncation], end: LogEnd) -> dict[int, tuple[int, int]]:

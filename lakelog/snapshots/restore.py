@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import astuple, dataclass, replace
 from typing import Any
 
 from lakelog.errors import Conflict, Damaged, NotFound
@@ -26,22 +26,16 @@ from lakelog.log import batch_rows, state
 from lakelog.log.batch_rows import BatchRows
 from lakelog.log.truncation import Truncation, truncate_tail
 from lakelog.metadata import inspection
-from lakelog.metadata.progress import Progress, read_progress
+from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.log_state import RESTORE, Intent
+from lakelog.model.names import TableRef
 from lakelog.model.retry import Attempts
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine, requeue
 from lakelog.snapshots import epochs, retention
-from lakelog.snapshots.plan import (
-    KEEP,
-    RestoreTarget,
-    get_copy_name,
-    get_copy_table,
-    get_truncated_ranges,
-    read_progress_from,
-)
+from lakelog.snapshots.plan import KEEP, RestoreTarget, get_truncated_ranges, read_progress_from
 from lakelog.snapshots.time_travel import StateLocation
 from lakelog.storage import history, table_properties, tables
 from lakelog.storage.catalog import keep_required
@@ -76,10 +70,7 @@ class RestorePlan:
 
     def to_arguments(self) -> dict[str, Any]:
         """Serialize the plan as intent arguments."""
-        cuts = {
-            str(index): [truncation.leave, truncation.drop, truncation.start, truncation.end]
-            for index, truncation in sorted(self.cuts.items())
-        }
+        cuts = {str(index): list(astuple(truncation)) for index, truncation in sorted(self.cuts.items())}
         batches = {str(index): batch for index, batch in sorted(self.batches.items())}
         last = {str(index): epoch for index, epoch in sorted(self.last.items())}
         return {
@@ -96,9 +87,8 @@ class RestorePlan:
 def build_plan(target: RestoreTarget, cuts: Mapping[int, Truncation], epoch: int | None) -> RestorePlan:
     """Build a restore plan. To keep the log, pass no ``cuts`` and no ``epoch``."""
     last = {index: mark.epoch for index, mark in target.state.marks.items()}
-    return RestorePlan(
-        target.version, get_copy_name(target.place), cuts, target.state.batches, epoch, last, target.id.epoch
-    )
+    copy = None if target.place.entry is None else target.place.entry.copy
+    return RestorePlan(target.version, copy, cuts, target.state.batches, epoch, last, target.id.epoch)
 
 
 def begin(
@@ -185,17 +175,15 @@ def _truncate_log(log: TopicLog, plan: RestorePlan, intent: Intent, known: LogEn
                 )
             if truncation.end > truncation.start:
                 batch = plan.batches.get(index, intent.id)
-                ends.append(
-                    batch_rows.build_batch_row(
-                        index, truncation.end, truncation.end - 1, before.epoch_at(truncation.end - 1), 0, batch
-                    )
-                )
+                last = truncation.end - 1
+                ends.append(batch_rows.build_batch_row(index, truncation.end, last, before.epoch_at(last), 0, batch))
         if truncate_tail(log, end, states, plan.cuts, ends, plan.last, now=now):
             return
 
 
 def _restore_silver(log: TopicLog, plan: RestorePlan, intent: Intent, known: LogEnd, *, now: int) -> LogEnd:
     """Restore and fence silver, keeping the current properties and columns. Return the last log end that was read."""
+    copy = None if plan.copy is None else TableRef.of(log.root, log.name, plan.copy)
     attempts = Attempts(
         log.name,
         "could not restore the latest table",
@@ -210,12 +198,12 @@ def _restore_silver(log: TopicLog, plan: RestorePlan, intent: Intent, known: Log
         if _read_restore_id(log) == intent.id or end.intent is None or end.intent.id != intent.id:
             return end
         try:
-            target_progress = _read_target_progress(log, plan)
+            target_progress = read_progress_from(log, StateLocation(plan.version, copy))
             rewrite = plan.copy is None and not retention.is_delta_restore_safe(log, plan.version, now=now)
             # A rewrite keeps silver's current retention, which an interrupted RESTORE may have shortened.
             if rewrite and retention.extend_retention(log, now=now):
                 continue
-            if not confirm_or_roll_back(log, version, _overwrite(log, plan, rewrite=rewrite), now=now):
+            if not confirm_or_roll_back(log, version, _overwrite(log, plan.version, copy, rewrite=rewrite), now=now):
                 continue
             erased.purge_restored(log, intent.id, now=now)
             properties = {
@@ -259,10 +247,8 @@ def confirm_or_roll_back(log: TopicLog, before: int, committed: int | None, *, n
     own_versions: list[int] = []
     while committed is not None and committed != before + 1:
         own_versions.append(committed)
-        before, committed = (
-            committed,
-            _revert_to(log, committed - 1, rewrite=not retention.is_delta_restore_safe(log, committed - 1, now=now)),
-        )
+        before = committed
+        committed = _revert_to(log, before - 1, rewrite=not retention.is_delta_restore_safe(log, before - 1, now=now))
     if not own_versions:
         return True
     mark_own_restores(log, [*own_versions, committed], now=now)
@@ -285,16 +271,10 @@ def _read_restore_id(log: TopicLog) -> str | None:
         return None
 
 
-def _read_target_progress(log: TopicLog, plan: RestorePlan) -> Progress:
-    """Read the merge progress of the restore target."""
-    return read_progress_from(log, StateLocation(plan.version, get_copy_table(log, plan.copy)))
-
-
-def _overwrite(log: TopicLog, plan: RestorePlan, *, rewrite: bool) -> int | None:
+def _overwrite(log: TopicLog, version: int, copy: TableRef | None, *, rewrite: bool) -> int | None:
     """Replace silver's contents with the target version or snapshot copy. Return the commit version."""
-    copy = get_copy_table(log, plan.copy)
     if copy is None:
-        return _revert_to(log, plan.version, rewrite=rewrite)
+        return _revert_to(log, version, rewrite=rewrite)
     rows = tables.read(log.spark, copy)
     try:
         return tables.overwrite(rows, log.silver, partitioned_by=("bucket",))

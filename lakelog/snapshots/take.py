@@ -60,9 +60,24 @@ def take_snapshot(
     Cost: one registry read and write, whatever the number of keys. A name also needs silver's history, and a commit
     on silver if its retention must be extended.
     """
+    kept_until = None
     if name is not None:
         check_name(name)
-    entry = _build_entry(log, state, version, name=name, keep=keep, note=note, now=now, automatic=automatic)
+        configured = log.config.number("snapshot.retention.ms")
+        kept_until = compute_expiry(now, (FOREVER if configured < 0 else configured) if keep is None else keep)
+    entry = SnapshotEntry(
+        log.name,
+        log.uuid,
+        name,
+        state.snapshot_id,
+        version,
+        state.generation,
+        state.rule.to_json(),
+        now,
+        kept_until,
+        note,
+        automatic=automatic,
+    )
     below = [index for index, start in end.starts().items() if entry.id.ends[index] < start]
     if below:
         return _handle_below_log_start(log, entry, end, below[0])
@@ -71,11 +86,8 @@ def take_snapshot(
         if attempts.is_retry or entries is None:
             entries = snapshot_registry.read_entries(log.spark, log.root, log.uuid)
         same_id = [other for other in entries if other.id.text == entry.id.text]
-        existing = (
-            next((other for other in entries if other.name == name), None)
-            if name is not None
-            else next(iter(same_id), None)
-        )
+        candidates = same_id if name is None else [other for other in entries if other.name == name]
+        existing = next(iter(candidates), None)
         if existing is not None and existing.id.text != entry.id.text:
             raise _build_name_error(existing, entry.id)
         if existing is not None:
@@ -123,36 +135,6 @@ def _build_name_error(existing: SnapshotEntry, requested: SnapshotId) -> Refused
         name="SNAPSHOT_EXISTS",
         expected=requested.text,
         actual=existing.id.text,
-    )
-
-
-def _build_entry(
-    log: TopicLog,
-    state: Progress,
-    version: int,
-    *,
-    name: str | None,
-    keep: int | None,
-    note: str | None,
-    now: int,
-    automatic: bool,
-) -> SnapshotEntry:
-    kept_until = None
-    if name is not None:
-        retention = log.config.number("snapshot.retention.ms")
-        kept_until = compute_expiry(now, (FOREVER if retention < 0 else retention) if keep is None else keep)
-    return SnapshotEntry(
-        log.name,
-        log.uuid,
-        name,
-        state.snapshot_id,
-        version,
-        state.generation,
-        state.rule.to_json(),
-        now,
-        kept_until,
-        note,
-        automatic=automatic,
     )
 
 
@@ -241,11 +223,9 @@ def take_missed_snapshot(log: TopicLog, *, now: int) -> Snapshot | None:
         return None
     version = tables.read_latest_version(log.spark, log.silver)
     merged_at = read_last_merge_time(log.spark, log.silver, version)
-    return (
-        None
-        if merged_at is None
-        else _take_if_due(log, version, read_log_end(log), merged_at=merged_at, now=now, moved=False)
-    )
+    if merged_at is None:
+        return None
+    return _take_if_due(log, version, read_log_end(log), merged_at=merged_at, now=now, moved=False)
 
 
 def is_snapshot_missed(log: TopicLog) -> bool:
@@ -273,10 +253,8 @@ def _take_if_due(
 
 
 def _is_due(log: TopicLog, state: Progress, end: LogEnd, *, merged_at: int, moved: bool) -> bool:
-    interval, max_bytes = (
-        log.config.number("max.snapshot.interval.ms"),
-        log.config.number("max.record.bytes.between.snapshots"),
-    )
+    interval = log.config.number("max.snapshot.interval.ms")
+    max_bytes = log.config.number("max.record.bytes.between.snapshots")
     last = find_newest(snapshot_registry.read_entries(log.spark, log.root, log.uuid), end)
     before = last.id.ends if last is not None else {index: tail.state.origin for index, tail in end.tails.items()}
     if not moved and state.next == before:

@@ -97,11 +97,11 @@ def plan(
             and log.rule.versioned
             and any(counts["expired"] for counts in tombstone_counts.values())
         ):
-            late = _find_versions_to_keep(log, end, dirty, version_retention.read_expired_tombstones(log, now=now))
+            expired = version_retention.read_expired_tombstones(log, now=now)
+            late = version_retention.find_versions_to_keep(log, end, dirty, expired)
         if any(counts["forgotten"] for counts in tombstone_counts.values()):
-            withheld = _find_versions_to_keep(
-                log, end, dirty, version_retention.read_expired_versions(log, now=now, forget_ms=version_retention_ms)
-            )
+            expired = version_retention.read_expired_versions(log, now=now, forget_ms=version_retention_ms)
+            withheld = version_retention.find_versions_to_keep(log, end, dirty, expired)
             for index, counts in tombstone_counts.items():
                 counts["forgotten"] = (
                     0 if withheld is None else max(0, counts["forgotten"] - len(withheld.get(index, ())))
@@ -136,16 +136,6 @@ def _skip_unreadable(decisions: Mapping[int, Decision], errors: Mapping[int, Lak
         index: replace(decision, selected=False, reason=ERROR) if index in errors else decision
         for index, decision in decisions.items()
     }
-
-
-def _find_versions_to_keep(
-    log: TopicLog, end: LogEnd, dirty: Mapping[int, int], rows: DataFrame
-) -> Mapping[int, Sequence[int]] | None:
-    """Call `version_retention.find_versions_to_keep`. If the log is unreadable, return None to keep all versions."""
-    try:
-        return version_retention.find_versions_to_keep(log, end, dirty, rows)
-    except LakelogError:
-        return None
 
 
 def _limit_to_merged(
@@ -197,12 +187,9 @@ def execute(
     if planned.drops:
         require_rule()
     for group in group_segments(planned.segments_to_rewrite, MAX_COMMIT_BYTES, MAX_COMMIT_SEGMENTS):
-        failed, end = _rewrite_group(
-            log, planned, rows, end, [(index, segment) for index, segment in group if index not in errors]
-        )
-        rewritten.update(
-            (index, segment.base) for index, segment in group if index not in failed and index not in errors
-        )
+        readable = [(index, segment) for index, segment in group if index not in errors]
+        failed, end = _rewrite_group(log, planned, rows, end, readable)
+        rewritten.update((index, segment.base) for index, segment in readable if index not in failed)
         errors |= failed
     executed = _write_tombstones(log, planned, errors)
     if not _write_checkpoints(log, planned, errors, end):
@@ -306,13 +293,10 @@ def _write_tombstones(log: TopicLog, planned: CleaningPlan, errors: Mapping[int,
         as_planned = known is None or known.next == dict(planned.merged)
         withheld, late = (planned.withheld, planned.late) if as_planned else (None, None)
         replace(tombstones, withheld=withheld, late=late, known=known).write(log)
-        return (
-            planned
-            if as_planned
-            else replace(
-                planned, figures={index: {**counts, "forgotten": 0} for index, counts in planned.figures.items()}
-            )
-        )
+        if as_planned:
+            return planned
+        figures = {index: {**counts, "forgotten": 0} for index, counts in planned.figures.items()}
+        return replace(planned, figures=figures)
 
     return retry_on_conflict(log.name, write)
 
@@ -327,11 +311,9 @@ def _write_checkpoints(log: TopicLog, planned: CleaningPlan, errors: Mapping[int
         checkpoint, partition_log = planned.held.checkpoints[index], planned.held.logs[index]
         dirty = decision.to if decision.selected else decision.first_dirty
         sizes = {closed.base: (closed.records, closed.octets) for closed in partition_log.closed if closed.end <= dirty}
-        for base, dropped in (
-            (base, dropped) for (partition, base), dropped in planned.drops.items() if partition == index
-        ):
-            segment = next(candidate for candidate in partition_log.segments if candidate.base == base)
-            sizes[base] = (segment.records - dropped.records, segment.octets - dropped.octets)
+        for segment in partition_log.segments:
+            if dropped := planned.drops.get((index, segment.base)):
+                sizes[segment.base] = (segment.records - dropped.records, segment.octets - dropped.octets)
         if (
             index in errors
             or (dirty, sizes) == (checkpoint.dirty, dict(checkpoint.segments))
@@ -340,11 +322,8 @@ def _write_checkpoints(log: TopicLog, planned: CleaningPlan, errors: Mapping[int
             continue
         before = sum(retained.octets for retained in partition_log.segments if retained.end > partition_log.start)
         after = before - sum(dropped.octets for (partition, _), dropped in planned.drops.items() if partition == index)
-        rows.append(
-            checkpoint.next(dirty, planned.now, sizes, before=before, after=after).to_row(
-                index, end.tails[index].epoch, log.uuid, uuid.uuid4().hex
-            )
-        )
+        checkpoint = checkpoint.next(dirty, planned.now, sizes, before=before, after=after)
+        rows.append(checkpoint.to_row(index, end.tails[index].epoch, log.uuid, uuid.uuid4().hex))
     if not rows:
         return True
     metadata = build_metadata("clean", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())

@@ -33,15 +33,13 @@ if TYPE_CHECKING:
     from pyspark.sql import Row
 
 # What the cleaner does with a record.
-LATEST, TOMBSTONE, STAMPED, REMOVED_NEXT_CLEAN, REMOVED_WHEN_DIRTY, NO_COMPACTION, ALREADY_REMOVED = (
-    "latest-stays",
-    "tombstone-waits-for-a-clean",
-    "tombstone-goes-at",
-    "goes-with-the-next-clean",
-    "goes-when-dirty-enough",
-    "policy",
-    "gone",
-)
+LATEST = "latest-stays"
+TOMBSTONE = "tombstone-waits-for-a-clean"
+STAMPED = "tombstone-goes-at"
+REMOVED_NEXT_CLEAN = "goes-with-the-next-clean"
+REMOVED_WHEN_DIRTY = "goes-when-dirty-enough"
+NO_COMPACTION = "policy"
+ALREADY_REMOVED = "gone"
 # The maximum number of example keys in a what-if result.
 MAX_EXAMPLES = 20
 
@@ -196,13 +194,9 @@ class _PartitionContext:
         skip_reason = self.decision.get_skip_reason(segment, self.segments.active)
         if skip_reason == LAG:
             return LAG, segment.largest_ms + self.log.config.number("min.compaction.lag.ms")
-        return (
-            (ACTIVE, None)
-            if skip_reason == ACTIVE
-            else (REMOVED_NEXT_CLEAN, None)
-            if skip_reason is None
-            else (REMOVED_WHEN_DIRTY, None)
-        )
+        if skip_reason == ACTIVE:
+            return ACTIVE, None
+        return (REMOVED_NEXT_CLEAN if skip_reason is None else REMOVED_WHEN_DIRTY), None
 
 
 def compare_rules(log: TopicLog, configured: TopicLog, end: LogEnd) -> WhatIf:
@@ -238,7 +232,7 @@ def compare_rules(log: TopicLog, configured: TopicLog, end: LogEnd) -> WhatIf:
         {"partition": row["t_partition"], "key": key, "from_offset": row["from_offset"], "to_offset": row["to_offset"]}
         for row, key in zip(sample, keys, strict=True)
     ]
-    cleaned = _find_incomplete_partitions(end)
+    cleaned = [index for index, tail in sorted(end.tails.items()) if not tail.state.is_complete]
     return WhatIf(
         log.name,
         str(configured.rule),
@@ -250,8 +244,3 @@ def compare_rules(log: TopicLog, configured: TopicLog, end: LogEnd) -> WhatIf:
         examples,
         cleaned,
     )
-
-
-def _find_incomplete_partitions(end: LogEnd) -> Sequence[int]:
-    """Return the partitions from which records have been removed."""
-    return [index for index, tail in sorted(end.tails.items()) if not tail.state.is_complete]

@@ -6,12 +6,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 # Why a record is not the latest of its key.
-OLDER_VERSION, NO_VERSION, EARLIER_OFFSET, BEFORE_DELETE = (
-    "older-version",
-    "no-version",
-    "earlier-offset",
-    "before-unversioned-delete",
-)
+OLDER_VERSION = "older-version"
+NO_VERSION = "no-version"
+EARLIER_OFFSET = "earlier-offset"
+BEFORE_DELETE = "before-unversioned-delete"
 
 
 @dataclass(frozen=True)

@@ -5,14 +5,13 @@ from __future__ import annotations
 import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from functools import reduce
-from operator import or_
 
 from lakelog.errors import Conflict, OffsetOutOfRange, Refused
 from lakelog.log import state
 from lakelog.maintenance import truncate
 from lakelog.maintenance.truncate import LogDependents
 from lakelog.metadata import segments
+from lakelog.metadata.log_rows import any_of
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.cleaning_policy import PartitionLog, Segment, compute_retention_start
 from lakelog.model.log_state import TRUNCATE, Intent
@@ -146,7 +145,7 @@ def _count_below_starts(log: TopicLog, starts: Mapping[int, int]) -> int:
         for index, start in starts.items()
     ]
     with tables.translate_errors(log.table):
-        return tables.read(log.spark, log.table).filter(reduce(or_, below) & F.col("control").isNull()).count()
+        return tables.read(log.spark, log.table).filter(any_of(below) & F.col("control").isNull()).count()
 
 
 def require_deletable(log: TopicLog, end: LogEnd, dependents: LogDependents, partition: int, offset: int) -> int:

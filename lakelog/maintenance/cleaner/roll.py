@@ -13,11 +13,6 @@ from lakelog.model.segments import Tail
 from lakelog.model.topic_log import TopicLog
 
 
-def has_records(tail: Tail) -> bool:
-    """Return whether the active segment contains an append."""
-    return tail.batch is not None and tail.active < tail.end
-
-
 def is_old(tail: Tail, roll_ms: int, now: int) -> bool:
     """Return whether the active segment is older than ``segment.ms`` or ``max.compaction.lag.ms`` allows."""
     return tail.first_ms is not None and now - tail.first_ms > roll_ms
@@ -25,7 +20,8 @@ def is_old(tail: Tail, roll_ms: int, now: int) -> bool:
 
 def select_rollable(end: LogEnd, predicate: Callable[[Tail], bool]) -> dict[int, Tail]:
     """Return the partitions whose active segment has records and satisfies ``predicate``."""
-    return {index: tail for index, tail in end.tails.items() if has_records(tail) and predicate(tail)}
+    with_records = (tail for tail in end.tails.values() if tail.batch is not None and tail.active < tail.end)
+    return {tail.partition: tail for tail in with_records if predicate(tail)}
 
 
 def simulate_roll(end: LogEnd, predicate: Callable[[Tail], bool]) -> LogEnd:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from lakelog.errors import LakelogError
 from lakelog.latest import silver
 from lakelog.log import bronze
 from lakelog.metadata.control_rows import CONTROL_BUCKET
@@ -44,24 +45,22 @@ def read_expired_tombstones(log: TopicLog, *, now: int) -> DataFrame:
 def find_versions_to_keep(
     log: TopicLog, end: LogEnd, dirty: Mapping[int, int], rows: DataFrame
 ) -> dict[int, list[int]] | None:
-    """Return the offsets, by partition, of the versions that must be kept, or None if there are too many to list.
+    """Return the offsets, by partition, of the versions that must be kept.
+
+    None keeps all, because there are too many to list or the log is unreadable.
 
     Args:
         dirty: the first dirty offset of each partition after the clean.
         rows: the silver rows to drop, from `read_expired_versions` or `read_expired_tombstones`.
     """
     first_dirty = build_lookup([dirty[index] for index in range(log.partitions)], F.col("partition"))
-    dirty_keys = bronze.read_records(log, at=end.version).filter(F.col("offset") >= first_dirty)
-    dirty_keys = dirty_keys.select(F.col("partition").alias("h_partition"), F.col("key").alias("h_key"))
-    same_key = (F.col("partition") == F.col("h_partition")) & (F.col("key") == F.col("h_key"))
-    with tables.translate_errors(log.table):
-        matches = (
-            rows.select("partition", "key", "offset")
-            .join(dirty_keys, same_key, "left_semi")
-            .select("partition", "offset")
-            .limit(MAX_KEPT_VERSIONS + 1)
-            .collect()
-        )
+    try:
+        dirty_keys = bronze.read_records(log, at=end.version).filter(F.col("offset") >= first_dirty)
+        with tables.translate_errors(log.table):
+            needed = rows.join(dirty_keys, ["partition", "key"], "left_semi")
+            matches = needed.select("partition", "offset").limit(MAX_KEPT_VERSIONS + 1).collect()
+    except LakelogError:
+        return None
     if len(matches) > MAX_KEPT_VERSIONS:
         return None
     by_partition: dict[int, list[int]] = {}

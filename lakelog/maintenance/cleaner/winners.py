@@ -24,7 +24,7 @@ COLUMNS = ("partition", "offset", "tombstone", "delete_horizon", "remembered")
 def read_winners(log: TopicLog, state: Progress) -> DataFrame:
     """Read `COLUMNS` of silver at a version, including the versions of deleted keys but not the control rows."""
     rows = history.read_pinned(log.spark, log.silver, state.version).filter(f"bucket > {CONTROL_BUCKET}")
-    return rows.withColumn("remembered", _is_retained_version()).select(*COLUMNS)
+    return rows.withColumn("remembered", F.col("control").isNotNull()).select(*COLUMNS)
 
 
 def simulate_winners(log: TopicLog, state: Progress, ends: Mapping[int, int], at: int) -> DataFrame:
@@ -43,10 +43,6 @@ def simulate_winners(log: TopicLog, state: Progress, ends: Mapping[int, int], at
         F.lit(False).alias("remembered"),
     )
     return frames.checkpoint_lazily(unchanged.unionAll(new))
-
-
-def _is_retained_version() -> Column:
-    return F.col("control").isNotNull()
 
 
 def is_expired_tombstone(now: int) -> Column:

@@ -179,12 +179,8 @@ def _count_in_log(log: TopicLog, target: KeyDigests) -> dict[int, tuple[int, int
     rows = tables.read(log.spark, log.table).filter((F.col("segment") >= 0) & F.col("control").isNull())
     matches = rows.filter(target.build_match_sql(log)).groupBy("partition")
     with tables.translate_errors(log.table):
-        counted = (
-            matches.agg(F.count(F.lit(1)).alias("records"), F.max("offset").alias("last"))
-            .orderBy("partition")
-            .collect()
-        )
-    return {row["partition"]: (row["records"], row["last"]) for row in counted}
+        counted = matches.agg(F.count(F.lit(1)), F.max("offset")).collect()
+    return {partition: (records, last) for partition, records, last in sorted(counted)}
 
 
 def _find_affected_snapshots(log: TopicLog, target: KeyDigests) -> list[SnapshotEntry]:
@@ -341,11 +337,9 @@ def _erase_from_other_tables(log: TopicLog, target: KeyDigests, intent: Intent) 
     """Erase the key from the quarantine, verdicts and runs. Rows quarantined after the intent closed are kept."""
     has_quarantine = quarantine.exists(log)
     for _ in range(MAX_ATTEMPTS):
-        rows = (
-            quarantine.read_rows(log, at=tables.read_latest_version(log.spark, log.quarantine))
-            if has_quarantine
-            else None
-        )
+        rows = None
+        if has_quarantine:
+            rows = quarantine.read_rows(log, at=tables.read_latest_version(log.spark, log.quarantine))
         end = read_log_end(log, pin=True)
         if end.intent is None or end.intent.id != intent.id:
             return

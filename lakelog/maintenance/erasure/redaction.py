@@ -58,7 +58,7 @@ def find(log: TopicLog, quoted: Sequence[str]) -> Redactions:
     verdict_rows, run_rows = [], []
     if stored is not None:
         with tables.translate_errors(verdicts.locate_table(log.root)), small_statement(log.spark):
-            verdict_rows = _select_rule_results(stored).collect()
+            verdict_rows = _select_rule_results(stored, log).collect()
     if table_properties.read(log.spark, get_runs_table(log.root)) is not None:
         with tables.translate_errors(get_runs_table(log.root)), small_statement(log.spark):
             run_rows = _select_reports(tables.read(log.spark, get_runs_table(log.root)), log).collect()
@@ -106,49 +106,30 @@ def count_files(log: TopicLog, quoted: Sequence[str], at: int) -> dict[str, int]
         quoted: the digests of the key's text forms.
         at: the time of the erasure in milliseconds. Later rows can only quote new records, and are ignored.
     """
-    counts = {}
-    for name, table, schema, time in (
-        ("verdicts", verdicts.locate_table(log.root), verdicts.COLUMNS, "at"),
-        (
-            "runs",
-            get_runs_table(log.root),
-            "ended_at TIMESTAMP, run_id STRING, verb STRING, topic STRING, report STRING",
-            "ended_at",
-        ),
-    ):
+
+    def collect_rows(table: TableRef, schema: str, time: str, select: Callable[..., DataFrame]) -> Sequence[Any]:
         if table.path is None or table_properties.read(log.spark, table) is None:
-            continue
-        all_rows = (
-            log.spark.read.options(recursiveFileLookup="true", pathGlobFilter="*.parquet")
-            .schema(schema)
-            .parquet(table.path)
-        )
-        all_rows = all_rows.filter(F.col(time) <= F.lit(as_datetime(at)))
-        candidates = (
-            _select_rule_results(all_rows.filter(F.col("uuid") == log.uuid))
-            if name == "verdicts"
-            else _select_reports(all_rows, log)
-        )
+            return []
+        reader = log.spark.read.options(recursiveFileLookup="true", pathGlobFilter="*.parquet")
+        rows = reader.schema(schema).parquet(table.path).filter(F.col(time) <= F.lit(as_datetime(at)))
         with tables.translate_errors(table):
-            rows = candidates.select("*", F.col("_metadata.file_path").alias("file")).collect()
-        paths = {
-            row["file"]
-            for row in rows
-            if (
-                _redact_keys(log, row, quoted)
-                if name == "verdicts"
-                else redact_report(row["report"], _build_key_matcher(log, quoted))
-            )
-            is not None
-        }
-        if paths:
-            counts[name] = len(paths)
-    return counts
+            return select(rows, log).select("*", F.col("_metadata.file_path").alias("file")).collect()
+
+    run_columns = "ended_at TIMESTAMP, run_id STRING, verb STRING, topic STRING, report STRING"
+    results = collect_rows(verdicts.locate_table(log.root), verdicts.COLUMNS, "at", _select_rule_results)
+    reports = collect_rows(get_runs_table(log.root), run_columns, "ended_at", _select_reports)
+    is_quoted = _build_key_matcher(log, quoted)
+    files = {
+        "verdicts": {row["file"] for row in results if _redact_keys(log, row, quoted) is not None},
+        "runs": {row["file"] for row in reports if redact_report(row["report"], is_quoted) is not None},
+    }
+    return {name: len(paths) for name, paths in files.items() if paths}
 
 
-def _select_rule_results(rows: DataFrame) -> DataFrame:
-    """Filter verdicts to the rule results that have keys or an observed value."""
-    return rows.filter("rule IS NOT NULL AND (coalesce(keys, '[]') != '[]' OR coalesce(observed, '') != '')")
+def _select_rule_results(rows: DataFrame, log: TopicLog) -> DataFrame:
+    """Filter verdicts to the topic's rule results that have keys or an observed value."""
+    own = rows.filter(F.col("uuid") == log.uuid)
+    return own.filter("rule IS NOT NULL AND (coalesce(keys, '[]') != '[]' OR coalesce(observed, '') != '')")
 
 
 def _select_reports(rows: DataFrame, log: TopicLog) -> DataFrame:
@@ -164,11 +145,8 @@ def _redact_keys(log: TopicLog, row: Any, quoted: Sequence[str]) -> str | None:
     """Return a rule result's key list without the erased key, or None if the row needs no redaction."""
     keys = json.loads(row["keys"] or "[]")
     remaining = [key for key in keys if hash_key_text(log.uuid, key) not in quoted]
-    return (
-        json.dumps(remaining)
-        if len(remaining) < len(keys) or may_contain_records(row["observed"], row["type"])
-        else None
-    )
+    needs_redaction = len(remaining) < len(keys) or may_contain_records(row["observed"], row["type"])
+    return json.dumps(remaining) if needs_redaction else None
 
 
 def may_contain_records(observed: str | None, check_type: str | None) -> bool:

@@ -171,25 +171,17 @@ def _read_candidates(
     if evidence.base is not None:
         base = read_table(evidence.base)
         version = widen_column(base["version"], base.schema["version"].dataType, rows.schema["version"].dataType)
-        base = erased.exclude_erased(base.withColumn("version", version), log.uuid, _read_erasures(log))
+        erasures = erased.read_erasures(log.spark, log.root, log.uuid)
+        base = erased.exclude_erased(base.withColumn("version", version), log.uuid, erasures)
         rows = rows.unionByName(base.select(*KEY, *ROW), allowMissingColumns=True)
     stored = read_table(state.progress.version).select(*KEY, "offset", "tombstone", F.lit(True).alias("stored"))
     return rows.withColumn("stored", F.lit(False)).unionByName(stored, allowMissingColumns=True)
 
 
-def _read_erasures(log: TopicLog) -> list[erased.Erasure]:
-    return erased.read_erasures(log.spark, log.root, log.uuid)
-
-
 def _list_later_dumps(target: Target) -> list[str]:
     newest_first = list(target.appends.batches)
     later = newest_first[: max(newest_first.index(part.batch) for part in target.ranges)]
-    return [
-        batch
-        for batch in later
-        if batch not in target.choice
-        and any("dump" in row.content and row.records for row in target.appends.batches[batch])
-    ]
+    return [batch for batch in later if batch not in target.choice and target.appends.is_dump(batch)]
 
 
 def _was_compared_later(target: Target) -> bool:

@@ -122,7 +122,7 @@ def find_correction(
             " take one place in the order. Nothing was written. Append them one at a time.",
             name="WOULD_OVERWRITE",
         )
-    has_later_dump = any(order.is_dump(part.load.id) for part in later)
+    has_later_dump = any(order.appends.is_dump(part.load.id) for part in later)
     correction = Correction(
         list(reverted) if token is None else named,
         [span for part in later for span in part.ranges],

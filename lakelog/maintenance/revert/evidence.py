@@ -56,17 +56,14 @@ class Evidence:
 
     def read_records(self, log: TopicLog, end: LogEnd, *, with_erased: bool = False) -> DataFrame:
         """Read the records from ``starts`` on, with their ``batch``. One in several versions appears several times."""
-        parts = [_read_stored(log, end.version, self.starts)]
-        if self.older:
-            # An older version also has records that were erased, reverted or truncated since.
-            older = _union([_read_stored(log, version, self.starts) for version in self.older])
-            erasures = [] if with_erased else erased.read_erasures(log.spark, log.root, log.uuid)
-            parts.append(erased.exclude_erased(_filter_ranges(log, older, self.compacted), log.uuid, erasures))
-        return _union(parts)
-
-
-def _union(parts: Sequence[DataFrame]) -> DataFrame:
-    return reduce(lambda left, right: left.unionAll(right), parts)
+        current = _read_stored(log, end.version, self.starts)
+        if not self.older:
+            return current
+        # An older version also has records that were erased, reverted or truncated since.
+        versions = [_read_stored(log, version, self.starts) for version in self.older]
+        older = _filter_ranges(log, reduce(lambda left, right: left.unionAll(right), versions), self.compacted)
+        erasures = [] if with_erased else erased.read_erasures(log.spark, log.root, log.uuid)
+        return current.unionAll(erased.exclude_erased(older, log.uuid, erasures))
 
 
 def _read_stored(log: TopicLog, version: int, starts: Mapping[int, int]) -> DataFrame:

@@ -98,11 +98,7 @@ class LoadOrder:
     def ends_with_dump(self) -> bool:
         """Return whether every load is a dump or was followed by one."""
         last = next((part for part in reversed(self.parts) if part.ranges), None)
-        return last is None or self.is_dump(last.load.id) or ledger.DUMP in self.list_empty_comparisons(after=last)
-
-    def is_dump(self, batch: str) -> bool:
-        """Return whether a load has the differences of a dump, and is not reverted."""
-        return any("dump" in row.content and row.records for row in self.appends.batches[batch])
+        return last is None or self.appends.is_dump(last.load.id) or ledger.DUMP in self.list_empty_comparisons(last)
 
     def list_empty_comparisons(self, after: Part) -> list[str]:
         """List the kind of each later dump or correction that appended nothing, and so left only its token."""

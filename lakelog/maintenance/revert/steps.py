@@ -188,18 +188,11 @@ def _find_returning_records(log: TopicLog, end: LogEnd, target: Target, at: int)
     Cost: none unless the log was compacted. Otherwise one scan each of the latest table and the log's offsets.
     """
     states = end.states()
-    ranges = [
-        (
-            row.partition,
-            max(row.first, states[row.partition].complete_from),
-            row.end,
-            row.segment,
-            row.batch,
-            row.appended_ms,
-        )
-        for row in target.appends.rows
-        if row.partition in target.firsts and row.first < states[row.partition].cleaned
-    ]
+    ranges = []
+    for row in target.appends.rows:
+        if row.partition in target.firsts and row.first < states[row.partition].cleaned:
+            start = max(row.first, states[row.partition].complete_from)
+            ranges.append((row.partition, start, row.end, row.segment, row.batch, row.appended_ms))
     if not ranges:
         return None, set()
     ddl = "b_partition INT, b_first BIGINT, b_end BIGINT, segment BIGINT, batch STRING, b_ms BIGINT"

@@ -33,7 +33,6 @@ from lakelog.model.records import build_lookup, build_timestamp, measure_record
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, history, tables
-from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY, PARTITIONS, TYPES
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -103,12 +102,7 @@ def copy_log(
         .unionAll(build_control_frame(new.spark, types, batch_rows, now))
         .unionAll(_read_tokens(old, state, new, {index: (end, end) for index, (_, end) in spans.items()}))
     )
-    identity = {
-        FORMAT: str(FORMAT_VERSION),
-        IDENTITY: new.uuid,
-        PARTITIONS: str(partitions),
-        TYPES: evolution.serialize_types(types.key, types.value),
-    }
+    identity = create.build_identity(new.uuid, partitions, evolution.serialize_types(types.key, types.value))
     bronze.create(
         new.spark,
         table,
@@ -131,11 +125,9 @@ def _read_records(old: TopicLog, state: TopicState) -> DataFrame:
     stored = fresh.plan_pinned_query(old, fresh.build_stored_sql(old, state.progress.version))
     lost = stored.join(records.select("partition", "offset"), ["partition", "offset"], "left_anti")
     # A remembered delete has its version only in the version column.
-    is_remembered, version, rule = (
-        F.col("control").isNotNull() & F.col("version").isNotNull(),
-        F.col("version"),
-        old.rule,
-    )
+    rule = old.rule
+    version = F.col("version")
+    is_remembered = F.col("control").isNotNull() & version.isNotNull()
     if rule.strategy == "header":
         encoded = F.when(is_remembered, encode_version(rule, version))
         lost = lost.withColumn("headers", derived.add_header(F.col("headers"), rule.header, encoded))

@@ -9,16 +9,15 @@ from lakelog.latest import adopted_keys, erased, evolution, merge, redelivery, s
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS
 from lakelog.maintenance.transfer import export_registry, manifest
 from lakelog.maintenance.transfer.manifest import LOG, SILVER, Manifest
-from lakelog.metadata.log_rows import WITHDRAWN_SEGMENT
+from lakelog.metadata.log_rows import WITHDRAWN_SEGMENT, filter_spans
 from lakelog.metadata.progress import Progress
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.config import format_setting
 from lakelog.model.log_state import CONFIGURE, TRUNCATE
 from lakelog.model.positions import SnapshotPosition, find_usable_snapshots
 from lakelog.model.results import Exported
-from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import frames, history, table_properties
+from lakelog.storage import history, table_properties
 from lakelog.storage.statement import use_writer_conf
 from lakelog.storage.table_properties import COMMENTS, PREFIX
 
@@ -70,10 +69,8 @@ def export(
     erasures = erased.read_erasures(log.spark, log.root, log.uuid)
     root = directory.rstrip("/")
     # Versions from before an erasure still contain the key.
-    rows, records = (
-        erased.exclude_erased(silver.drop_control_rows(log, stored), log.uuid, erasures),
-        _read_log_tail(log, place, end).unionByName(_read_ledger(log, end)),
-    )
+    rows = erased.exclude_erased(silver.drop_control_rows(log, stored), log.uuid, erasures)
+    records = _read_log_rows(log, place, end)
     with use_writer_conf(log.spark):
         rows.write.mode("overwrite").parquet(f"{root}/{SILVER}")
         records.write.mode("overwrite").parquet(f"{root}/{LOG}")
@@ -132,21 +129,9 @@ def export(
     )
 
 
-def _read_log_tail(log: TopicLog, place: SnapshotPosition, end: LogEnd) -> DataFrame:
-    """Read bronze's records and batch rows from the snapshot's end offsets to the log end."""
-    spans = [(index, place.ends[index], tail.end) for index, tail in sorted(end.tails.items())]
-    limits = frames.create_local_frame(log.spark, "l_partition INT, l_start BIGINT, l_end BIGINT", spans)
-    rows = history.read_pinned(log.spark, log.table, end.version).filter(F.col("segment") >= 0)
-    inside = (
-        (F.col("partition") == F.col("l_partition"))
-        & (F.col("offset") >= F.col("l_start"))
-        & (F.col("offset") < F.col("l_end"))
-    )
-    return rows.join(F.broadcast(limits), inside, "left_semi")
-
-
-def _read_ledger(log: TopicLog, end: LogEnd) -> DataFrame:
-    """Read the rows of the source ledger, including those that a restore has withdrawn."""
-    return history.read_pinned(log.spark, log.table, end.version).filter(
-        f"`partition` = {TOKEN_PARTITION} AND (segment >= {TOKEN_SEGMENTS} OR segment = {WITHDRAWN_SEGMENT})"
-    )
+def _read_log_rows(log: TopicLog, place: SnapshotPosition, end: LogEnd) -> DataFrame:
+    """Read the records and batch rows after the snapshot, and the source ledger with its withdrawn entries."""
+    rows = history.read_pinned(log.spark, log.table, end.version)
+    tail = filter_spans(log, rows.filter("segment >= 0"), place.ends, end.ends())
+    is_ledger = f"`partition` = {TOKEN_PARTITION} AND (segment >= {TOKEN_SEGMENTS} OR segment = {WITHDRAWN_SEGMENT})"
+    return tail.unionByName(rows.filter(is_ledger))

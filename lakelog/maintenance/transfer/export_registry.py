@@ -22,11 +22,12 @@ from lakelog.model.records import as_datetime
 from lakelog.model.results import Holder
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import frames, tables
+from lakelog.storage import frames
 from lakelog.storage.errors import summarize_error
 from lakelog.storage.lock import table_lock
+from lakelog.storage.reader import select_if_exists
 from lakelog.storage.small_table import SmallTable
-from lakelog.storage.statement import small_statement, use_writer_conf
+from lakelog.storage.statement import use_writer_conf
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -69,11 +70,8 @@ def erase_key(log: TopicLog, digest: str) -> ExportOccurrences:
 
 
 def _list_directories(log: TopicLog) -> list[str]:
-    rows = _get_table(log).read(log.spark)
-    if rows is None:
-        return []
-    with tables.translate_errors(_get_table(log).table), small_statement(log.spark):
-        return sorted(row[0] for row in rows.filter(F.col("uuid") == log.uuid).select("directory").collect())
+    query = "SELECT directory FROM t WHERE uuid = :uuid"
+    return sorted(row["directory"] for row in select_if_exists(log.spark, _get_table(log).table, query, uuid=log.uuid))
 
 
 def _visit_exports(log: TopicLog, action: Callable[[str, Manifest], int]) -> ExportOccurrences:

@@ -26,7 +26,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import table_properties, tables
 from lakelog.storage.lock import table_lock
-from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY, ORIGINAL, PARTITIONS, PREFIX, TYPES
+from lakelog.storage.table_properties import ORIGINAL, PREFIX
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -74,7 +74,12 @@ def load(
         }
         records = spark.read.schema(build_log_schema(log.types)).parquet(f"{directory.rstrip('/')}/{LOG}")
         records = erased.exclude_erased(records, metadata.uuid, erasures)
-        properties = {**_build_properties(metadata, log.uuid), create.IMPORTED: f"{version} {metadata.identity}"}
+        properties = {
+            **create.build_identity(log.uuid, metadata.partitions, metadata.types),
+            ORIGINAL: metadata.uuid,
+            **{PREFIX + setting: text for setting, text in metadata.settings.items()},
+            create.IMPORTED: f"{version} {metadata.identity}",
+        }
         bronze.create(
             spark,
             table,
@@ -126,17 +131,6 @@ def _build_topic_log(
     return TopicLog(
         name, root, str(uuid.uuid4()), spark, bronze_table, silver_table, types, metadata.partitions, settings, rule
     )
-
-
-def _build_properties(metadata: Manifest, identity: str) -> dict[str, str]:
-    return {
-        FORMAT: str(FORMAT_VERSION),
-        IDENTITY: identity,
-        ORIGINAL: metadata.uuid,
-        PARTITIONS: str(metadata.partitions),
-        TYPES: metadata.types,
-        **{PREFIX + name: text for name, text in metadata.settings.items()},
-    }
 
 
 def _build_partition_state(
