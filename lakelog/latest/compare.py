@@ -65,8 +65,6 @@ def compare(log: TopicLog, ranked: RankedRange, at: int | None) -> ChangeSet:
     """Compare each ranked record with the stored row for its key.
 
     Args:
-        log: The topic's log.
-        ranked: The ranked records.
         at: The version of the latest table, or None if it is empty or being rebuilt.
 
     Raises:

@@ -74,14 +74,10 @@ def _alter_table(spark: SparkSession, table: TableRef, change: Change) -> None:
 
 
 def reconcile(log: TopicLog, schema: StructType) -> bool:
-    """Widen the latest table's value and version columns to the topic's types.
+    """Widen the value and version columns of the latest table, which now has ``schema``, to the topic's types.
 
     The table falls behind if a type change is interrupted or it is restored to before one. An incompatible version
     type, as after a change of ordering rule, is left for a rebuild.
-
-    Args:
-        log: The topic.
-        schema: The latest table's current schema.
 
     Returns:
         Whether anything changed. Each change is one metadata commit.

@@ -104,9 +104,6 @@ def plan_merge(
     Nothing is written, except to update an outdated schema of the latest table.
 
     Args:
-        log: The topic's log.
-        options: The merge options.
-        now: The merge time in milliseconds.
         known: A cached log end.
         from_rows: Read the progress from the control rows instead of the commit metadata. Used after a failed attempt.
 

@@ -68,7 +68,6 @@ def build_intervals_sql(rule: OrderingRule, source: str, *, content: str, derive
     A tombstone ends an interval and starts none. ``place`` orders a key's rows.
 
     Args:
-        source: The records.
         content: An expression that is equal for records with equal values.
         derived: The condition that a record has the header `model.derived.VERSION`.
         position: The expression to report as the bounds of an interval.

@@ -44,9 +44,7 @@ def complete_records(
     """Fill in the fields listed in each record's ``absent`` column, and with ``ignore_nulls`` its NULL fields.
 
     Args:
-        request: The parsed records.
         current: Each key's latest record, from `fresh.read_fresh_rows`.
-        ignore_nulls: Treat NULL fields as absent.
         rules: The row rules that the completed records have to pass.
 
     Raises:

@@ -115,7 +115,6 @@ def sync_properties(
 
     Args:
         table: The latest table.
-        settings: The topic settings.
         kept_ms: How long snapshots need removed files to be retained.
         raising: Update only if a retention is too short, and shorten none.
 

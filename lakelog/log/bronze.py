@@ -143,11 +143,7 @@ def append(
     """Append a staged batch in one commit. After a commit conflict, reassign the offsets and retry.
 
     Args:
-        log: The topic's log.
-        batch: The staged records.
         batch_id: Stored in every row. Used after an error to find out whether the commit succeeded anyway.
-        now: The append time in milliseconds.
-        conditions: The append's conditions and token.
         captured: The log end when the call began. Its epoch applies to all retries.
 
     Returns:

@@ -71,8 +71,6 @@ def follow(read: Callable[[Position], Fetched], position: Position, wait: float 
     """Yield consecutive batches, starting at ``position``.
 
     Args:
-        read: reads one batch from a position.
-        position: the starting position.
         wait: the polling interval in seconds, or None to stop at the log end.
     """
     while True:

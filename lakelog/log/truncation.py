@@ -74,7 +74,6 @@ def truncate_tail(
     Args:
         end: The known log end, whose state rows must still be current.
         states: The new state of each partition.
-        cuts: How to truncate each partition.
         more: Additional control rows to commit.
         epochs: The epoch of the last restored record in each partition.
 

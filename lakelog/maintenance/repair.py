@@ -80,9 +80,6 @@ def repair(
     """Check the log and the latest table, and fix any problems. A healthy topic is not changed.
 
     Args:
-        log: the topic's log.
-        snapshots: the topic's live snapshots.
-        now: the time in milliseconds.
         unfinished: the reason that a pending restore cannot be finished. It is abandoned and silver is rebuilt.
         begun: the result of `start_new_epoch`, if it started one. The latest table may still be in the old epoch.
 

@@ -148,8 +148,6 @@ def find_entry(topic: str, candidates: Sequence[SnapshotEntry], text: str, *, an
     """Find an entry by name or id, or the ``latest`` or ``earliest`` one.
 
     Args:
-        candidates: the topic's entries.
-        text: the name or id.
         any_point: mention in the error that a version or a time is also accepted.
 
     Raises:
@@ -187,7 +185,6 @@ def update(spark: SparkSession, root: str, *changed: SnapshotEntry, when: str, c
     Args:
         changed: the new values. Entries that were deleted concurrently are skipped.
         when: a SQL condition on the stored row (``t``) and the new row (``s``).
-        columns: the columns to update.
 
     Returns:
         Whether any row was updated.

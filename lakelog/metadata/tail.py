@@ -214,7 +214,6 @@ def _read_tails(
     """Read each partition's tail from its newest state row, batch row and record.
 
     Args:
-        bronze: The log table.
         hints: The expected log ends. Files before them are skipped.
         records_beyond: Let records after the last batch row extend the log instead of counting as damage.
 

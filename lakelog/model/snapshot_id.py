@@ -79,7 +79,6 @@ def find_expired(
     ``retention_ms`` and at most ``count`` remain. A limit of -1 is disabled.
 
     Args:
-        snapshots: The topic's snapshots.
         newest: The key of the latest snapshot on the log's current history, which is always kept.
         retention_ms: ``snapshot.retention.ms``.
         count: ``snapshot.retention.count``.

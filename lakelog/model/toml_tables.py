@@ -29,7 +29,6 @@ def validate_table(table: object, types: Mapping[str, SettingType], where: str =
     """Check that a table has only known settings, each of its type.
 
     Args:
-        table: The parsed table.
         types: The type of each setting. ``object`` leaves the check to the caller.
         where: The table's dotted name, or "" for the top level.
         file: The file to name in errors, unless ``where`` does.

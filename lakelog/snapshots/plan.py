@@ -232,7 +232,6 @@ def build_result(
     """Build the result of a restore, without the row counts that `add_dry_run_counts` adds.
 
     Args:
-        truncations: the planned truncation of each partition.
         end: the log end before the restore.
         group_offsets: the committed offsets of each consumer group.
         mode: ``truncate`` or ``keep``.

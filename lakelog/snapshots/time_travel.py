@@ -199,7 +199,6 @@ def translate_read_errors(
 
     Args:
         logs: given the path of a missing file, opens the topics it may belong to.
-        points: the points being read.
         table: the table to name in error messages.
 
     Raises:

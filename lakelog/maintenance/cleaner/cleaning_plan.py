@@ -78,7 +78,6 @@ class CleaningPlan:
         """Convert the plan to the public result.
 
         Args:
-            dry_run: whether the plan was left unexecuted.
             starts: the log start offsets before retention.
             retired: the segments that retention deletes from each partition.
             errors: the error of each partition that failed during execution.

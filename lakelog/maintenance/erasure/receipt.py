@@ -81,13 +81,8 @@ def build_receipt(
     """Build the result of an erasure.
 
     Args:
-        log: the topic's log.
-        key: the erased key.
-        target: the key's digest.
         occurrences: where the key occurred before the erasure.
         in_exports: its occurrences in exports, and the exports that may still contain it.
-        dry_run: whether the key was left in place.
-        now: the time in milliseconds.
         skipped: the purges and vacuums that the catalog does not allow.
     """
     erasures = _read_erasures(log, target)

@@ -59,7 +59,6 @@ def finish(log: TopicLog, intent: Intent, *, now: int, planned: Changes | None =
     has the load, and accepts writes again.
 
     Args:
-        intent: The revert.
         planned: The changes that were computed before the intent was written.
 
     Returns:

@@ -55,8 +55,6 @@ def copy_log(
     Records keep their partitions and offsets if the partition count and the hashes of the keys stay the same.
 
     Args:
-        state: Its pinned tables.
-        reshaping: The new columns and types.
         settings: The new topic's configuration.
         properties: Further table properties, including the stored settings.
         validate: Called with the planned topic, before any record is read.

@@ -47,10 +47,6 @@ def load(
     Silver is written first. The topic exists once the log is committed; before that, a retry starts over. Of two
     concurrent imports, only one creates the log. Without a lock, the loser may overwrite the winner's latest table,
     which `create.recover_latest_table` then recovers. See `Lake.import_topic` for the errors.
-
-    Args:
-        metadata: the export's manifest.
-        defaults: the lake's default settings.
     """
     manifest.verify_files(directory, metadata)
     table = TableRef.of(root, name, "bronze")
