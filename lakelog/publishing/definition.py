@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
+from lakelog.ingest.files.tasks import escape_glob
 from lakelog.model.mapping import find_references
 from lakelog.model.names import TableRef
 from lakelog.storage import frames, history, tables
@@ -169,11 +170,6 @@ class Definition:
             for name, expression in self.properties.items()
             if name.startswith(CONSTRAINT_PREFIX) and _reads(expression, path)
         ]
-
-
-def escape_glob(location: str) -> str:
-    """Escape a location for Spark's file readers, which take a path as a pattern."""
-    return re.sub(r"[\\*?\[\]{}]", r"\\\g<0>", location)
 
 
 def parse_create_statement(statement: str) -> dict[str, Computed]:

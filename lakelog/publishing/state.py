@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass, fields
 from typing import Any
 
@@ -83,11 +83,8 @@ class Cursor:
 
     def has_columns_of(self, log: TopicLog) -> bool:
         """Return whether the topic's types, comments and time column are still those that were published."""
-        return (self.uuid, self.types, self.time_column) == (
-            log.uuid,
-            _hash_types(log),
-            log.config.text(target.TIME_SETTING),
-        )
+        time_column = log.config.text(target.TIME_SETTING)
+        return self.uuid == log.uuid and self.types == _hash_types(log) and self.time_column == time_column
 
     def to_commit_metadata(self, checked: int) -> str:
         """Encode the cursor for a commit that was planned at version ``checked`` of the published table."""
@@ -196,10 +193,8 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
     """
     published = state.cursor if state and state.cursor and state.cursor.uuid == log.uuid else None
     commits = _read_commits(log, published, version)
-    is_known = published is not None and (commits[0]["version"], _identify(commits[0])) == (
-        published.version,
-        published.source,
-    )
+    first = commits[0]
+    is_known = published is not None and first["version"] == published.version and _identify(first) == published.source
     changes = [commit for commit in commits[is_known:] if not _keeps_live_rows(commit)]
     is_intact = is_known and state is not None and not state.diverged and not state.foreign
     if published and is_intact and not changes and published.has_columns_of(log):
@@ -251,13 +246,8 @@ def _are_merges(log: TopicLog, published: Cursor, changes: Sequence[Any], commit
             return False
         offsets = after.offsets
     # A clean can remove a tombstone that has not been published.
-    return not changes or not any(
-        changes[0]["version"] < version < changes[-1]["version"] for version in _list_cleans(commits)
-    )
-
-
-def _list_cleans(commits: Sequence[Any]) -> Iterator[int]:
-    return (commit["version"] for commit in commits if get_metadata(commit).get("lakelog") == "clean")
+    cleans = [commit["version"] for commit in commits if get_metadata(commit).get("lakelog") == "clean"]
+    return not changes or not any(changes[0]["version"] < version < changes[-1]["version"] for version in cleans)
 
 
 def is_due(log: TopicLog) -> bool:

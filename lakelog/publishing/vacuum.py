@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 
 from lakelog.errors import CATALOG_RESTRICTED, InvalidRequest, NotReady
+from lakelog.ingest.files.tasks import escape_glob
 from lakelog.model.names import TableRef
-from lakelog.publishing.definition import Definition, escape_glob
+from lakelog.publishing.definition import Definition
 from lakelog.storage import history, tables
 from lakelog.storage.errors import get_condition
 from lakelog.storage.statement import override_conf, use_writer_conf
