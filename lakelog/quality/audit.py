@@ -12,7 +12,7 @@ from lakelog.model.results import Verdict
 from lakelog.model.row_rules import RowRule
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import conditions, deletes, engine, suite_loader
-from lakelog.quality.findings import build_broken_finding, build_metric_finding, decide_outcome
+from lakelog.quality.findings import build_metric_finding, decide_outcome, list_broken_findings
 from lakelog.quality.suites import METRIC
 from lakelog.storage import tables
 
@@ -36,9 +36,7 @@ def audit(log: TopicLog, *, now: int) -> Verdict:
             "live": row_counts.get(False, 0),
             "tombstones": row_counts.get(True, 0),
         }
-    by_rule = {
-        check.name: build_broken_finding(check, errors[check.name]) for check in suite.checks if check.name in errors
-    }
+    by_rule = {finding.rule: finding for finding in list_broken_findings(suite, errors)}
     by_rule |= {check.name: build_metric_finding(check, metrics) for check in suite.checks if check.type == METRIC}
     remaining = [check for check in gx_checks if check.name not in by_rule]
     parameters = {**metrics, "now": as_datetime(now)}

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import HEADERS, build_schema, list_flat_columns
-from lakelog.model.row_rules import RowRule, build_rule_columns
+from lakelog.model.row_rules import RowRule, RowRules, build_rule_columns
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.quality.suites import COLUMN_RULES, Check
+from lakelog.quality.suites import COLUMN_RULES, Check, Suite
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -51,8 +52,8 @@ def list_data_columns(log: TopicLog) -> list[str]:
     return [name for name, _, _ in list_flat_columns(log.types.key, log.types.value)]
 
 
-def create_empty_rows(log: TopicLog, *, placed: bool) -> DataFrame:
-    """Create an empty DataFrame with the columns that rules can reference. Starts no Spark job.
+def find_suite_errors(log: TopicLog, suite: Suite, *, placed: bool) -> dict[str, str]:
+    """Return an error message for each rule of a gate that does not fit the topic's columns. Starts no Spark job.
 
     ``placed`` adds the offset and version, which exist only at the merge and table stages.
     """
@@ -60,7 +61,8 @@ def create_empty_rows(log: TopicLog, *, placed: bool) -> DataFrame:
     if placed:
         column_types |= {"offset": "long", "version": log.rule.version_type(log.types.value)}
     schema = build_schema(**column_types)
-    return flatten_rows(log, log.spark.createDataFrame([], schema), 0)
+    rows = flatten_rows(log, log.spark.createDataFrame([], schema), 0)
+    return find_invalid_rules(suite.rules(quarantine=False).rules, rows) | find_missing_columns(suite.set_checks, rows)
 
 
 def find_invalid_rules(rules: Sequence[RowRule], rows: DataFrame) -> dict[str, str]:
@@ -116,12 +118,12 @@ def find_missing_columns(checks: Sequence[Check], rows: DataFrame) -> dict[str, 
     return errors
 
 
-def find_raising_rules(rules: Sequence[RowRule], evaluate: Callable[[Sequence[RowRule]], object]) -> dict[str, str]:
+def find_raising_rules(rules: RowRules, evaluate: Callable[[RowRules], object]) -> dict[str, str]:
     """Evaluate each rule separately, and return the error message of each one that raises."""
     errors: dict[str, str] = {}
-    for rule in rules:
+    for rule in rules.rules:
         try:
-            evaluate([rule])
+            evaluate(replace(rules, rules=(rule,)))
         except LakelogError:
             raise
         except Exception as error:

@@ -138,8 +138,6 @@ class ExpectGroupsToBeUnique(BatchExpectation):
             "element_count": int(metrics[ROW_COUNT]),
             "unexpected_count": metric["groups"],
             "partial_unexpected_list": metric["first"],
-        }
-        result |= {
             "details": {"keys": metric["keys"]},
             "observed_value": format_count(metric["groups"], "duplicate group"),
         }

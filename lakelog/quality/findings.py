@@ -11,7 +11,7 @@ from typing import Any
 
 from lakelog.errors import GateFailed
 from lakelog.model.results import BROKEN, FAILED, PASSED, QUARANTINED, Finding, Verdict
-from lakelog.quality.suites import Check
+from lakelog.quality.suites import Check, Suite
 
 MAX_LISTED_RULES = 5
 # Advice for a rule that could not be evaluated, and for a failed audit.
@@ -45,10 +45,8 @@ def build_metric_finding(check: Check, metrics: Mapping[str, float | int | None]
     minimum, maximum = check.kwargs.get("min_value"), check.kwargs.get("max_value")
     passed = (minimum is None or value >= minimum) and (maximum is None or value <= maximum)
     formatted = f"{value:.6g}" if isinstance(value, float) else str(value)
-    bounds = " and ".join(
-        ([f"at least {minimum}"] if minimum is not None else [])
-        + ([f"at most {maximum}"] if maximum is not None else [])
-    )
+    limits = {"at least": minimum, "at most": maximum}
+    bounds = " and ".join(f"{words} {limit}" for words, limit in limits.items() if limit is not None)
     observed = f"{name} is {formatted}" + ("" if passed else f", it must be {bounds}")
     return Finding(check.name, check.type, check.severity, PASSED if passed else FAILED, check.description, observed)
 
@@ -56,6 +54,11 @@ def build_metric_finding(check: Check, metrics: Mapping[str, float | int | None]
 def build_broken_finding(check: Check, reason: str) -> Finding:
     """Build the finding for a rule that could not be evaluated."""
     return Finding(check.name, check.type, check.severity, BROKEN, check.description, " ".join(reason.split())[:500])
+
+
+def list_broken_findings(suite: Suite, errors: Mapping[str, str]) -> list[Finding]:
+    """Build a finding for each rule that has an error, in the suite's order."""
+    return [build_broken_finding(check, errors[check.name]) for check in suite.checks if check.name in errors]
 
 
 def decide_outcome(findings: Sequence[Finding], *, quarantined: int = 0) -> str:

@@ -29,16 +29,16 @@ from lakelog.metadata import extent, verdicts
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.records import as_datetime
 from lakelog.model.results import BROKEN, FAILED, PASSED, QUARANTINED, Appended, Finding, Verdict
-from lakelog.model.row_rules import RowRule, RowRules
+from lakelog.model.row_rules import RowRules
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import conditions, deletes, engine, quarantine
 from lakelog.quality.findings import (
     BROKEN_RULE_ADVICE,
-    build_broken_finding,
     build_gate_error,
     build_metric_finding,
     build_row_finding,
     decide_outcome,
+    list_broken_findings,
 )
 from lakelog.quality.suites import COLUMN_RULES, METRIC, Suite
 
@@ -107,20 +107,13 @@ class AppendGate:
         with all rules if no single one raised.
         """
         rules = self.rules
-        assume = (
-            assume
-            and not rules.quarantine
-            and all(check.splits or check.severity != "critical" for check in self.suite.checks)
-        )
-        assume = assume and len(self.suite.row_checks) == len(self.suite.checks)
+        only_row_rules = len(self.suite.row_checks) == len(self.suite.checks)
+        fails_on_violation = all(check.splits for check in self.suite.checks if check.severity == "critical")
+        assume = assume and only_row_rules and fails_on_violation and not rules.quarantine
         # Records quarantined by an earlier attempt are removed before the write, so the rules must pass first.
         assume = assume and not (self.named and quarantine.exists(self.log))
         engine.validate_checks(self.suite.set_checks)
-        rows = conditions.create_empty_rows(self.log, placed=False)
-        errors = conditions.find_invalid_rules(rules.rules, rows) | conditions.find_missing_columns(
-            self.suite.set_checks, rows
-        )
-        if errors:
+        if errors := conditions.find_suite_errors(self.log, self.suite, placed=False):
             raise self._record_broken(errors)
         try:
             return stage(rules, assume)
@@ -129,31 +122,20 @@ class AppendGate:
         except Exception as error:
             # Stage without rules first. If that raises too, the input is at fault and the error propagates.
             stage(replace(rules, rules=()), False)
-
-            def stage_subset(subset: Sequence[RowRule]) -> object:
-                return stage(replace(rules, rules=tuple(subset)), False)
-
-            errors = conditions.find_raising_rules(rules.rules, stage_subset)
-            if errors:
+            if errors := conditions.find_raising_rules(rules, lambda single: stage(single, False)):
                 raise self._record_broken(errors) from error
-            return self._retry_staging(stage, rules, assume)
-
-    def _retry_staging(self, stage: Stage, rules: RowRules, assume: bool) -> Batch:
-        """Retry with all rules after none raised alone. The error was transient, or their combination causes it."""
+        # No rule raised alone. The error was transient, or their combination causes it.
         try:
             return stage(rules, assume)
         except LakelogError:
             raise
         except Exception as error:
-            raise self._record_broken(
-                {rule.name: conditions.summarize_spark_error(error) for rule in rules.rules}
-            ) from error
+            errors = {rule.name: conditions.summarize_spark_error(error) for rule in rules.rules}
+            raise self._record_broken(errors) from error
 
     def _record_broken(self, errors: dict[str, str]) -> LakelogError:
         """Record a verdict for rules that could not be evaluated, and return the error to raise."""
-        findings = [
-            build_broken_finding(check, errors[check.name]) for check in self.suite.checks if check.name in errors
-        ]
+        findings = list_broken_findings(self.suite, errors)
         return self._record_failure(self._build_verdict(findings, None))
 
     def validate(self, batch: Batch) -> None:
@@ -223,10 +205,8 @@ class AppendGate:
             return _clear_earlier_attempt(self.log, token, since, now=self.now)
         digest = screening.compute_digest(screened) if token is None else None
         earlier_id = _take_over_earlier_attempt(self.log, token, digest, since, now=self.now)
-        batch_id, self._again = (
-            earlier_id if earlier_id is not None and token is None else uuid.uuid4().hex,
-            earlier_id is not None,
-        )
+        batch_id = earlier_id if earlier_id is not None and token is None else uuid.uuid4().hex
+        self._again = earlier_id is not None
         try:
             quarantine.add_rejected(
                 self.log,
@@ -340,7 +320,6 @@ class AppendGate:
             findings=findings,
             suite=self.suite.digest,
             at=as_datetime(self.now),
-            version=None,
             records=records,
             quarantined=quarantined if outcome == QUARANTINED else 0,
         )
@@ -350,13 +329,13 @@ class AppendGate:
         verdicts.record(self.log, verdict, now=self.now)
         problems = [] if screened is None else screened.problems
         count = 0 if screened is None else screened.aside
-        example = ""
+        remedy = self._choose_advice(verdict)
         if problems:
-            example = f" First: {format_location(problems[0])}: {problems[0]['reason']}."
+            remedy = f"First: {format_location(problems[0])}: {problems[0]['reason']}. {remedy}"
         return build_gate_error(
             verdict,
             what=NOT_WRITTEN,
-            remedy=example.strip() + (" " if example else "") + self._choose_advice(verdict),
+            remedy=remedy,
             problems=problems,
             count=count,
             records=[problem["record"] for problem in problems],
@@ -369,10 +348,7 @@ class AppendGate:
         if self.requeue:
             return REQUEUE_ADVICE
         failed_rules = {finding.rule for finding in verdict.of(FAILED)}
-        if (
-            not any(check.splits and check.name in failed_rules for check in self.suite.checks)
-            and "lakelog_record" not in failed_rules
-        ):
+        if not any(check.splits and check.name in failed_rules for check in self.suite.checks):
             return BATCH_RULE_ADVICE
         return CONDITIONAL_ADVICE if self.whole else ROW_RULE_ADVICE
 

@@ -29,11 +29,11 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.quality import conditions, deletes, engine
 from lakelog.quality.findings import (
     BROKEN_RULE_ADVICE,
-    build_broken_finding,
     build_gate_error,
     build_metric_finding,
     build_row_finding,
     decide_outcome,
+    list_broken_findings,
 )
 from lakelog.quality.suites import METRIC, Suite
 from lakelog.storage import tables
@@ -109,16 +109,8 @@ class MergeGate:
         rule for sample keys. For other checks, see `engine.run`.
         """
         engine.validate_checks(self.suite.set_checks)
-        rules = self.suite.rules(quarantine=False)
-        rows = conditions.create_empty_rows(self.log, placed=True)
-        errors = conditions.find_invalid_rules(rules.rules, rows) | conditions.find_missing_columns(
-            self.suite.set_checks, rows
-        )
-        findings = [
-            build_broken_finding(check, errors[check.name]) for check in self.suite.checks if check.name in errors
-        ]
-        if not findings:
-            findings = self._evaluate(rules, winners)
+        errors = conditions.find_suite_errors(self.log, self.suite, placed=True)
+        findings = list_broken_findings(self.suite, errors) or self._evaluate(winners)
         outcome = decide_outcome(findings)
         if outcome == FAILED and self.acceptance is not None and self.acceptance.covers(findings, self.suite):
             outcome = ACCEPTED
@@ -134,7 +126,6 @@ class MergeGate:
             at=as_datetime(self.now),
             version=winners.version,
             records=winners.step.total("records"),
-            quarantined=0,
             from_offsets=dict(winners.step.start),
             to_offsets=dict(winners.step.ends),
             reason=accepted.reason if accepted else None,
@@ -175,20 +166,17 @@ class MergeGate:
 
     # ---- findings ----
 
-    def _evaluate(self, rules: RowRules, winners: PendingChanges) -> list[Finding]:
+    def _evaluate(self, winners: PendingChanges) -> list[Finding]:
         """Evaluate all checks. A check that raises is reported as broken."""
+        rules = self.suite.rules(quarantine=False)
         try:
             counts = self._count_winners(rules, winners)
         except LakelogError:
             raise
         except Exception as error:
-            errors = conditions.find_raising_rules(
-                rules.rules, lambda subset: self._count_winners(RowRules(tuple(subset)), winners)
-            )
+            errors = conditions.find_raising_rules(rules, lambda single: self._count_winners(single, winners))
             errors = errors or {rule.name: conditions.summarize_spark_error(error) for rule in rules.rules}
-            return [
-                build_broken_finding(check, errors[check.name]) for check in self.suite.checks if check.name in errors
-            ]
+            return list_broken_findings(self.suite, errors)
         violations, row_count = parse_violation_counts(rules, counts), counts["winners"]
         metrics = self._compute_metrics(winners, counts)
         findings = []
@@ -207,11 +195,9 @@ class MergeGate:
             if check.type == METRIC:
                 finding = build_metric_finding(check, metrics)
                 counts_deletes = any(word in str(check.kwargs["figure"]) for word in ("delete", "drop", "live_after"))
-                findings.append(
-                    replace(finding, keys=_sample_keys(self._select_deleted(winners)))
-                    if finding.outcome == FAILED and counts_deletes
-                    else finding
-                )
+                if finding.outcome == FAILED and counts_deletes:
+                    finding = replace(finding, keys=_sample_keys(self._select_deleted(winners)))
+                findings.append(finding)
         parameters = {**metrics, "now": as_datetime(self.now)}
         if self.suite.set_checks:
             flat = conditions.flatten_rows(self.log, winners.rows, self.now)
@@ -223,13 +209,13 @@ class MergeGate:
     def _count_winners(self, rules: RowRules, winners: PendingChanges) -> dict[str, int]:
         """Count winners, live rows, deletions and each rule's violations in one aggregation."""
         rows = evaluate_rules(winners.rows, self.log.types, rules, self.now)
-        aggregates = {
-            "winners": F.count(F.lit(1)),
-            "going": F.count_if(self._deletes_live_key(winners)),
-            "live": F.count_if(~F.col("tombstone")),
-        }
+        aggregates = [
+            F.count(F.lit(1)).alias("winners"),
+            F.count_if(self._deletes_live_key(winners)).alias("going"),
+            F.count_if(~F.col("tombstone")).alias("live"),
+        ]
         with tables.translate_errors(self.log.silver):
-            row = rows.agg(*[column.alias(name) for name, column in aggregates.items()], *rules.counts()).collect()[0]
+            row = rows.agg(*aggregates, *rules.counts()).collect()[0]
         return {name: int(count or 0) for name, count in row.asDict().items()}
 
     def _deletes_live_key(self, winners: PendingChanges) -> Column:
@@ -248,8 +234,8 @@ class MergeGate:
             return metrics
         before = _count_live_rows(self.log, lost=winners.rebuild)
         after = counts["live"] if winners.rebuild else before + metrics["inserted"] - counts["going"]
-        deleted = max(0, before - after) if winners.rebuild else counts["going"]
         dropped = max(0, before - after)
+        deleted = dropped if winners.rebuild else counts["going"]
         shares = {
             "deleted_share": deleted / before if before else 0.0,
             "drop_share": dropped / before if before else 0.0,

@@ -10,9 +10,10 @@ import json
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from lakelog.errors import InvalidRequest
+from lakelog.ingest.inputs.tabular import flatten_types
 from lakelog.latest import silver
 from lakelog.model.names import quote_identifier, quote_literal, to_local_path
 from lakelog.model.records import list_flat_columns
@@ -22,17 +23,22 @@ from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality.conditions import flatten_rows
 from lakelog.quality.suite_loader import read_builtin_suite
-from lakelog.quality.suites import DEFAULT, METRIC, ROWS, STAGES, Suite, parse_suite
+from lakelog.quality.suites import DEFAULT, METRIC, ROWS, STAGES, Suite, make_unique_name, parse_suite
 from lakelog.storage import tables
 from lakelog.storage.frames import prepare_for_collect
-
-if TYPE_CHECKING:
-    from pyspark.sql import DataFrame
 
 # Propose a value set for at most DISTINCT values, and only if the table has at least EACH rows per value.
 DISTINCT, EACH = 12, 5
 # Rule categories in priority order. Within a category, key columns come first.
 RULE_PRIORITY = ("present", "known", "form", "not_negative", "not_empty")
+# By stage, the name, metric, maximum and description of each metric rule.
+METRIC_LIMITS = {
+    "append": [("few_quarantined", "quarantined_share", 0.05, "at most 5% of the records are quarantined")],
+    "merge": [
+        ("few_deletes", "deleted_share", 0.5, "a merge deletes at most half of the live rows"),
+        ("no_drop", "drop_share", 0.5, "the table does not lose more than half of its rows at once"),
+    ],
+}
 NUMERIC_TYPES = ("tinyint", "smallint", "int", "bigint", "float", "double", "decimal")
 
 
@@ -55,7 +61,7 @@ def write_suites(log: TopicLog, folder: str, *, now: int) -> Initialized:
         stats,
         {stage: parse_suite(log.name, stage, [file]) for stage, file in defaults.items()},
     )
-    documents = dict(proposal.documents)
+    documents = proposal.documents
     texts = {f"{DEFAULT}/{stage}.json": defaults[stage][1] for stage in STAGES}
     if log.name == DEFAULT:
         # A topic named "default" shares its files with the default suites.
@@ -85,27 +91,23 @@ def _read_default_suite(topic: str, folder: str, stage: str) -> tuple[str, str]:
     """Return the path and text of a stage's default suite: the directory's if it has one, else the built-in one."""
     path = Path(folder, DEFAULT, f"{stage}.json")
     try:
-        return (
-            (str(path), path.read_text(encoding="utf-8"))
-            if path.is_file() and topic != DEFAULT
-            else read_builtin_suite(stage)
-        )
+        if path.is_file() and topic != DEFAULT:
+            return str(path), path.read_text(encoding="utf-8")
+        return read_builtin_suite(stage)
     except (OSError, UnicodeDecodeError) as error:
         raise InvalidRequest(f"{path} cannot be read: {error}.") from error
 
 
 def list_columns(log: TopicLog) -> dict[str, tuple[str, str]]:
     """Map each flattened column name to (``key`` or ``value``, SQL type)."""
-    sides: dict[str, Any] = {"key": log.types.key, "value": log.types.value}
-    return {
-        name: (side, (sides[side][field].dataType if field else sides[side]).simpleString())
-        for name, side, field in list_flat_columns(log.types.key, log.types.value)
-    }
+    types = flatten_types(log.types)
+    columns = list_flat_columns(log.types.key, log.types.value)
+    return {name: (side, types[name].simpleString()) for name, side, _ in columns}
 
 
 def profile_table(log: TopicLog, *, now: int) -> dict[str, Any]:
     """Profile the live rows: their count, and each column's nulls, distinct values, lengths and minimum."""
-    rows: DataFrame = flatten_rows(log, silver.read_rows(log), now).filter(~F.col("_tombstone"))
+    rows = flatten_rows(log, silver.read_rows(log), now).filter(~F.col("_tombstone"))
     aggregates = {"rows": F.count(F.lit(1))}
     columns = list_columns(log)
     for index, (name, (_, sql_type)) in enumerate(columns.items()):
@@ -126,13 +128,9 @@ def profile_table(log: TopicLog, *, now: int) -> dict[str, Any]:
                 for statistic in ("nulls", "short", "long", "distinct", "hex", "least")
                 if f"{statistic}_{index}" in totals
             }
-            if count and 0 < (stats.get("distinct") or 0) <= DISTINCT and count >= EACH * stats["distinct"]:
-                distinct = (
-                    rows.select(quote_identifier(name))
-                    .filter(F.col(quote_identifier(name)).isNotNull())
-                    .distinct()
-                    .limit(DISTINCT + 1)
-                )
+            if 0 < (stats.get("distinct") or 0) <= DISTINCT and count >= EACH * stats["distinct"]:
+                column = F.col(quote_identifier(name))
+                distinct = rows.select(column).filter(column.isNotNull()).distinct().limit(DISTINCT + 1)
                 values = prepare_for_collect(distinct).collect()
                 # Check again, because the distinct count was approximate.
                 stats |= {"texts": sorted(row[0] for row in values)} if len(values) <= DISTINCT else {}
@@ -167,36 +165,18 @@ def propose_suites(
     key_columns = {name for name, (side, _) in columns.items() if side == "key"}
     ranked = sorted(rules, key=lambda rule: (RULE_PRIORITY.index(rule.what), rule.column not in key_columns))
     documents, left_out = {}, dict[str, None]()
-    metric_rules = {
-        "append": [
-            _build_metric_expectation(
-                "few_quarantined", "quarantined_share", 0.05, "at most 5% of the records are quarantined", taken
-            )
-        ],
-        "merge": [
-            _build_metric_expectation(
-                "few_deletes", "deleted_share", 0.5, "a merge deletes at most half of the live rows", taken
-            ),
-            _build_metric_expectation(
-                "no_drop", "drop_share", 0.5, "the table does not lose more than half of its rows at once", taken
-            ),
-        ],
-        "table": [],
-    }
-    for stage, stage_metric_rules in metric_rules.items():
+    for stage in STAGES:
         row_rules: list[dict[str, Any]] = []
         if stage != "merge":
             capacity = MAX_ROW_RULES - len(defaults[stage].rules(quarantine=False).rules)
             selected = set(ranked[: max(capacity, 0)])
             row_rules = [_build_row_expectation(rule, taken) for rule in rules if rule in selected]
-            left_out |= {_make_unique_name(rule.name, taken): None for rule in rules if rule not in selected}
+            left_out |= {make_unique_name(rule.name, taken): None for rule in rules if rule not in selected}
             if not rules:
-                row_rules.append(
-                    _build_row_expectation(
-                        ProposedRule("_key", "present", "_key IS NOT NULL", "the key is not null", "key_present"), taken
-                    )
-                )
-        documents[stage] = {"name": f"{topic}.{stage}", "expectations": [*row_rules, *stage_metric_rules]}
+                rule = ProposedRule("_key", "present", "_key IS NOT NULL", "the key is not null", "key_present")
+                row_rules.append(_build_row_expectation(rule, taken))
+        metric_rules = [_build_metric_expectation(*limit, taken) for limit in METRIC_LIMITS.get(stage, ())]
+        documents[stage] = {"name": f"{topic}.{stage}", "expectations": [*row_rules, *metric_rules]}
     return Proposal(documents, list(left_out))
 
 
@@ -243,22 +223,13 @@ def _propose_column_rules(name: str, side: str, sql_type: str, table_stats: dict
     return rules
 
 
-def _make_unique_name(name: str, taken: Collection[str]) -> str:
-    """Make a rule name unique by appending a number if needed."""
-    number = 2
-    candidate = name
-    while candidate in taken:
-        candidate, number = f"{name}_{number}", number + 1
-    return candidate
-
-
 def _build_row_expectation(rule: ProposedRule, taken: Collection[str]) -> dict[str, Any]:
-    kwargs = {"name": _make_unique_name(rule.name, taken), "expression": rule.expression}
+    kwargs = {"name": make_unique_name(rule.name, taken), "expression": rule.expression}
     return {"type": ROWS, "kwargs": kwargs, "severity": "critical", "description": rule.description}
 
 
 def _build_metric_expectation(
     name: str, metric: str, maximum: float, description: str, taken: Collection[str]
 ) -> dict[str, Any]:
-    kwargs = {"name": _make_unique_name(name, taken), "figure": metric, "max_value": maximum}
+    kwargs = {"name": make_unique_name(name, taken), "figure": metric, "max_value": maximum}
     return {"type": METRIC, "kwargs": kwargs, "severity": "critical", "description": description}

@@ -258,6 +258,11 @@ def read_rows(log: TopicLog, *, closed: bool = False, at: int | None = None) -> 
     return stored.filter(F.col("outcome").isNotNull() if closed else F.col("outcome").isNull())
 
 
+def read_claimed(log: TopicLog, token: str) -> DataFrame:
+    """Return the open records that a requeue has claimed."""
+    return read_rows(log).filter(F.col("claim") == token)
+
+
 def mask_unparsed(rows: DataFrame) -> DataFrame:
     """Hide the partially parsed value, headers and tombstone flag of malformed records."""
     return rows.withColumns(
@@ -291,7 +296,7 @@ def claim(log: TopicLog, selected: DataFrame, token: str) -> int:
         "WHEN MATCHED AND t.outcome IS NULL AND t.claim IS NULL THEN UPDATE SET t.claim = s.token",
         token=F.lit(token),
     )
-    return read_rows(log).filter(F.col("claim") == token).count()
+    return read_claimed(log, token).count()
 
 
 def list_claims(log: TopicLog, selected: DataFrame) -> list[str]:
@@ -304,10 +309,9 @@ def list_claims(log: TopicLog, selected: DataFrame) -> list[str]:
 
 def release(log: TopicLog, token: str) -> None:
     """Release a requeue's claim. Call this only if its records are not in the log and can no longer be appended."""
-    claimed = read_rows(log).filter(F.col("claim") == token)
     update_rows(
         log,
-        claimed,
+        read_claimed(log, token),
         "WHEN MATCHED AND t.claim = s.token AND t.outcome IS NULL THEN UPDATE SET t.claim = NULL",
         token=F.lit(token),
     )

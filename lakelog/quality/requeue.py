@@ -197,14 +197,7 @@ def close_appended(log: TopicLog, *, now: int) -> None:
 
 def _close(log: TopicLog, token: str, *, now: int) -> None:
     """Close the records claimed by an interrupted requeue."""
-    quarantine.close(
-        log,
-        quarantine.read_rows(log).filter(F.col("claim") == token),
-        quarantine.REQUEUED,
-        note=None,
-        token=token,
-        now=now,
-    )
+    quarantine.close(log, quarantine.read_claimed(log, token), quarantine.REQUEUED, note=None, token=token, now=now)
 
 
 def requeue(
@@ -235,7 +228,7 @@ def requeue(
     token = f"requeue-{uuid.uuid4().hex}"
     if not quarantine.claim(log, select(), token):
         return recovered, {}, []
-    claimed = quarantine.read_rows(log).filter(F.col("claim") == token)
+    claimed = quarantine.read_claimed(log, token)
     overwritten: list[str] = []
     try:
         written = _append_claimed(log, claimed, correction, append, token, overwritten, overwrite=overwrite, now=now)

@@ -8,6 +8,7 @@ import Great Expectations. The tests compare each condition with its results.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 from lakelog.errors import InvalidConfig
@@ -18,6 +19,7 @@ Arguments = Mapping[str, Any]
 COLUMN = "expect_column_values_to_"
 PAIR = "expect_column_pair_values_"
 NULL_EXPECTATIONS = (f"{COLUMN}not_be_null", f"{COLUMN}be_null")
+RANGE_ARGUMENTS = {"min_value", "max_value", "strict_min", "strict_max"}
 # Arguments that every expectation accepts. Some affect only reporting.
 COMMON_ARGUMENTS = {
     "column",
@@ -53,18 +55,17 @@ def _quote_column(arguments: Arguments, name: str = "column") -> str:
     return quote_identifier(str(arguments[name]))
 
 
-def _build_range(column: str, arguments: Arguments, low: str = "min_value", high: str = "max_value") -> str:
-    minimum, maximum = arguments.get(low), arguments.get(high)
+def _build_range(operand: str, arguments: Arguments) -> str:
+    minimum = arguments.get("min_value")
+    maximum = arguments.get("max_value")
     if minimum is None and maximum is None:
-        raise InvalidConfig(f"{low} and {high} are both missing.")
+        raise InvalidConfig("min_value and max_value are both missing.")
     require_order(minimum, maximum)
-    parts = (
-        [f"{column} {'>' if arguments.get('strict_min') else '>='} {format_literal(minimum)}"]
-        if minimum is not None
-        else []
-    )
+    parts = []
+    if minimum is not None:
+        parts.append(f"{operand} {'>' if arguments.get('strict_min') else '>='} {format_literal(minimum)}")
     if maximum is not None:
-        parts.append(f"{column} {'<' if arguments.get('strict_max') else '<='} {format_literal(maximum)}")
+        parts.append(f"{operand} {'<' if arguments.get('strict_max') else '<='} {format_literal(maximum)}")
     return " AND ".join(parts)
 
 
@@ -80,24 +81,20 @@ def _build_in_set(arguments: Arguments) -> str:
     return f"{_quote_column(arguments)} IN ({values})" if values else "FALSE"
 
 
-def _build_regex(column: str, pattern: str) -> str:
-    return f"{column} RLIKE {quote_literal(pattern)}"
+def _build_match(arguments: Arguments, operator: str, name: str) -> str:
+    """Match the column with the pattern, or the list of patterns, in the argument ``name``."""
+    patterns = arguments[name] if isinstance(arguments[name], list) else [arguments[name]]
+    junction = " AND " if arguments.get("match_on") == "all" else " OR "
+    return junction.join(f"{_quote_column(arguments)} {operator} {quote_literal(pattern)}" for pattern in patterns)
 
 
-def _build_regex_list(arguments: Arguments) -> str:
-    return (" AND " if arguments.get("match_on") == "all" else " OR ").join(
-        _build_regex(_quote_column(arguments), pattern) for pattern in arguments["regex_list"]
-    )
+def _build_regex(arguments: Arguments) -> str:
+    return f"{_quote_column(arguments)} RLIKE {quote_literal(arguments['regex'])}"
 
 
-def _build_like(arguments: Arguments, patterns: list[str]) -> str:
-    return (" AND " if arguments.get("match_on") == "all" else " OR ").join(
-        f"{_quote_column(arguments)} LIKE {quote_literal(pattern)}" for pattern in patterns
-    )
-
-
-def _allow_null(arguments: Arguments, condition: str) -> str:
-    return f"{_quote_column(arguments)} IS NULL OR ({condition})"
+_build_regex_list = partial(_build_match, operator="RLIKE", name="regex_list")
+_build_like = partial(_build_match, operator="LIKE", name="like_pattern")
+_build_like_list = partial(_build_match, operator="LIKE", name="like_pattern_list")
 
 
 def _build_skip_condition(arguments: Arguments) -> str:
@@ -119,59 +116,29 @@ def _compare_pair(arguments: Arguments, operator: str) -> str:
     return f"({_build_skip_condition(arguments)}) OR coalesce({left} {operator} {right}, TRUE)"
 
 
-# For each expectation type, its specific arguments and the function that builds its condition.
+# For each expectation type, its specific arguments and the builder of its condition. `build_condition` lets NULL pass.
 ROW_WISE: dict[str, tuple[set[str], Callable[[Arguments], str]]] = {
     f"{COLUMN}not_be_null": (set(), lambda kwargs: f"{_quote_column(kwargs)} IS NOT NULL"),
     f"{COLUMN}be_null": (set(), lambda kwargs: f"{_quote_column(kwargs)} IS NULL"),
-    f"{COLUMN}be_in_set": ({"value_set"}, lambda kwargs: _allow_null(kwargs, _build_in_set(kwargs))),
-    f"{COLUMN}not_be_in_set": ({"value_set"}, lambda kwargs: _allow_null(kwargs, f"NOT {_build_in_set(kwargs)}")),
-    f"{COLUMN}be_between": (
-        {"min_value", "max_value", "strict_min", "strict_max"},
-        lambda kwargs: _allow_null(kwargs, _build_range(_quote_column(kwargs), kwargs)),
-    ),
-    f"{COLUMN}match_regex": (
-        {"regex"},
-        lambda kwargs: _allow_null(kwargs, _build_regex(_quote_column(kwargs), kwargs["regex"])),
-    ),
-    f"{COLUMN}not_match_regex": (
-        {"regex"},
-        lambda kwargs: _allow_null(kwargs, f"NOT {_build_regex(_quote_column(kwargs), kwargs['regex'])}"),
-    ),
-    f"{COLUMN}match_regex_list": (
-        {"regex_list", "match_on"},
-        lambda kwargs: _allow_null(kwargs, _build_regex_list(kwargs)),
-    ),
-    f"{COLUMN}not_match_regex_list": (
-        {"regex_list"},
-        lambda kwargs: _allow_null(kwargs, f"NOT ({_build_regex_list({**kwargs, 'match_on': 'any'})})"),
-    ),
-    f"{COLUMN}match_like_pattern": (
-        {"like_pattern"},
-        lambda kwargs: _allow_null(kwargs, _build_like(kwargs, [kwargs["like_pattern"]])),
-    ),
-    f"{COLUMN}not_match_like_pattern": (
-        {"like_pattern"},
-        lambda kwargs: _allow_null(kwargs, f"NOT ({_build_like(kwargs, [kwargs['like_pattern']])})"),
-    ),
-    f"{COLUMN}match_like_pattern_list": (
-        {"like_pattern_list", "match_on"},
-        lambda kwargs: _allow_null(kwargs, _build_like(kwargs, kwargs["like_pattern_list"])),
-    ),
-    f"{COLUMN}not_match_like_pattern_list": (
-        {"like_pattern_list"},
-        lambda kwargs: _allow_null(kwargs, f"NOT ({_build_like(kwargs, kwargs['like_pattern_list'])})"),
-    ),
-    f"{COLUMN}be_json_parseable": (
-        set(),
-        lambda kwargs: _allow_null(kwargs, f"try_parse_json({_quote_column(kwargs)}) IS NOT NULL"),
-    ),
+    f"{COLUMN}be_in_set": ({"value_set"}, _build_in_set),
+    f"{COLUMN}not_be_in_set": ({"value_set"}, lambda kwargs: f"NOT {_build_in_set(kwargs)}"),
+    f"{COLUMN}be_between": (RANGE_ARGUMENTS, lambda kwargs: _build_range(_quote_column(kwargs), kwargs)),
+    f"{COLUMN}match_regex": ({"regex"}, _build_regex),
+    f"{COLUMN}not_match_regex": ({"regex"}, lambda kwargs: f"NOT {_build_regex(kwargs)}"),
+    f"{COLUMN}match_regex_list": ({"regex_list", "match_on"}, _build_regex_list),
+    f"{COLUMN}not_match_regex_list": ({"regex_list"}, lambda kwargs: f"NOT ({_build_regex_list(kwargs)})"),
+    f"{COLUMN}match_like_pattern": ({"like_pattern"}, _build_like),
+    f"{COLUMN}not_match_like_pattern": ({"like_pattern"}, lambda kwargs: f"NOT ({_build_like(kwargs)})"),
+    f"{COLUMN}match_like_pattern_list": ({"like_pattern_list", "match_on"}, _build_like_list),
+    f"{COLUMN}not_match_like_pattern_list": ({"like_pattern_list"}, lambda kwargs: f"NOT ({_build_like_list(kwargs)})"),
+    f"{COLUMN}be_json_parseable": (set(), lambda kwargs: f"try_parse_json({_quote_column(kwargs)}) IS NOT NULL"),
     "expect_column_value_lengths_to_equal": (
         {"value"},
-        lambda kwargs: _allow_null(kwargs, f"length({_quote_column(kwargs)}) = {format_literal(kwargs['value'])}"),
+        lambda kwargs: f"length({_quote_column(kwargs)}) = {format_literal(kwargs['value'])}",
     ),
     "expect_column_value_lengths_to_be_between": (
-        {"min_value", "max_value", "strict_min", "strict_max"},
-        lambda kwargs: _allow_null(kwargs, _build_range(f"length({_quote_column(kwargs)})", kwargs)),
+        RANGE_ARGUMENTS,
+        lambda kwargs: _build_range(f"length({_quote_column(kwargs)})", kwargs),
     ),
     f"{PAIR}to_be_equal": ({"column_A", "column_B", "ignore_row_if"}, lambda kwargs: _compare_pair(kwargs, "<=>")),
     f"{PAIR}a_to_be_greater_than_b": (
@@ -190,10 +157,8 @@ def build_condition(type_name: str, arguments: Arguments) -> str:
         InvalidConfig: An argument is unknown, missing or not supported in a row rule.
     """
     specific, build = ROW_WISE[type_name]
-    unknown = sorted(
-        set(arguments) - specific - (COMMON_ARGUMENTS if "column_A" not in specific else COMMON_ARGUMENTS - {"column"})
-    )
-    if unknown:
+    common = COMMON_ARGUMENTS - {"column"} if type_name.startswith(PAIR) else COMMON_ARGUMENTS
+    if unknown := sorted(set(arguments) - specific - common):
         raise InvalidConfig(
             f"There is no argument {unknown[0]!r};"
             f" known: {', '.join(sorted(specific | {'column', 'mostly', 'row_condition'}))}."
@@ -204,6 +169,8 @@ def build_condition(type_name: str, arguments: Arguments) -> str:
             raise InvalidConfig(f"{name} must be {expected}, not {arguments[name]!r}.")
     try:
         sql = build(arguments)
+        if not type_name.startswith(PAIR) and type_name not in NULL_EXPECTATIONS:
+            sql = f"{_quote_column(arguments)} IS NULL OR ({sql})"
     except KeyError as error:
         raise InvalidConfig(f"The argument {error.args[0]!r} is missing.") from error
     row_filter = translate_row_condition(arguments)

@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.inputs.keys import parse_key
+from lakelog.ingest.inputs.tabular import flatten_types
 from lakelog.ingest.staging.spark import assign_partition
 from lakelog.ingest.values.conversion import convert_column
+from lakelog.ingest.values.texts import is_exact_number
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import quote_identifier
 from lakelog.model.point_in_time import parse_version_or_time
@@ -25,12 +27,6 @@ if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
 # Metadata columns that a fix can set, in addition to key and value fields.
-METADATA_COLUMNS = {
-    "_timestamp": "timestamp",
-    "_headers": "headers",
-    "_tombstone": "tombstone",
-    "_partition": "partition",
-}
 METADATA_TYPES = {"_timestamp": "timestamp", "_headers": HEADERS, "_tombstone": "boolean", "_partition": "int"}
 RECORD = ("key", "value", "headers", "timestamp", "tombstone", "partition")
 
@@ -70,26 +66,22 @@ class Selection:
         Raises:
             InvalidRequest: The selected key does not match that type.
         """
-        filters: list[Column] = []
         if self.rule is not None:
-            filters.append(
-                F.array_contains(F.coalesce("rules", F.array().cast("array<string>")), self.rule)
-                | (F.col("reason") == self.rule)
-            )
+            rules = F.coalesce("rules", F.array().cast("array<string>"))
+            rows = rows.filter(F.array_contains(rules, self.rule) | (F.col("reason") == self.rule))
         if self.key is not None:
-            filters.append(parse_key(rows.sparkSession, self.key, key).test())
+            rows = rows.filter(parse_key(rows.sparkSession, self.key, key).test())
         for name, value in (("partition", self.partition), ("source", self.source), ("token", self.token)):
             if value is not None:
-                filters.append(F.col(name) == F.lit(value))
+                rows = rows.filter(F.col(name) == F.lit(value))
         for name, lower, upper in (
             ("offset", self.first, self.end),
             ("time", parse_version_or_time(self.since), parse_version_or_time(self.until)),
         ):
-            filters += ([F.col(name) >= F.lit(lower)] if lower is not None else []) + (
-                [F.col(name) < F.lit(upper)] if upper is not None else []
-            )
-        for condition in filters:
-            rows = rows.filter(condition)
+            if lower is not None:
+                rows = rows.filter(F.col(name) >= F.lit(lower))
+            if upper is not None:
+                rows = rows.filter(F.col(name) < F.lit(upper))
         return rows
 
 
@@ -111,12 +103,12 @@ class Fix:
         targets = {
             name: (side, field_name) for name, side, field_name in list_flat_columns(log.types.key, log.types.value)
         }
-        unknown = [name for name in self.expressions if name not in targets and name not in METADATA_COLUMNS]
+        settable: dict[str, DataType | str] = {**flatten_types(log.types), **METADATA_TYPES}
+        unknown = [name for name in self.expressions if name not in settable]
         if unknown:
-            valid_names = [*targets, *METADATA_COLUMNS]
             raise InvalidRequest(
-                f"fix: there is no column {unknown[0]!r}.{did_you_mean(unknown[0], valid_names)}"
-                f" Columns: {', '.join(valid_names)}."
+                f"fix: there is no column {unknown[0]!r}.{did_you_mean(unknown[0], settable)}"
+                f" Columns: {', '.join(settable)}."
             )
         taken = {name.lower() for name in targets}
         metadata = [
@@ -127,7 +119,7 @@ class Fix:
             log.types, ["timestamp", "headers", "tombstone", "partition"], now, "__fix_row"
         )
         wide = rows.withColumn("__fix_row", F.lit(0)).select(*originals, *metadata, *rule_columns)
-        types = {name: _get_target_type(log, name, targets) for name in self.expressions}
+        types = {name: settable[name] for name in self.expressions}
         try:
             wide = wide.select(
                 "*", *[F.expr(text).alias(f"__lakelog_said_{name}") for name, text in self.expressions.items()]
@@ -145,9 +137,9 @@ class Fix:
         except Exception as error:
             raise InvalidRequest(f"fix: {summarize_spark_error(error)}") from error
         columns = {name: F.col(quote_identifier(f"__lakelog_kept_{name}")) for name in rows.columns}
-        for name, source in METADATA_COLUMNS.items():
+        for name in METADATA_TYPES:
             if name in self.expressions:
-                columns[source] = F.col(f"__lakelog_set_{name}")
+                columns[name.removeprefix("_")] = F.col(f"__lakelog_set_{name}")
         for side, data_type in (("key", log.types.key), ("value", log.types.value)):
             assigned = {
                 field_name: name
@@ -167,16 +159,6 @@ class Fix:
     def describe(self) -> str | None:
         """Describe the fix for the ``note`` column."""
         return "; ".join(f"{name} = {expression}" for name, expression in self.expressions.items()) or None
-
-
-def _get_target_type(log: TopicLog, name: str, targets: Mapping[str, tuple[str, str]]) -> DataType | str:
-    """Return the type of a target column."""
-    if name in METADATA_TYPES:
-        return METADATA_TYPES[name]
-    side, field_name = targets[name]
-    parent: Any = log.types.key if side == "key" else log.types.value
-    data_type: DataType = parent[field_name].dataType if field_name else parent
-    return data_type
 
 
 def _require_lossless(wide: DataFrame, types: Mapping[str, DataType | str]) -> None:
@@ -200,31 +182,19 @@ def _require_lossless(wide: DataFrame, types: Mapping[str, DataType | str]) -> N
 
 def _is_lossy_cast(value: Column, source_type: DataType, target_type: DataType | str) -> Column | None:
     """Test whether a cast changes a value. Return None if it cannot. Rounding to FLOAT or DOUBLE is allowed."""
-    from pyspark.sql.types import (
-        ByteType,
-        DateType,
-        DecimalType,
-        IntegerType,
-        LongType,
-        NumericType,
-        ShortType,
-        StringType,
-        TimestampType,
-    )
+    from pyspark.sql.types import DateType, IntegerType, NumericType, StringType, TimestampType
 
     if isinstance(target_type, str):
         target_type = IntegerType() if target_type == METADATA_TYPES["_partition"] else StringType()
-    exact_types = (ByteType, ShortType, IntegerType, LongType, DecimalType)
-    if source_type == target_type or not isinstance(target_type, (*exact_types, DateType)):
+    is_exact = is_exact_number(target_type.simpleString())
+    if source_type == target_type or not (is_exact or isinstance(target_type, DateType)):
         return None
     if isinstance(source_type, StringType):
         problem = convert_column(value, source_type, target_type, "", text=True)[1]
         # The fix is applied with a cast, which reads fewer spellings than an append.
         unreadable = value.isNotNull() & value.try_cast(target_type).isNull()
         return None if problem is None else problem.isNotNull() | unreadable
-    if isinstance(target_type, exact_types) != isinstance(source_type, NumericType) or not isinstance(
-        source_type, (NumericType, TimestampType)
-    ):
+    if not isinstance(source_type, NumericType if is_exact else TimestampType):
         return None
     return value.isNotNull() & ~F.coalesce(value.cast(target_type).try_cast(source_type) == value, F.lit(False))
 

@@ -15,7 +15,7 @@ import json
 import math
 import re
 import textwrap
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -183,11 +183,8 @@ def parse_suite(topic: str, stage: str, files: Sequence[tuple[str, str]], column
             except InvalidConfig as error:
                 raise InvalidConfig(f"{path}, expectation {number}: {error}", file=path, expectation=number) from error
     # Counts are keyed by name, so the counters for non-applicable rows must be unique too.
-    names = [
-        name
-        for entry in checks
-        for name in ([entry.name] if entry.applies is None else [entry.name, entry.skipped_counter])
-    ]
+    names = [check.name for check in checks]
+    names += [check.skipped_counter for check in checks if check.applies is not None]
     duplicates = sorted({name for name in names if names.count(name) > 1})
     if duplicates:
         raise InvalidConfig(f"The {stage} suites of {topic} have two rules called {duplicates[0]}. Rename one of them.")
@@ -290,7 +287,7 @@ def _parse_check(
     description = entry.get("description") or _generate_description(type_name, kwargs)
     if not isinstance(description, str):
         raise InvalidConfig(f"{type_name}: the description must be a string, not {description!r}.")
-    name = kwargs.get("name") or meta.get("name") or _number_name(_generate_name(type_name, kwargs), taken)
+    name = kwargs.get("name") or meta.get("name") or make_unique_name(_generate_name(type_name, kwargs), taken)
     if not isinstance(name, str):
         raise InvalidConfig(f"{type_name}: the name must be a string, not {name!r}.")
     kwargs = _respell_columns(kwargs, columns)
@@ -386,7 +383,7 @@ def _generate_description(type_name: str, kwargs: Mapping[str, Any]) -> str:
     return textwrap.shorten(f"{type_name.replace('_', ' ')}: {', '.join(arguments)}", 200, placeholder=" …")
 
 
-def _number_name(name: str, taken: set[str]) -> str:
+def make_unique_name(name: str, taken: Collection[str]) -> str:
     """Return the first of ``name``, ``name_2``, ``name_3``, ... that is not taken."""
     candidate, number = name, 1
     while candidate in taken:
@@ -401,6 +398,5 @@ def _generate_name(type_name: str, kwargs: Mapping[str, Any]) -> str:
     columns += [
         ",".join(map(str, kwargs[name])) for name in ("columns", "column_list") if isinstance(kwargs.get(name), list)
     ]
-    return (
-        f"{type_name.removeprefix('expect_')}({', '.join(columns)})" if columns else type_name.removeprefix("expect_")
-    )
+    name = type_name.removeprefix("expect_")
+    return f"{name}({', '.join(columns)})" if columns else name
