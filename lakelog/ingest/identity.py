@@ -65,21 +65,18 @@ class InputIdentity:
             Refused: A file was changed, added or removed since the identity was computed (SOURCE_CHANGED).
         """
         try:
-            current = {
-                (file.place, file.size, file.modified)
-                for files in _list_files(self.paths)
-                for file in files
-                if not file.hidden
-            }
+            current = {(file.place, file.size, file.modified) for file in _list_files(self.paths) if not file.hidden}
         except NotFound:
             current = set()
         changed = sorted(location for location, _, _ in current.symmetric_difference(self.seen))
         if changed:
-            raise Refused(
-                f"{changed[0]} changed while it was being read. Nothing was written. Retry when the file is complete.",
-                name="SOURCE_CHANGED",
-                file=changed[0],
-            )
+            raise build_changed_error(changed[0])
+
+
+def build_changed_error(file: str) -> Refused:
+    """Build the error for an input file that changed during an append."""
+    message = f"{file} changed while it was being read. Nothing was written. Retry when the file is complete."
+    return Refused(message, name="SOURCE_CHANGED", file=file)
 
 
 @dataclass(frozen=True)
@@ -109,15 +106,13 @@ def identify_files(paths: Sequence[str]) -> InputIdentity:
     Raises:
         NotFound: A path does not exist.
     """
-    all_files = [file for files in _list_files(paths) for file in files]
+    all_files = _list_files(paths)
     in_argument_order = [file.line() for file in all_files]
     in_read_order = [
         line for _, line in sorted(zip(all_files, in_argument_order, strict=True), key=lambda pair: pair[0].place)
     ]
-    text, earlier = (
-        _format_identity(order, lines)
-        for order, lines in ((sorted(paths, key=normalize_path), in_read_order), (paths, in_argument_order))
-    )
+    text = _format_identity(sorted(paths, key=normalize_path), in_read_order)
+    earlier = _format_identity(paths, in_argument_order)
     seen = tuple((file.place, file.size, file.modified) for file in all_files if not file.hidden)
     return InputIdentity(text, tuple(paths), seen, None if earlier == text else earlier)
 
@@ -133,7 +128,7 @@ def normalize_path(location: str) -> str:
     return location.rstrip("/") if local is None else os.path.abspath(local)
 
 
-def _list_files(paths: Sequence[str]) -> list[list[_File]]:
+def _list_files(paths: Sequence[str]) -> list[_File]:
     """List the files under each path, sorted. Raises `NotFound` if a path does not exist."""
     from pyarrow import fs
 
@@ -149,28 +144,11 @@ def _list_files(paths: Sequence[str]) -> list[list[_File]]:
                 f"{location}: there is no such file. Patterns are expanded only on the local disk; on other file"
                 " systems, list the files."
             )
-        files = sorted(
-            (entry for entry in entries if entry.type == fs.FileType.File), key=lambda entry: str(entry.path)
-        )
-        base, prefix_length = normalize_path(location), len(path.rstrip("/"))
-        relative_paths = [(entry, str(entry.path)[prefix_length:]) for entry in files]
-        listed.append(
-            [
-                _File(
-                    base + relative,
-                    system,
-                    entry.path,
-                    entry.base_name,
-                    int(entry.size),
-                    int(entry.mtime_ns or 0),
-                    _is_hidden_path(relative),
-                )
-                for entry, relative in relative_paths
-            ]
-        )
+        files = [entry for entry in entries if entry.type == fs.FileType.File]
+        for entry in sorted(files, key=lambda entry: str(entry.path)):
+            relative = str(entry.path)[len(path.rstrip("/")) :]
+            place = normalize_path(location) + relative
+            modified = int(entry.mtime_ns or 0)
+            hidden = any(map(is_hidden, relative.split("/")))
+            listed.append(_File(place, system, entry.path, entry.base_name, int(entry.size), modified, hidden))
     return listed
-
-
-def _is_hidden_path(relative: str) -> bool:
-    """Return whether Spark skips a file, given its path relative to the directory being read."""
-    return any(is_hidden(name) for name in relative.split("/"))

@@ -72,12 +72,15 @@ def list_as_given(spark: SparkSession, paths: Sequence[str]) -> list[str]:
     for path in paths:
         for uri in list_input_files(spark.read.text(path)):
             if uri in uris:
-                raise InvalidRequest(
-                    f"{format_file_path(uri)}: the file is named more than once. Name each file once."
-                    " Nothing was written."
-                )
+                raise build_repeated_file_error(uri)
             uris[uri] = None
     return list(uris)
+
+
+def build_repeated_file_error(uri: str) -> InvalidRequest:
+    """Build the error for a file whose position in an append is ambiguous."""
+    path = format_file_path(uri)
+    return InvalidRequest(f"{path}: the file is named more than once. Name each file once. Nothing was written.")
 
 
 def rank_sources(uris: Sequence[str], src: Column) -> Column:

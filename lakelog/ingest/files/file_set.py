@@ -7,10 +7,9 @@ from pathlib import PurePosixPath
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
-from lakelog.errors import Refused
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.files.tasks import FileState, escape_glob, list_input_files, read_states
-from lakelog.ingest.identity import normalize_path
+from lakelog.ingest.identity import build_changed_error, normalize_path
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -37,8 +36,4 @@ def require_unchanged(spark: SparkSession, paths: Sequence[str], before: Mapping
     """Reject a file that has changed. Each task opens it again, and reads up to the length that it had at first."""
     after = read_states(spark, paths, list(before))
     if changed := sorted(format_file_path(uri) for uri in before if after.get(uri) != before[uri]):
-        raise Refused(
-            f"{changed[0]} changed while it was being read. Nothing was written. Retry when the file is complete.",
-            name="SOURCE_CHANGED",
-            file=changed[0],
-        )
+        raise build_changed_error(changed[0])

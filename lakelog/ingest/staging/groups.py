@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRequest
-from lakelog.ingest.files.file_order import format_file_path
+from lakelog.ingest.files.file_order import build_repeated_file_error
 from lakelog.ingest.request import FILE_NOTES, REST_OF_FILE, list_warning_columns
 from lakelog.ingest.staging import screening
 from lakelog.ingest.staging.hazards import list_masks
@@ -45,7 +44,7 @@ def collect_groups(rows: DataFrame, now: int, rules: RowRules | None = None) -> 
         F.count_if(F.col("expected_offset") > UNCONDITIONAL).alias("conditional"),
         F.count_if(F.col("expected_offset") < UNCONDITIONAL).alias("below"),
         *[F.struct(F.bit_and(name), F.count(name)).alias(name) for name in list_masks(rows)],
-        *([] if rules is None else screening.build_aggregates(rules)),
+        *([] if rules is None else [*rules.counts(), F.count_if(~screening.is_accepted(rules)).alias("aside")]),
     )
     with plan_once(rows.sparkSession):
         return sorted(
@@ -80,10 +79,7 @@ def require_each_file_once(groups: list[Row], positions: Mapping[Group, tuple[in
         first, min_order, last = positions[(row["src"], row["block"], row["task"])]
         # A gap in the row numbers means that another file's rows are in between.
         if row["src"] is not None and row["greatest"] - min_order > last - first:
-            raise InvalidRequest(
-                f"{format_file_path(row['src'])}: the file is named more than once. Name each file once."
-                " Nothing was written."
-            )
+            raise build_repeated_file_error(row["src"])
 
 
 def compute_positions(groups: list[Row], count_column: str = "all") -> dict[Group, tuple[int, int, int]]:

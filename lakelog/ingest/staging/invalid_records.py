@@ -6,50 +6,23 @@ from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRecords
-from lakelog.ingest.files.file_order import format_file_path as format_file_path
+from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.inputs.opening import ORDER
+from lakelog.ingest.request import Request
+from lakelog.ingest.staging.screening import Group
 from lakelog.model.spark_functions import F
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-
-def build_invalid_records_error(
-    problems: DataFrame,
-    positions: Mapping[tuple[Any, ...], tuple[int, int, int]],
-    count: int,
-    *,
-    listed: int = 20,
-    all_lines: DataFrame | None = None,
-    numbered: bool = False,
-    offsets: bool = False,
-    remedy: str = "",
-) -> InvalidRecords:
-    """Build an `InvalidRecords` error that lists the first invalid records with their locations.
-
-    Args:
-        problems: The staged rows whose ``problem`` is set.
-        positions: The position range of each group, from `groups.compute_positions`.
-        count: The total number of invalid records.
-        listed: How many of them to list.
-        all_lines: Every line of the request's NDJSON files, needed to compute line numbers.
-        numbered: Whether ``line`` already is the line number in the file.
-        offsets: Whether ``src`` and ``line`` are the partition and offset in a source log.
-        remedy: A sentence to add to the message, with a leading space.
-    """
-    names = [row["name"] for row in problems.select(F.split("problem", "\t")[0].alias("name")).distinct().collect()]
-    entries = list_problems(problems, positions, listed=listed, all_lines=all_lines, numbered=numbered, offsets=offsets)
-    return summarize_problems(entries, names, count, remedy)
+ERROR_PRECEDENCE = ("INVALID_TIMESTAMP", "INVALID_RECORD", "MESSAGE_TOO_LARGE")
 
 
 def summarize_problems(
     entries: list[dict[str, Any]], names: Collection[str], count: int, remedy: str = ""
 ) -> InvalidRecords:
     """Build the error from the listed problems, and from the error names and the count of all of them."""
-    name = next(
-        (name for name in ("INVALID_TIMESTAMP", "INVALID_RECORD", "MESSAGE_TOO_LARGE") if name in names),
-        "INVALID_RECORD",
-    )
+    name = next((name for name in ERROR_PRECEDENCE if name in names), "INVALID_RECORD")
     first = entries[0]
     more = f" (and {count - 1} more)" if count > 1 else ""
     return InvalidRecords(
@@ -63,25 +36,22 @@ def summarize_problems(
 def format_location(problem: Mapping[str, Any]) -> str:
     """Format an invalid record's location: file and line, partition and offset, or its index in the request."""
     where = [f"{word} {problem[word]}" for word in ("line", "row", "offset") if word in problem]
-    return (
-        ", ".join([str(problem["file"]), *where])
-        if "file" in problem
-        else ", ".join(where) or f"record {problem['record']}"
-    )
+    if "file" in problem:
+        where.insert(0, str(problem["file"]))
+    return ", ".join(where) or f"record {problem['record']}"
 
 
 def list_problems(
-    problems: DataFrame,
-    positions: Mapping[tuple[Any, ...], tuple[int, int, int]],
-    *,
-    listed: int = 20,
-    all_lines: DataFrame | None = None,
-    numbered: bool = False,
-    offsets: bool = False,
+    problems: DataFrame, request: Request, positions: Mapping[Group, tuple[int, int, int]], listed: int
 ) -> list[dict[str, Any]]:
-    """List the first invalid records with locations and reasons. Arguments are as in `build_invalid_records_error`."""
+    """List the first invalid records with their locations and reasons.
+
+    Args:
+        problems: The staged rows of ``request`` whose ``problem`` is set.
+        positions: The position range of each group, from `groups.compute_positions`.
+    """
     rows = problems.orderBy(*ORDER).limit(listed).select(*ORDER, "line", "problem").collect()
-    lines = {} if all_lines is None else _read_line_numbers(all_lines)
+    lines = {} if request.lines is None else _read_line_numbers(request.lines)
     first_of_file: dict[str, int] = {}
     for (source, _, _), (base, _, _) in positions.items():
         first_of_file[source] = min(base, first_of_file.get(source, base))
@@ -93,12 +63,12 @@ def list_problems(
             "record": base + row["row_order"] - min_order,
             "reason": row["problem"].split("\t", 1)[1],
         }
-        if offsets:
+        if request.offsets:
             entry |= {"file": format_file_path(row["src"]), "offset": row["line"]}
         elif row["src"]:
             entry["file"] = format_file_path(row["src"])
             before, min_line = lines.get((entry["file"], row["block"]), (0, 0))
-            if numbered:
+            if request.numbered:
                 entry["line"] = row["line"]
             elif lines:
                 entry["line"] = before + row["line"] - min_line + 1

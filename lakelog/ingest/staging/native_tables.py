@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any
 
@@ -13,6 +13,7 @@ from lakelog.ingest.files import arrow
 from lakelog.ingest.inputs.tabular import ASSIGNED_COLUMNS, validate_names
 from lakelog.ingest.values import conversion, leading_zeros, numbers, scalars, times
 from lakelog.ingest.values import native_records as records
+from lakelog.ingest.values.converter import Converter
 from lakelog.ingest.values.native_records import NewColumn, Record, RecordProblem
 from lakelog.ingest.values.scalars import MICROS_PER_DAY
 from lakelog.ingest.values.texts import is_number, is_parsed
@@ -23,7 +24,6 @@ from lakelog.storage.deltars.rows import from_arrow_type
 if TYPE_CHECKING:
     import pyarrow
 
-Converter = Callable[[Any], Any]
 VOID = DeltaType("void")
 METADATA_TYPES = {
     "headers": DeltaType(

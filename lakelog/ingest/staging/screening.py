@@ -55,11 +55,6 @@ def is_accepted(rules: RowRules) -> Column:
     return F.col("problem").isNull() & ~rules.is_excluded()
 
 
-def build_aggregates(rules: RowRules) -> list[Column]:
-    """Return the aggregates that row rules add to the group statistics."""
-    return [*rules.counts(), F.count_if(~is_accepted(rules)).alias("aside")]
-
-
 def compute_digest(results: Screening) -> str:
     """Hash a request's records and whether each is accepted."""
     timestamp = F.when(F.col("stamped"), F.col("timestamp")).alias("t")

@@ -20,7 +20,7 @@ from lakelog.ingest.staging.groups import (
     require_each_file_once,
 )
 from lakelog.ingest.staging.hazards import check_hazards, list_masks, prepare_checks
-from lakelog.ingest.staging.invalid_records import build_invalid_records_error, list_problems
+from lakelog.ingest.staging.invalid_records import list_problems, summarize_problems
 from lakelog.ingest.staging.screening import Group, Screening
 from lakelog.model.config import LONG_MAX, TopicConfig
 from lakelog.model.expected_offsets import UNCONDITIONAL
@@ -39,6 +39,8 @@ from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
+
+UNREADABLE_REMEDY = " The rest of that file is unreadable and cannot be quarantined. Fix the file, or leave it out."
 
 
 def assign_partition(log: TopicLog, key: Column) -> Column:
@@ -235,7 +237,8 @@ def stage_request(
     if invalid_offsets and checked:
         raise build_negative_offsets_error(invalid_offsets)
     if rules is None:
-        batch = _build_batch(rows, _require_valid(rows, groups, positions, request, listed))
+        _require_valid(rows, groups, positions, request, listed)
+        batch = _build_batch(rows, groups)
         return replace(batch, warnings={**batch.warnings, **check_hazards(log, request, groups)})
     all_or_nothing = not rules.quarantine or bool(conditional and checked)
     _require_valid(rows, groups, positions, request, listed, of_files=not all_or_nothing)
@@ -248,15 +251,7 @@ def stage_request(
     elif all_or_nothing:
         batch = _build_batch(rows, groups)
         failing = rows.withColumn("problem", _build_rule_problem(rules)).filter("problem IS NOT NULL")
-        problems = list_problems(
-            failing,
-            positions,
-            listed=listed,
-            all_lines=request.lines,
-            numbered=request.numbered,
-            offsets=request.offsets,
-        )
-        results = replace(results, problems=problems)
+        results = replace(results, problems=list_problems(failing, request, positions, listed))
     else:
         batch = _build_batch(screening.select_accepted(rows, rules), groups, screening.compute_renumbering(groups))
     return replace(batch, screening=results, warnings={**batch.warnings, **check_hazards(log, request, groups)})
@@ -278,27 +273,17 @@ def _build_rule_problem(rules: RowRules) -> Column:
 
 def _require_valid(
     rows: DataFrame, groups: list[Row], positions: Any, request: Request, listed: int, *, of_files: bool = False
-) -> list[Row]:
-    """Return the groups, or raise `InvalidRecords` if any record has a problem.
+) -> None:
+    """Raise `InvalidRecords` if any record has a problem.
 
     With ``of_files``, only problems that make the rest of a file unreadable count; the others are quarantined.
     """
     count = sum(row["of_files" if of_files else "problems"] for row in groups)
     if count:
         problems = rows.filter(is_file_problem() if of_files else F.col("problem").isNotNull())
-        raise build_invalid_records_error(
-            problems,
-            positions,
-            count,
-            listed=listed,
-            all_lines=request.lines,
-            numbered=request.numbered,
-            offsets=request.offsets,
-            remedy=" The rest of that file is unreadable and cannot be quarantined. Fix the file, or leave it out."
-            if of_files
-            else "",
-        )
-    return groups
+        names = [row["name"] for row in problems.selectExpr(f"{screening.PROBLEM_NAME} AS name").distinct().collect()]
+        entries = list_problems(problems, request, positions, listed)
+        raise summarize_problems(entries, names, count, UNREADABLE_REMEDY if of_files else "")
 
 
 def summarize_rows(rows: DataFrame, now: int) -> Batch:
