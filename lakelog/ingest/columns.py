@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeGuard
 
 from lakelog.errors import InvalidRequest
 from lakelog.model.names import quote_literal
 from lakelog.model.records import FLAT_FIELDS, KAFKA_FIELDS, RECORD_FIELDS, Types
+
+if TYPE_CHECKING:
+    from pyspark.sql.types import StructType
 
 # White space, and the other characters that Delta does not allow in a name. Valid in Python and in Java.
 SEPARATORS = r"[ \t\r\n\xa0,;{}()=]+"
@@ -76,7 +79,7 @@ def build_names_sql(names: Iterable[str]) -> str:
     return f"array({literals})" if literals else "CAST(array() AS ARRAY<STRING>)"
 
 
-def is_struct(data_type: Any) -> bool:
+def is_struct(data_type: Any) -> TypeGuard[StructType]:
     """Return whether a Spark or Delta type is a struct."""
     return bool(data_type.typeName() == "struct")
 

@@ -31,8 +31,6 @@ class ExistingTable:
     """One version of a table, with its columns divided by their role in the topic.
 
     Attributes:
-        keys: The key columns.
-        values: The value columns.
         order_by: The topic's names of the value columns that order the records of a key.
         computed: The generated and identity columns, which the table still computes and the topic leaves out.
     """

@@ -131,7 +131,6 @@ def plan(log: TopicLog, definition: Definition, predecessor: Predecessor | None,
     """Decide how the table gets the topic's columns. If it has them, or only lacks some, this reads nothing.
 
     Args:
-        definition: The table.
         predecessor: The previous topic. Its columns may get any type, and are dropped if this topic lacks them.
         force: Whether any of the topic's columns may get another type.
 

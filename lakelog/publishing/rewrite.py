@@ -18,7 +18,7 @@ from lakelog.storage import tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
-    from pyspark.sql.types import DataType, StructField
+    from pyspark.sql.types import DataType
 
 
 def rewrite(log: TopicLog, definition: Definition, alteration: Alteration, live: DataFrame, user_metadata: str) -> None:
@@ -32,13 +32,13 @@ def rewrite(log: TopicLog, definition: Definition, alteration: Alteration, live:
         drop_columns(definition, alteration.dropped)
     wanted = columns.build_table_schema(log)
     wanted_fields = index_fields(wanted)
-    kept = [
-        StructField(field.name, wanted_field.dataType, metadata=_keep_only_comment(field))
-        if field.name in alteration.retyped
-        else field
-        for field in definition.schema.fields
-        if (wanted_field := wanted_fields.get(fold_name(field.name))) is not None
-    ]
+    kept = []
+    for field in definition.schema.fields:
+        if (wanted_field := wanted_fields.get(fold_name(field.name))) is not None:
+            if field.name in alteration.retyped:
+                comment = {name: text for name, text in field.metadata.items() if name == "comment"}
+                field = StructField(field.name, wanted_field.dataType, metadata=comment)
+            kept.append(field)
     schema = _combine(wanted, StructType(kept), index_comments(log))
     assert isinstance(schema, StructType)
     values = Conversion(log.types, schema, partitioned_by).build_assignments() | columns.build_time_assignment(log)
@@ -56,10 +56,6 @@ def rewrite(log: TopicLog, definition: Definition, alteration: Alteration, live:
         partitioned_by=tuple(partitioned_by),
         user_metadata=user_metadata,
     )
-
-
-def _keep_only_comment(field: StructField) -> dict[str, str]:
-    return {name: text for name, text in field.metadata.items() if name == "comment"}
 
 
 def _combine(wanted: DataType, stored: DataType, comments: Mapping[str, str], prefix: str = "") -> DataType:

@@ -64,7 +64,6 @@ def run(
 
     Args:
         checks: Validated checks. If there are none, Great Expectations is not imported.
-        rows: The data to check.
         parameters: The values for ``{"$PARAMETER": ...}`` references.
         columns: The names that `COLUMN_RULES` see. Such a rule also sees the metadata columns that it names.
 
@@ -129,7 +128,6 @@ def _run_suite(checks: Sequence[Check], rows: DataFrame, parameters: Mapping[str
 
 
 def _to_finding(check: Check, validation: Any) -> Finding:
-    """Convert a Great Expectations validation result to a finding."""
     if validation is None:
         return findings.build_broken_finding(check, "Great Expectations returned no result")
     result = dict(validation.result or {})

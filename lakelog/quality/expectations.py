@@ -162,11 +162,9 @@ class ExpectQueryToReturnNoRows(BatchExpectation):
             "unexpected_count": metric["rows"],
             "partial_unexpected_list": metric["first"],
             "details": {"keys": metric["keys"]},
+            "observed_value": f"the query returns {format_count(metric['rows'], 'row')}",
         }
-        return {
-            "success": not metric["rows"],
-            "result": {**result, "observed_value": f"the query returns {format_count(metric['rows'], 'row')}"},
-        }
+        return {"success": not metric["rows"], "result": result}
 
 
 class ExpectFigureToBeBetween(BatchExpectation):

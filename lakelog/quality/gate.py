@@ -261,8 +261,6 @@ class AppendGate:
         self.verdict = replace(self.verdict, version=version)
         return verdicts.record_after_commit(self.log, self.verdict, "batch", now=self.now)
 
-    # ---- findings ----
-
     def _build_findings(self, screened: Screening, *, splits: bool) -> list[Finding]:
         """Build the findings for row rules, malformed records and metrics."""
         checked = screened.records - screened.invalid
@@ -342,7 +340,6 @@ class AppendGate:
         )
 
     def _choose_advice(self, verdict: Verdict) -> str:
-        """Choose the advice for a rejected batch."""
         if verdict.of(BROKEN):
             return BROKEN_RULE_ADVICE.format("append")
         if self.requeue:

@@ -164,8 +164,6 @@ class MergeGate:
         )
         return replace(merged, run=run)
 
-    # ---- findings ----
-
     def _evaluate(self, winners: PendingChanges) -> list[Finding]:
         """Evaluate all checks. A check that raises is reported as broken."""
         rules = self.suite.rules(quarantine=False)
@@ -219,7 +217,6 @@ class MergeGate:
         return {name: int(count or 0) for name, count in row.asDict().items()}
 
     def _deletes_live_key(self, winners: PendingChanges) -> Column:
-        """Test whether a winner deletes a live key."""
         if "old_offset" not in winners.rows.columns:
             return F.lit(False)
         return F.col("tombstone") & F.col("old_offset").isNotNull() & ~F.col("old_tombstone")

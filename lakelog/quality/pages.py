@@ -34,20 +34,13 @@ def render_page(topic: str, verdicts: Sequence[Verdict]) -> str:
         verdicts=verdicts,
         run_count=format_count(len(verdicts), "run"),
         policy=CONTENT_SECURITY_POLICY,
-        sort_findings=_sort_findings,
+        sort_findings=lambda findings: sorted(findings, key=_rank),
     )
 
 
-def _sort_findings(findings: Sequence[Finding]) -> list[Finding]:
-    """Sort findings so that the most serious come first."""
-    return sorted(
-        findings,
-        key=lambda finding: (
-            OUTCOME_ORDER.get(finding.outcome, 9),
-            SEVERITY_ORDER.get(finding.severity, 9),
-            finding.rule,
-        ),
-    )
+def _rank(finding: Finding) -> tuple[int, int, str]:
+    """Rank the most serious findings first."""
+    return OUTCOME_ORDER.get(finding.outcome, 9), SEVERITY_ORDER.get(finding.severity, 9), finding.rule
 
 
 def write(path: str, topic: str, verdicts: Sequence[Verdict]) -> None:

@@ -192,7 +192,6 @@ class ProposedRule:
 
 
 def _propose_column_rules(name: str, side: str, sql_type: str, table_stats: dict[str, Any]) -> list[ProposedRule]:
-    """Propose rules for one column from its profile."""
     stats, column = table_stats.get("columns", {}).get(name, {}), quote_identifier(name)
     prefix = "" if side == "key" else "_tombstone OR "
     rules: list[ProposedRule] = []

@@ -134,7 +134,6 @@ def add_rejected(
     Args:
         screened: The result of evaluating the row rules.
         batch: The batch ID under which the accepted records will be appended.
-        attempt: The ID of this attempt.
         digest: The content digest that identifies a batch without a token.
         ends: Each partition's log end offset before the append.
         earlier: The batch ID of an earlier attempt. Under a token it is fenced, so it must differ from ``batch``.

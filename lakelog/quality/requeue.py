@@ -215,7 +215,6 @@ def requeue(
 
     Args:
         select: Reads the current state of the selected records.
-        correction: How to correct them.
         append: The topic's append function. It must skip the gate for an empty batch.
         now: The clock.
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest
+from lakelog.ingest.columns import is_struct
 from lakelog.ingest.inputs.keys import parse_key
 from lakelog.ingest.inputs.tabular import flatten_types
 from lakelog.ingest.staging.spark import assign_partition
@@ -121,16 +122,12 @@ class Fix:
         wide = rows.withColumn("__fix_row", F.lit(0)).select(*originals, *metadata, *rule_columns)
         types = {name: settable[name] for name in self.expressions}
         try:
-            wide = wide.select(
-                "*", *[F.expr(text).alias(f"__lakelog_said_{name}") for name, text in self.expressions.items()]
-            )
-            wide = wide.select(
-                "*",
-                *[
-                    F.col(quote_identifier(f"__lakelog_said_{name}")).cast(data_type).alias(f"__lakelog_set_{name}")
-                    for name, data_type in types.items()
-                ],
-            )
+            results = [F.expr(text).alias(f"__lakelog_said_{name}") for name, text in self.expressions.items()]
+            casts = [
+                F.col(quote_identifier(f"__lakelog_said_{name}")).cast(data_type).alias(f"__lakelog_set_{name}")
+                for name, data_type in types.items()
+            ]
+            wide = wide.select("*", *results).select("*", *casts)
             _require_lossless(wide, types)
         except InvalidRequest:
             raise
@@ -205,9 +202,7 @@ def _replace_fields(old: Column, data_type: DataType, assigned: Mapping[str, str
     A struct whose fields are all NULL becomes NULL. With ``stays``, a struct that was not NULL remains so, because
     only ``_tombstone`` may turn a record into a delete.
     """
-    from pyspark.sql.types import StructType
-
-    if not isinstance(data_type, StructType):
+    if not is_struct(data_type):
         return F.col(f"__lakelog_set_{assigned['']}")
     fields = {
         member.name: F.col(quote_identifier(f"__lakelog_set_{assigned[member.name]}"))

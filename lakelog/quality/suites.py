@@ -349,7 +349,6 @@ def _respell_columns(kwargs: Mapping[str, Any], columns: Sequence[str]) -> dict[
 
 
 def _validate_custom_arguments(type_name: str, kwargs: Mapping[str, Any], stage: str) -> None:
-    """Validate the arguments of one of lakelog's custom expectations."""
     required, optional = CUSTOM_EXPECTATIONS[type_name]
     _require_known_fields(type_name, kwargs, sorted(required | optional))
     missing = sorted(required - set(kwargs))
@@ -378,7 +377,6 @@ def _validate_custom_arguments(type_name: str, kwargs: Mapping[str, Any], stage:
 
 
 def _generate_description(type_name: str, kwargs: Mapping[str, Any]) -> str:
-    """Describe an expectation by its type and arguments."""
     arguments = [f"{name}={value}" for name, value in kwargs.items() if name not in ("name", "condition_parser")]
     return textwrap.shorten(f"{type_name.replace('_', ' ')}: {', '.join(arguments)}", 200, placeholder=" …")
 

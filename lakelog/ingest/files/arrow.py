@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.files import int96
 from lakelog.ingest.files.tasks import map_files, ship_modules
+from lakelog.model.names import quote_identifier
 
 if TYPE_CHECKING:
     import pyarrow
@@ -144,14 +145,9 @@ def _convert_type(data_type: Any, path: str) -> Any:
         return pyarrow.decimal128(20, 0)
     if types.is_dictionary(data_type):
         return _convert_type(data_type.value_type, path)
-    if types.is_string(data_type) or types.is_large_string(data_type) or str(data_type) == "string_view":
+    if str(data_type) in ("string", "large_string", "string_view"):
         return pyarrow.string()
-    if (
-        types.is_binary(data_type)
-        or types.is_large_binary(data_type)
-        or types.is_fixed_size_binary(data_type)
-        or str(data_type) == "binary_view"
-    ):
+    if str(data_type) in ("binary", "large_binary", "binary_view") or types.is_fixed_size_binary(data_type):
         return pyarrow.binary()
     if types.is_decimal(data_type) and data_type.precision <= 38 and 0 <= data_type.scale <= data_type.precision:
         return pyarrow.decimal128(data_type.precision, data_type.scale)
@@ -183,11 +179,7 @@ def _convert_type(data_type: Any, path: str) -> Any:
 
 def to_ddl(schema: pyarrow.Schema) -> str:
     """Format a schema from `convert_schema` as Spark DDL."""
-    return ", ".join(f"{_quote_name(field.name)} {_to_sql_type(field.type)}" for field in schema)
-
-
-def _quote_name(name: str) -> str:
-    return "`" + name.replace("`", "``") + "`"
+    return ", ".join(f"{quote_identifier(field.name)} {_to_sql_type(field.type)}" for field in schema)
 
 
 def _to_sql_type(data_type: Any) -> str:
@@ -211,7 +203,8 @@ def _to_sql_type(data_type: Any) -> str:
     if types.is_timestamp(data_type):
         return "TIMESTAMP_LTZ" if data_type.tz else "TIMESTAMP_NTZ"
     if types.is_struct(data_type):
-        return f"STRUCT<{', '.join(f'{_quote_name(field.name)}: {_to_sql_type(field.type)}' for field in data_type)}>"
+        fields = (f"{quote_identifier(field.name)}: {_to_sql_type(field.type)}" for field in data_type)
+        return f"STRUCT<{', '.join(fields)}>"
     if types.is_map(data_type):
         return f"MAP<{_to_sql_type(data_type.key_type)}, {_to_sql_type(data_type.item_type)}>"
     return f"ARRAY<{_to_sql_type(data_type.value_type)}>" if types.is_list(data_type) else names[str(data_type)]
@@ -323,7 +316,4 @@ def read_parquet_batches(uri: str, data: Any, *, schema: pyarrow.Schema, src: st
     import pyarrow
 
     for batch, problems in int96.read_batches(data):
-        converted = cast_batch(batch, schema, problems)
-        yield pyarrow.RecordBatch.from_arrays(
-            [pyarrow.array([uri] * batch.num_rows), *converted.columns], [src, *converted.schema.names]
-        )
+        yield cast_batch(batch, schema, problems).add_column(0, src, pyarrow.array([uri] * batch.num_rows))

@@ -68,15 +68,13 @@ def parse_lines(
     converted = [CANONICAL] if CANONICAL in lines.columns else []
     is_converted = F.col(CANONICAL).isNotNull() if converted else F.lit(False)
     numbered = numbered.filter(is_converted | (F.trim("text") != ""))
-    # Spark's parser stops after the first value. Wrapping the line in an object exposes any trailing text.
-    framed = F.try_parse_json(F.concat(F.lit('{"":'), drop_if_too_deep("text"), F.lit(f',"{END_MARKER}":0}}')))
     parsed = numbered.select(
         "src",
         "block",
         "line",
         F.monotonically_increasing_id().alias("row_order"),
         "text",
-        framed.alias("framed"),
+        parse_framed("text").alias("framed"),
         *converted,
     )
     halves = F.try_variant_get(F.col("framed"), "$", "map<string,variant>")
@@ -213,6 +211,11 @@ def _find_layout_problem(types: Types, *, mapped: bool, ignore_unknown: bool) ->
     return problem.when(is_checked, report_first(unknown, f"; the columns are {', '.join(known)}"))
 
 
+def parse_framed(name: str) -> Column:
+    """Parse a column of JSON inside an object. That exposes trailing text, as Spark stops after the first value."""
+    return F.try_parse_json(F.concat(F.lit('{"":'), drop_if_too_deep(name), F.lit(f',"{END_MARKER}":0}}')))
+
+
 def is_single_value(halves: Column) -> Column:
     """Test whether the wrapped text is exactly one JSON value."""
     return (F.size(halves) == 2) & F.map_contains_key(halves, END_MARKER)
@@ -237,8 +240,6 @@ def describe_invalid_json(text: Column) -> Column:
 
 
 def _find_duplicate(names: Column) -> Column:
-    """Return the first duplicate in an array of names."""
-
     def again(every: Column) -> Column:
         return F.try_element_at(F.filter(every, lambda name, at: F.array_position(every, name) <= at), F.lit(1))
 

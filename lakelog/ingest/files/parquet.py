@@ -39,10 +39,9 @@ def read_parquet(spark: SparkSession, paths: Sequence[str]) -> DataFrame | None:
     except Exception as error:
         if "PARQUET_TYPE_ILLEGAL" in str(error) or MIXED_TIMESTAMPS.search(str(error)):
             return None
-        translated = translate_schema_error(error, paths)
-        if translated is None:
-            raise
-        raise translated from error
+        if translated := _translate_schema_error(error, paths):
+            raise translated from error
+        raise
 
 
 @dataclass(frozen=True)
@@ -130,7 +129,7 @@ def _has_int96_nanoseconds(path: str, file: Any) -> bool:
     return bool(columns) and any(problems for _, problems in int96.read_batches(path, columns))
 
 
-def translate_schema_error(error: Exception, paths: Sequence[str]) -> InvalidRequest | None:
+def _translate_schema_error(error: Exception, paths: Sequence[str]) -> InvalidRequest | None:
     """Translate a Spark schema error to `InvalidRequest`. Return None for other errors."""
     if "CANNOT_MERGE" in str(error):
         match = re.search(r'data types "([^"]*)" and "([^"]*)"', str(error))

@@ -6,7 +6,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.ingest.columns import fold_name, list_names
+from lakelog.ingest.columns import fold_name, is_struct, list_names
 from lakelog.ingest.inputs.inference import infer_text_types
 from lakelog.ingest.inputs.json_lines import generalize
 from lakelog.ingest.inputs.tabular import ASSIGNED_COLUMNS, TabularInput, flatten_type, flatten_types
@@ -76,10 +76,8 @@ def fill_untyped(data_type: DataType) -> DataType:
 
 def _infer_value(table: TabularInput, types: Types) -> DataType:
     """Return the type of the value that a table's columns form."""
-    from pyspark.sql.types import StructType
-
     columns = table.columns
-    if not table.flat or not isinstance(types.value, StructType):
+    if not table.flat or not is_struct(types.value):
         return make_nullable(columns.get("value", types.value))
     known = {*flatten_types(types), *FLAT_FIELDS, *ASSIGNED_COLUMNS}
     fields = {name: columns[name] for name in columns if name not in known or name in types.value.names}

@@ -146,21 +146,19 @@ def flatten_records(table: TabularInput, mapping: RowMapping, types: Types) -> t
     Returns:
         The table, and the columns that expressions may read but that are not data, such as Kafka's ``offset``.
     """
-    from pyspark.sql.types import StructType
-
     if table.flat:
         return table, set()
     columns, targets = table.columns, flatten_types(types)
     if "key" in columns and has_flat_columns(table.rows, types, mapped=True):
         return replace(table, flat=True), set()
-    if not mapping.select and isinstance(key := columns.get("key"), StructType):
+    if not mapping.select and "key" in columns and is_struct(key := columns["key"]):
         known = list(flatten_type("key", types.key))
         spellings = set(map(fold_name, known))
         if unknown := [
             name for name in key.names if fold_name(name) not in spellings and not name.startswith(INTERNAL)
         ]:
             raise build_unknown_column_error(unknown, known, "key.")
-    has_fields = isinstance(columns.get("value"), StructType)
+    has_fields = "value" in columns and is_struct(columns["value"])
     metadata = {name for name in columns if f"_{name}" in FLAT_FIELDS and (has_fields or name not in targets)}
     copies = {f"_{name}": F.col(name) for name in metadata}
     if {"topic", "offset", "value"} <= set(columns):
@@ -174,9 +172,7 @@ def flatten_records(table: TabularInput, mapping: RowMapping, types: Types) -> t
 
 def expand_structs(table: TabularInput, sides: tuple[str, ...]) -> TabularInput:
     """Replace the named struct columns with their fields. A key field wins over a value field of the same name."""
-    from pyspark.sql.types import StructType
-
-    structs = {side: struct for side in sides if isinstance(struct := table.columns.get(side), StructType)}
+    structs = {name: kind for name, kind in table.columns.items() if name in sides and is_struct(kind)}
     if not structs:
         return table
     columns = {name: F.col(quote_identifier(name)) for name in table.rows.columns if name not in structs}

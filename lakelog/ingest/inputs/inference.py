@@ -43,7 +43,7 @@ from lakelog.model.widening import build_struct, map_leaves
 from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
-    from pyspark.sql import Column, DataFrame, SparkSession
+    from pyspark.sql import Column, SparkSession
     from pyspark.sql.types import DataType, StructType
 
 # Patterns of numbers and times. Numbers follow JSON, so text with leading zeros or a plus sign stays a string.
@@ -112,7 +112,14 @@ def split_schema(spark: SparkSession | None, schema: StructType, key_columns: Se
                 "The source already has a struct named key.",
                 fix=f"Leave out {choose_hint('key_columns', '--key-columns')}.",
             )
-        _require_known(schema.names, (*RECORD_FIELDS, *KAFKA_FIELDS))
+        known = (*RECORD_FIELDS, *KAFKA_FIELDS)
+        if unknown := [name for name in schema.names if name not in known]:
+            hint = did_you_mean(unknown[0], known)
+            raise InvalidRequest(
+                f"Unknown column {unknown[0]} beside key.{hint} Known here: {', '.join(known)}.",
+                fix=f"If key is an ordinary column, name the key with {choose_hint('key_columns', '--key-columns')}.",
+                column=unknown[0],
+            )
         value = _format_type(schema["value"].dataType, instant_type) if "value" in schema.names else "BINARY"
         return {"key": _format_type(schema["key"].dataType, instant_type), "value": value}
     if not key_columns:
@@ -164,8 +171,6 @@ def combine_settings(derived: DerivedTopic, settings: Mapping[str, str]) -> dict
 
 def clean_names(schema: StructType, *, nested: bool = False) -> StructType:
     """Drop a pandas index, and rewrite the names that Delta does not allow, also inside key and value."""
-    from pyspark.sql.types import StructType
-
     fields, sources = {}, dict[str, str]()
     for field in schema:
         if is_index(field.name) and not nested:
@@ -176,36 +181,25 @@ def clean_names(schema: StructType, *, nested: bool = False) -> StructType:
                 f"The columns {sources[fold_name(name)]!r} and {field.name!r} would have the same name.",
                 fix="Rename one.",
             )
-        if name in ("key", "value") and "key" in schema.names and isinstance(data_type, StructType) and not nested:
+        if name in ("key", "value") and "key" in schema.names and is_struct(data_type) and not nested:
             data_type = clean_names(data_type, nested=True)
         fields[clean_name(name)] = data_type
     return build_struct(fields)
 
 
-def _widen_decimal(data_type: DataType, *, integer_digits: int) -> DataType:
+def _widen_decimals(schema: StructType, *, integer_digits: int) -> StructType:
     """Give a sample's decimal 18 or 38 digits, and two places or more unless it is an integer of ``integer_digits``."""
     from pyspark.sql.types import DecimalType
 
-    if not isinstance(data_type, DecimalType):
-        return data_type
-    digits, scale = data_type.precision - data_type.scale, data_type.scale
-    if scale or digits < integer_digits:
-        scale = min(max(scale, 2), 38 - digits)
-    return DecimalType(18 if digits + SPARE_DIGITS + scale <= 18 else 38, scale)
+    def widen(leaf: DataType) -> DataType:
+        if not isinstance(leaf, DecimalType):
+            return leaf
+        digits, scale = leaf.precision - leaf.scale, leaf.scale
+        if scale or digits < integer_digits:
+            scale = min(max(scale, 2), 38 - digits)
+        return DecimalType(18 if digits + SPARE_DIGITS + scale <= 18 else 38, scale)
 
-
-def _widen_decimals(schema: StructType, *, integer_digits: int) -> StructType:
-    return cast("StructType", map_leaves(schema, lambda leaf: _widen_decimal(leaf, integer_digits=integer_digits)))
-
-
-def _require_known(names: Sequence[str], known: Sequence[str]) -> None:
-    for name in names:
-        if name not in known:
-            raise InvalidRequest(
-                f"Unknown column {name} beside key.{did_you_mean(name, known)} Known here: {', '.join(known)}.",
-                fix=f"If key is an ordinary column, name the key with {choose_hint('key_columns', '--key-columns')}.",
-                column=name,
-            )
+    return cast("StructType", map_leaves(schema, widen))
 
 
 def _get_instant_type(spark: SparkSession) -> str:
@@ -246,28 +240,23 @@ def _infer_schema(
     spark: SparkSession, source: Any, options: FileOptions, key_columns: Sequence[str]
 ) -> tuple[StructType, tuple[str, ...]]:
     """Return the schema of a sample, and notes on what was detected or skipped in its files."""
-    if paths := list_paths(source):
-        return _infer_file_schema(spark, paths, options, key_columns)
-    if hasattr(source, "sparkSession"):
-        return _get_input_schema(source), ()
-    if arrow.is_arrow(source):
-        return _get_input_schema(arrow.to_spark_frame(spark, source)), ()
-    raise InvalidRequest(f"like takes a file or a frame (Spark, pandas, polars, Arrow), not {type(source).__name__}.")
-
-
-def _get_input_schema(frame: DataFrame) -> StructType:
     from pyspark.sql.types import StructType
 
-    return StructType([field for field in frame.schema.fields if field.name not in (arrow.SRC, arrow.PROBLEM)])
-
-
-def _infer_file_schema(
-    spark: SparkSession, paths: Sequence[str], options: FileOptions, key_columns: Sequence[str]
-) -> tuple[StructType, tuple[str, ...]]:
-    with tables.translate_errors(", ".join(paths[:3])), tables.translate_input_errors(), frames.activate_session(spark):
-        opened = open_files(spark, paths, options, key_columns)
-        assert isinstance(opened, (TabularInput, JsonLines))
-        return infer_columns(opened, paths[0])
+    if paths := list_paths(source):
+        subject = ", ".join(paths[:3])
+        with tables.translate_errors(subject), tables.translate_input_errors(), frames.activate_session(spark):
+            opened = open_files(spark, paths, options, key_columns)
+            assert isinstance(opened, (TabularInput, JsonLines))
+            return infer_columns(opened, paths[0])
+    if hasattr(source, "sparkSession"):
+        frame = source
+    elif arrow.is_arrow(source):
+        frame = arrow.to_spark_frame(spark, source)
+    else:
+        raise InvalidRequest(
+            f"like takes a file or a frame (Spark, pandas, polars, Arrow), not {type(source).__name__}."
+        )
+    return StructType([field for field in frame.schema.fields if field.name not in (arrow.SRC, arrow.PROBLEM)]), ()
 
 
 def infer_columns(opened: TabularInput | JsonLines, name: str) -> tuple[StructType, tuple[str, ...]]:
@@ -352,7 +341,7 @@ def _choose_narrowest_type(summary: Any, index: int) -> str:
 
 def _infer_ndjson_schema(origin: Request, first_path: str) -> StructType:
     """Infer the schema of NDJSON records, detecting dates and times. Fields are ordered as in the first lines."""
-    from pyspark.sql.types import StringType, StructType
+    from pyspark.sql.types import StructType
 
     lines = origin.rows.filter(F.trim("text") != "").withColumn("json", F.try_parse_json(drop_if_too_deep("text")))
     reason = F.when(is_too_deep("text"), f" {TOO_DEEP}").otherwise(" is not a line of JSON")
@@ -372,7 +361,7 @@ def _infer_ndjson_schema(origin: Request, first_path: str) -> StructType:
     ):
         raise InvalidRequest(f"{strip_file_scheme(first_path)} {ORIENT_HINT}.")
     schema = _order_fields(schema, [json.loads(row["text"]) for row in lines.select("text").limit(100).collect()])
-    leaves = [path for path, leaf_type in _iter_leaves(schema, ()) if isinstance(leaf_type, StringType)]
+    leaves = list(_iter_text_paths(schema, ()))
     typed: dict[tuple[str, ...], Any] = {}
     if leaves:
         texts = [
@@ -382,57 +371,44 @@ def _infer_ndjson_schema(origin: Request, first_path: str) -> StructType:
             for path in leaves
         ]
         facts = lines.agg(*_build_type_counts(texts, origin.formats)).collect()[0]
-        typed = {
-            path: leaf_type
-            for index, path in enumerate(leaves)
-            if (leaf_type := _choose_narrowest_type(facts, index)) in ("date", "timestamp")
-        }
+        typed = {path: _choose_narrowest_type(facts, index) for index, path in enumerate(leaves)}
     return _refine_types(schema, (), typed)
 
 
-def _iter_leaves(schema: StructType, above: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], DataType]]:
-    """Yield the path and type of each field that is not a struct."""
-    from pyspark.sql.types import StructType
-
+def _iter_text_paths(schema: StructType, above: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
+    """Yield the path of each string field, through structs only."""
     for field in schema.fields:
-        path = (*above, field.name)
-        if isinstance(field.dataType, StructType):
-            yield from _iter_leaves(field.dataType, path)
-        else:
-            yield path, field.dataType
+        if is_struct(field.dataType):
+            yield from _iter_text_paths(field.dataType, (*above, field.name))
+        elif field.dataType.typeName() == "string":
+            yield (*above, field.name)
 
 
 def _order_fields(schema: StructType, examples: Sequence[Any]) -> StructType:
     """Order a schema's fields by their first appearance in the examples."""
-    from pyspark.sql.types import StructField, StructType
-
     objects = [example for example in examples if isinstance(example, Mapping)]
     order = list(dict.fromkeys(itertools.chain.from_iterable(objects)))
-    fields = []
-    for field in sorted(
-        schema.fields, key=lambda field: order.index(field.name) if field.name in order else len(order)
-    ):
-        data_type = field.dataType
-        if isinstance(data_type, StructType):
-            data_type = _order_fields(data_type, [example.get(field.name) for example in objects])
-        fields.append(StructField(field.name, data_type))
-    return StructType(fields)
+    fields = {}
+    for name in sorted(schema.names, key=lambda name: order.index(name) if name in order else len(order)):
+        data_type = schema[name].dataType
+        if is_struct(data_type):
+            data_type = _order_fields(data_type, [example.get(name) for example in objects])
+        fields[name] = data_type
+    return build_struct(fields)
 
 
 def _refine_types(schema: StructType, parent: tuple[str, ...], typed: Mapping[tuple[str, ...], str]) -> StructType:
     """Apply the detected date and time types, and turn ``{"hex": …}`` objects into BINARY."""
-    from pyspark.sql.types import BinaryType, DateType, StructField, StructType, TimestampType
+    from pyspark.sql.types import BinaryType, DateType, TimestampType
 
-    fields = []
+    fields = {}
     for field in schema.fields:
         data_type, path = field.dataType, (*parent, field.name)
-        if isinstance(data_type, StructType):
-            data_type = (
-                BinaryType()
-                if data_type.simpleString() == "struct<hex:string>"
-                else _refine_types(data_type, path, typed)
-            )
-        elif path in typed:
+        if data_type.simpleString() == "struct<hex:string>":
+            data_type = BinaryType()
+        elif is_struct(data_type):
+            data_type = _refine_types(data_type, path, typed)
+        elif typed.get(path) in ("date", "timestamp"):
             data_type = DateType() if typed[path] == "date" else TimestampType()
-        fields.append(StructField(field.name, data_type))
-    return StructType(fields)
+        fields[field.name] = data_type
+    return build_struct(fields)

@@ -98,14 +98,11 @@ def generalize(inferred: DataType, exact: Collection[str] = ()) -> DataType:
     if inferred.simpleString() == "struct<hex:string>":
         return BinaryType()
     if isinstance(inferred, StructType):
-        return StructType(
-            [
-                field
-                if field.name.lower() in exact and "decimal" in field.dataType.simpleString()
-                else StructField(field.name, generalize(field.dataType, exact))
-                for field in inferred.fields
-            ]
-        )
+        fields = []
+        for field in inferred.fields:
+            is_exact = field.name.lower() in exact and "decimal" in field.dataType.simpleString()
+            fields.append(field if is_exact else StructField(field.name, generalize(field.dataType, exact)))
+        return StructType(fields)
     if isinstance(inferred, ArrayType):
         return ArrayType(generalize(inferred.elementType, exact))
     if isinstance(inferred, DecimalType):

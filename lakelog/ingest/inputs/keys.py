@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest
+from lakelog.ingest.columns import is_struct
 from lakelog.ingest.inputs.opening import parse_request
 from lakelog.model.json_values import to_json_value
 from lakelog.model.records import Types
@@ -33,15 +34,13 @@ class ParsedKey:
         """The key as a JSON-compatible value."""
         return to_json_value(self.value, self.kind)
 
-    def test(self, column: str = "key") -> Column:
-        """Build the predicate that a column equals this key."""
-        from pyspark.sql.types import StructType
-
-        if not isinstance(self.kind, StructType):
-            return F.col(column).eqNullSafe(to_literal(self.value, self.kind))
-        predicate = F.col(column).isNotNull()
+    def test(self) -> Column:
+        """Build the predicate that the column ``key`` equals this key."""
+        if not is_struct(self.kind):
+            return F.col("key").eqNullSafe(to_literal(self.value, self.kind))
+        predicate = F.col("key").isNotNull()
         for index, field in enumerate(self.kind.fields):
-            predicate = predicate & F.col(column)[field.name].eqNullSafe(to_literal(self.value[index], field.dataType))
+            predicate = predicate & F.col("key")[field.name].eqNullSafe(to_literal(self.value[index], field.dataType))
         return predicate
 
 

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.ingest.columns import build_names_sql, fold_name
+from lakelog.ingest.columns import build_names_sql, fold_name, is_struct
 from lakelog.ingest.inputs.tabular import ABSENT, INTERNAL, PROBLEM, TabularInput, get_column
 from lakelog.ingest.values.variant import OBJECT, convert_variant
 from lakelog.model.mapping import RowMapping, find_references, parse_lift
@@ -75,9 +75,7 @@ def list_read_paths(mapping: RowMapping) -> list[Path]:
 
 def keep_paths(data_type: DataType, paths: Collection[Path]) -> DataType:
     """Remove the struct fields that are not on one of the lower-case paths. A path keeps all that is below its end."""
-    from pyspark.sql.types import StructType
-
-    if () in paths or not isinstance(data_type, StructType):
+    if () in paths or not is_struct(data_type):
         return data_type
     below = {field.name: [path[1:] for path in paths if path[0] == field.name.lower()] for field in data_type}
     return build_struct({name: keep_paths(data_type[name].dataType, rest) for name, rest in below.items() if rest})

@@ -107,11 +107,9 @@ class FileOptions:
         return cls(format, dialect, decode, formats, file_order)
 
 
-def parse_request(
-    spark: SparkSession, source: Any, options: FileOptions | None, types: Types, *, raw: bool = False
-) -> Request:
+def parse_request(spark: SparkSession, source: Any, options: FileOptions | None, types: Types) -> Request:
     """Parse an input that has to match the topic's types exactly, without mapping or schema drift."""
-    return open_input(spark, source, options or FileOptions(), types).request(types, raw=raw)
+    return open_input(spark, source, options or FileOptions(), types).request(types)
 
 
 def list_paths(source: Any) -> list[str]:
@@ -192,7 +190,6 @@ def open_files(
 
     Args:
         paths: Files, directories or patterns.
-        options: How to read them.
         known_names: The columns to expect. They help to find the header of a CSV file, and select partition folders.
         limit: The maximum length of a record in a text file.
         keys: The key columns among ``known_names``.
@@ -418,10 +415,8 @@ def _mark_leading_zeros(table: TabularInput, mapping: RowMapping, types: Mapping
         is_side = column in ("key", "value") and is_struct(data_type)
         for name, inner in (flatten_type(column, data_type) if is_side else {column: data_type}).items():
             if inner.typeName() == "string" and fold_name(name) in fed:
-                texts[f"{column}.{quote_identifier(name)}" if is_side else quote_identifier(name)] = (
-                    name,
-                    fed[fold_name(name)],
-                )
+                text = f"{column}.{quote_identifier(name)}" if is_side else quote_identifier(name)
+                texts[text] = name, fed[fold_name(name)]
     warning = leading_zeros.mark_texts(texts)
     return table if warning is None else table.with_rows(table.rows.withColumn(EXTRA + LEADING_ZEROS, warning))
 

@@ -40,42 +40,34 @@ def resolve_references(
     """
     values = {}
     for name, text in options.items():
-        reference = REFERENCE.fullmatch(text)
-        if reference is None:
-            continue
-        scheme, location = reference.groups()
-        if scheme == "env":
-            if not environment.get(location):
-                raise InvalidConfig(
-                    f"{where}: {name} refers to the environment variable {location}, which is not set.",
-                    setting=f"{where}.{name}",
-                )
-            values[name] = environment[location]
-        elif scheme == "secret":
-            values[name] = _read_databricks_secret(location, where, name, environment)
-        else:
+        if reference := REFERENCE.fullmatch(text):
             try:
-                values[name] = Path(location).read_text(encoding="utf-8").rstrip("\r\n")
-            except (OSError, UnicodeDecodeError) as error:
-                reason = getattr(error, "strerror", None) or "it is not UTF-8 text"
-                raise InvalidConfig(
-                    f"{where}: {name} refers to {location}, which cannot be read: {reason}.", setting=f"{where}.{name}"
-                ) from None
+                values[name] = _read_reference(reference[1], reference[2], environment)
+            except LookupError as error:
+                raise InvalidConfig(f"{where}: {name} refers to {error}", setting=f"{where}.{name}") from None
     return values
 
 
-def _read_databricks_secret(location: str, where: str, name: str, environment: Mapping[str, str]) -> str:
-    scope, _, key = location.partition("/")
-    problem = f"{where}: {name} refers to the secret {location}, which"
+def _read_reference(scheme: str, location: str, environment: Mapping[str, str]) -> str:
+    """Return the value of a reference, or raise `LookupError` with what it refers to and why that is unreadable."""
+    if scheme == "env":
+        if not environment.get(location):
+            raise LookupError(f"the environment variable {location}, which is not set.")
+        return environment[location]
+    if scheme == "file":
+        try:
+            return Path(location).read_text(encoding="utf-8").rstrip("\r\n")
+        except (OSError, UnicodeDecodeError) as error:
+            reason = getattr(error, "strerror", None) or "it is not UTF-8 text"
+            raise LookupError(f"{location}, which cannot be read: {reason}.") from None
     if not environment.get("DATABRICKS_RUNTIME_VERSION"):
-        raise InvalidConfig(
-            f'{problem} can be read only on Databricks. Use "env:NAME" or "file:/path".', setting=f"{where}.{name}"
+        raise LookupError(
+            f'the secret {location}, which can be read only on Databricks. Use "env:NAME" or "file:/path".'
         )
+    scope, _, key = location.partition("/")
     try:
         return str(importlib.import_module("databricks.sdk.runtime").dbutils.secrets.get(scope=scope, key=key))
     except Exception as error:
         reason = str(error).strip().partition("\n")[0].rstrip(".")
-        raise InvalidConfig(
-            f"{problem} cannot be read: {reason}. Check its name, and that the job's user has READ on the scope.",
-            setting=f"{where}.{name}",
-        ) from None
+        fix = "Check its name, and that the job's user has READ on the scope."
+        raise LookupError(f"the secret {location}, which cannot be read: {reason}. {fix}") from None

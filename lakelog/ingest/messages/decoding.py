@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest
 from lakelog.ingest.columns import build_match_sql, is_struct, list_names
-from lakelog.ingest.files.ndjson import END_MARKER, has_lone_surrogate, is_single_value
-from lakelog.ingest.limits import TOO_DEEP, drop_if_too_deep, is_too_deep
+from lakelog.ingest.files.ndjson import has_lone_surrogate, is_single_value, parse_framed
+from lakelog.ingest.limits import TOO_DEEP, is_too_deep
 from lakelog.ingest.messages import text_keys, wire
 from lakelog.ingest.messages.format import MessageFormat
 from lakelog.ingest.messages.formats import FORMATS
 from lakelog.ingest.messages.options import CHANGE_OPTIONS, Choices, find_choices, validate_option
-from lakelog.ingest.messages.parsing import describe_not_json
+from lakelog.ingest.messages.parsing import REGISTRY_ADVICE, describe_not_json
 from lakelog.ingest.values.conversion import convert_column
 from lakelog.ingest.values.variant import OBJECT, convert_variant
 from lakelog.model.config import did_you_mean
@@ -34,14 +34,6 @@ if TYPE_CHECKING:
 SIDES = ("key", "value")
 # The formats that take schemas from files.
 SCHEMA_FORMATS = ("avro", "debezium", "protobuf")
-
-
-@dataclass(frozen=True)
-class Decoded:
-    """A decoded key or value, and an error message that is NULL if it is valid."""
-
-    value: Column
-    problem: Column
 
 
 @dataclass(frozen=True)
@@ -98,8 +90,8 @@ class Decoding:
         *,
         ignore_unknown: bool = False,
         repeated: str | None = None,
-    ) -> tuple[DataFrame, Decoded]:
-        """Decode the keys or the values. Returns the rows with intermediate columns, and the result over those.
+    ) -> tuple[DataFrame, Column, Column]:
+        """Decode the keys or the values. Returns the rows with intermediate columns, the result and its problem.
 
         ``repeated`` names a field of the key that a value may have too. It moves to the column ``value_repeated``.
 
@@ -107,13 +99,11 @@ class Decoding:
             InvalidRequest: The side has no format, and its type needs one.
         """
         if side == "key" and (key_field := self.find_text_key(data_type)):
-            return rows, Decoded(*text_keys.decode_text_key(key_field))
+            return rows, *text_keys.decode_text_key(key_field)
         if side not in self.forms:
-            return rows, _keep_raw(side, data_type)
+            return rows, *_keep_raw(side, data_type)
         rows = self.read_text(rows, side)
-        framed = F.try_parse_json(
-            F.concat(F.lit('{"":'), drop_if_too_deep(f"{side}_text"), F.lit(f',"{END_MARKER}":0}}'))
-        )
+        framed = parse_framed(f"{side}_text")
         rows = rows.withColumn(f"{side}_halves", F.try_variant_get(framed, "$", "map<string,variant>"))
         document = F.when(is_single_value(F.col(f"{side}_halves")), F.try_element_at(f"{side}_halves", F.lit("")))
         rows = rows.withColumn(f"{side}_json", document)
@@ -137,7 +127,7 @@ class Decoding:
             ignore_unknown=ignore_unknown,
         )
         deep = F.when(F.isnull(f"{side}_json") & is_too_deep(f"{side}_text"), f"{side} {TOO_DEEP}")
-        return rows, Decoded(value, F.coalesce(F.col(f"{side}_problem"), deep, _find_syntax_problem(side), mismatch))
+        return rows, value, F.coalesce(F.col(f"{side}_problem"), deep, _find_syntax_problem(side), mismatch)
 
 
 def normalize_decode(decode: str | Mapping[str, Any], where: str, folder: str | Path | None = None) -> dict[str, str]:
@@ -213,7 +203,7 @@ def _validate_format(side: str, text: str, where: str) -> None:
         )
 
 
-def _keep_raw(side: str, data_type: DataType) -> Decoded:
+def _keep_raw(side: str, data_type: DataType) -> tuple[Column, Column]:
     from pyspark.sql.types import BinaryType
 
     if data_type.simpleString() not in ("binary", "string"):
@@ -224,16 +214,13 @@ def _keep_raw(side: str, data_type: DataType) -> Decoded:
             " protobuf:FILE."
         )
     value, problem = convert_column(F.col(side), BinaryType(), data_type, side, text=False)
-    return Decoded(value, F.lit(None).cast("string") if problem is None else problem)
+    return value, F.lit(None).cast("string") if problem is None else problem
 
 
 def _find_syntax_problem(side: str) -> Column:
     """Build the error message for a side that is not JSON. It is NULL for valid JSON and for a NULL side."""
     text = F.col(f"{side}_text")
-    framed = (
-        f"{side} is not JSON; it starts like a Schema Registry message, so set the decode option schema.registry.url"
-    )
-    problem = F.when(text.startswith("\0") & (F.octet_length(text) > 5), framed)
+    problem = F.when(text.startswith("\0") & (F.octet_length(text) > 5), f"{side} is not JSON{REGISTRY_ADVICE}")
     problem = problem.when(~F.is_valid_utf8(text), f"{side} is not UTF-8 text")
     problem = problem.when(text.isNotNull() & F.col(f"{side}_halves").isNull(), describe_not_json(side))
     problem = problem.when(

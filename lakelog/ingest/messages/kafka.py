@@ -21,7 +21,7 @@ from lakelog.ingest.messages.types import TableTypes, TypeCollector
 from lakelog.ingest.messages.values import NANOSECOND_OPTION, InvalidMessage
 from lakelog.ingest.request import LEADING_ZEROS, RecordSource, Request
 from lakelog.ingest.values import leading_zeros
-from lakelog.ingest.values.variant import describe_unknown_field_remedy
+from lakelog.ingest.values.variant import UNKNOWN_FIELD_REMEDY
 from lakelog.model.changes import POSITION_ORDERING
 from lakelog.model.config import did_you_mean
 from lakelog.model.mirroring import MirroredRanges
@@ -95,7 +95,7 @@ class KafkaRecords(RecordSource):
                 self.read_json(),
                 types,
                 self.decoding.value_format,
-                DecodeOptions(self.decoding.settings, ignore_unknown, describe_unknown_field_remedy()),
+                DecodeOptions(self.decoding.settings, ignore_unknown, UNKNOWN_FIELD_REMEDY),
                 lines=bool(self.files),
                 raw=raw,
                 partitioned=self.partitioned,
@@ -182,18 +182,18 @@ class KafkaRecords(RecordSource):
 
     def _decode_in_spark(self, types: Types, raw: bool, ignore_unknown: bool) -> DataFrame:
         rows = self._complete_frame().withColumn("row_order", F.monotonically_increasing_id())
-        rows, key = self.decoding.decode_side(rows, "key", types.key)
+        rows, key, key_problem = self.decoding.decode_side(rows, "key", types.key)
         has_fields = is_struct(types.value) and "value" in self.decoding.forms
         repeated = self.decoding.find_text_key(types.key) if has_fields else None
-        rows, value = self.decoding.decode_side(
+        rows, value, value_problem = self.decoding.decode_side(
             rows, "value", types.value, ignore_unknown=ignore_unknown, repeated=repeated.name if repeated else None
         )
-        problems = [key.problem, value.problem]
+        problems = [key_problem, value_problem]
         documents = [F.col(name) for name in ("key_text", "value_text") if name in rows.columns]
         if text_key := self.decoding.find_text_key(types.key):
             documents.append(F.concat(F.lit(f'"{text_key.name}":"'), F.col("key").cast("string")))
         if repeated:
-            problems.append(text_keys.compare_repeated_key(key.value, repeated, F.col("value_repeated")))
+            problems.append(text_keys.compare_repeated_key(key, repeated, F.col("value_repeated")))
         problem = F.coalesce(
             F.concat(F.lit("INVALID_RECORD\t"), coalesce_problems(problems)),
             find_timestamp_problem(F.lit(None).cast("string"), F.unix_millis("timestamp")),
@@ -205,8 +205,8 @@ class KafkaRecords(RecordSource):
             F.col("offset").alias("line"),
             "row_order",
             partition.alias("partition"),
-            key.value.alias("key"),
-            value.value.alias("value"),
+            key.alias("key"),
+            value.alias("value"),
             F.col("headers").cast(HEADERS).alias("headers"),
             "timestamp",
             F.lit(False).alias("tombstone"),

@@ -16,6 +16,7 @@ from lakelog.ingest.messages.values import InvalidMessage
 LINE_FIELDS = frozenset(("key", "value", "timestamp", "timestampType", "topic", "partition", "offset", "headers"))
 # The fields that identify a line of ``kcat -J``.
 KCAT_FIELDS = frozenset(("topic", "partition", "offset", "key", "payload"))
+REGISTRY_ADVICE = "; it starts like a Schema Registry message, so set the decode option schema.registry.url"
 NEXT_OBJECT = re.compile(r"[ \r\n]*(?=\{)")
 # A line of kafka-console-consumer with its print.* properties, or of ``kcat -K '\t'``. The key is optional.
 CONSOLE_LINE = re.compile(
@@ -179,8 +180,7 @@ def describe_not_json(side: str, data: bytes = b"") -> str:
 
 
 def _advise_registry(data: bytes) -> str:
-    framed = len(data) > 5 and data[0] == 0
-    return "; it starts like a Schema Registry message, so set the decode option schema.registry.url" if framed else ""
+    return REGISTRY_ADVICE if len(data) > 5 and data[0] == 0 else ""
 
 
 def split_schema(document: Any) -> tuple[Any, Schema]:

@@ -73,23 +73,16 @@ class TableRouter(TypeCollector):
 
     def describe_tables(self) -> list[Route]:
         """Return a route for each table that has types, as JSON."""
-        return [
-            (
-                self._origins[table],
-                False,
-                False,
-                None,
-                json.dumps(
-                    {
-                        "shapes": convert_to_type(found.shapes).jsonValue(),
-                        "positioned": found.positioned,
-                        "schemaless": found.schemaless,
-                        "too_precise": sorted(found.too_precise),
-                    }
-                ),
-            )
-            for table, found in self.tables.items()
-        ]
+        routes: list[Route] = []
+        for table, found in self.tables.items():
+            types = {
+                "shapes": convert_to_type(found.shapes).jsonValue(),
+                "positioned": found.positioned,
+                "schemaless": found.schemaless,
+                "too_precise": sorted(found.too_precise),
+            }
+            routes.append((self._origins[table], False, False, None, json.dumps(types)))
+        return routes
 
 
 def route_batches(

@@ -64,32 +64,29 @@ def validate_options(options: Mapping[str, str], where: str) -> None:
     Raises:
         InvalidConfig: An option is unknown or malformed, a secret is written inline, or the URL is missing.
     """
+
+    def reject(name: str, problem: str) -> InvalidConfig:
+        return InvalidConfig(f"{where}: {problem}", setting=f"{where}.{name}")
+
     for name, text in options.items():
         if name not in OPTIONS:
             hint = did_you_mean(name, OPTIONS) or f" Options: {', '.join(OPTIONS)}."
-            raise InvalidConfig(f"{where}: unknown option {name}.{hint}", setting=f"{where}.{name}")
+            raise reject(name, f"unknown option {name}.{hint}")
         if name in INTEGER_OPTIONS and not text.isdecimal():
-            raise InvalidConfig(
-                f"{where}: {name} must be a non-negative integer, got {text!r}.", setting=f"{where}.{name}"
-            )
+            raise reject(name, f"{name} must be a non-negative integer, got {text!r}.")
         if name == RULES and text not in ("fail", "ignore"):
-            raise InvalidConfig(f"{where}: {name} must be fail or ignore, got {text!r}.", setting=f"{where}.{name}")
+            raise reject(name, f"{name} must be fail or ignore, got {text!r}.")
     require_references(options, where)
     if URL not in options:
-        raise InvalidConfig(f"{where}: {next(iter(options))} requires {URL}.", setting=f"{where}.{URL}")
+        raise reject(URL, f"{next(iter(options))} requires {URL}.")
     url = options[URL]
     if REFERENCE.fullmatch(url):
         return
     if "@" in url:
-        raise InvalidConfig(
-            f"{where}: {URL} must not contain credentials. Put USER:PASSWORD in an environment variable and set"
-            f' {PREFIX}basic.auth.user.info to "env:NAME".',
-            setting=f"{where}.{URL}",
-        )
+        fix = f'Put USER:PASSWORD in an environment variable and set {PREFIX}basic.auth.user.info to "env:NAME".'
+        raise reject(URL, f"{URL} must not contain credentials. {fix}")
     if not re.match(r"https?://[^/\s]", url):
-        raise InvalidConfig(
-            f"{where}: {URL} must be an http:// or https:// URL, got {url!r}.", setting=f"{where}.{URL}"
-        )
+        raise reject(URL, f"{URL} must be an http:// or https:// URL, got {url!r}.")
 
 
 class SchemaRegistry:

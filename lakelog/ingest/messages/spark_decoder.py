@@ -8,10 +8,8 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
-import lakelog.ingest.columns
-import lakelog.ingest.messages
-import lakelog.ingest.values
 from lakelog.errors import InvalidConfig
+from lakelog.ingest.files.tasks import ship_modules
 from lakelog.ingest.messages.decoder import PASSED_COLUMNS, RecordDecoder, decode_batches
 from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.format import MessageFormat
@@ -246,7 +244,4 @@ def collect_tables(
 
 def ship_decoder() -> None:
     """Send the decoder's code with the plan, because executors may not have lakelog installed."""
-    from pyspark import cloudpickle
-
-    for package in (lakelog.ingest.columns, lakelog.ingest.messages, lakelog.ingest.values):
-        cloudpickle.register_pickle_by_value(package)  # type: ignore[no-untyped-call]
+    ship_modules("lakelog.ingest.columns", "lakelog.ingest.messages", "lakelog.ingest.values")

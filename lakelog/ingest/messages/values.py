@@ -9,11 +9,12 @@ from decimal import Decimal
 from typing import Any
 
 from lakelog.ingest.messages.options import DecodeOptions
-from lakelog.ingest.values.converter import Converter, Converters, Field, Mismatch, format_json, require
+from lakelog.ingest.values.converter import Converter, Converters, Field, Mismatch, format_json, parse_variant, require
 from lakelog.ingest.values.leading_zeros import WARNING as LEADING_ZEROS_WARNING
 from lakelog.ingest.values.scalars import from_micros, parse_text
 
 NANOSECOND_OPTION = "nanosecond.handling.mode"
+JSON_COLUMN = "io.debezium.data.Json"
 OUT_OF_RANGE = "it is outside the years 1 to 9999; declare the column as STRING to keep it"
 TOO_PRECISE = (
     f"it is more precise than a microsecond; set the decode option {NANOSECOND_OPTION} to truncate to drop the extra"
@@ -123,6 +124,11 @@ class ColumnConverters(MessageConverters):
         """Write other values as JSON: a JSON column, or a number from before the column became text."""
         convert = super().build_string(field)
         return lambda value: convert(value if type(value) is str else format_text(value))
+
+    def build_variant(self, field: Field) -> Converter:
+        """Parse the text of a JSON column."""
+        convert, is_json = super().build_variant(field), field.schema.get("name") == JSON_COLUMN
+        return lambda value: parse_variant(value) if is_json and type(value) is str else convert(value)
 
     def build_time(self, field: Field) -> Converter:
         """Read MySQL's zero date, which stands for a missing date, as NULL."""

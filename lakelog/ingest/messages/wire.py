@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidConfig, InvalidRequest
+from lakelog.ingest.files.tasks import ship_modules
 from lakelog.ingest.messages import avro, avro_reader, protobuf, protobuf_reader, schema_registry
 from lakelog.ingest.messages.avro_reader import AvroReader
 from lakelog.ingest.messages.protobuf_reader import ProtobufReader
@@ -199,10 +200,7 @@ def _collect_schema_ids(rows: DataFrame, schema_id: Column, side: str) -> list[t
 
 
 def _read_binary(schema_id: Column, payload: Column, readers: Mapping[str, Reader]) -> Column:
-    from pyspark import cloudpickle
-
-    for module in (avro_reader, protobuf_reader):
-        cloudpickle.register_pickle_by_value(module)  # type: ignore[no-untyped-call]
+    ship_modules(avro_reader.__name__, protobuf_reader.__name__)
     # Spark calls a Python UDF for every row, even inside a CASE branch that the row does not take.
     read = F.udf(
         lambda key, data: readers[key].read(data) if data is not None and key in readers else (None, None),

@@ -80,15 +80,12 @@ def convert_column(
     """
     from pyspark.sql.types import ArrayType, DecimalType, MapType, StructType
 
-    source, target = (
-        make_nullable(source_type).simpleString(),
-        target_type if isinstance(target_type, str) else target_type.simpleString(),
-    )
+    source = make_nullable(source_type).simpleString()
+    target = target_type if isinstance(target_type, str) else target_type.simpleString()
     if source == target and not text:
         invalid = has_invalid_utf8(column, source_type)
-        return _clear_variant_nulls(column, source_type), None if invalid is None else F.when(
-            invalid, F.lit(f"{name} is not UTF-8 text")
-        )
+        problem = None if invalid is None else F.when(invalid, f"{name} is not UTF-8 text")
+        return _clear_variant_nulls(column, source_type), problem
     if source in (target, "void"):
         return column if source == target else column.cast(target_type), None
     if text and any(word in target for word in ("struct<", "array<", "map<", "variant")):
@@ -104,7 +101,7 @@ def convert_column(
         return column.cast("string"), F.when(
             ~F.is_valid_utf8(column.cast("string")), F.lit(f"{name} is not UTF-8 text")
         )
-    if INTEGER_RANKS.get(source, 9) < INTEGER_RANKS.get(target, 0):
+    if INTEGER_RANKS.get(source, 9) < INTEGER_RANKS.get(target, 0) or (source, target) == ("float", "double"):
         return column.cast(target_type), None
     if source in INTEGER_RANKS and target in INTEGER_RANKS:
         cast = column.try_cast(target_type)
@@ -112,8 +109,6 @@ def convert_column(
         return cast, F.when(column.isNotNull() & cast.isNull(), message)
     if (source, target) == ("timestamp_ntz", "timestamp"):
         return interpret_as_utc(column), None
-    if (source, target) == ("float", "double"):
-        return column.cast(target_type), None
     if (
         isinstance(source_type, DecimalType)
         and isinstance(target_type, DecimalType)
@@ -238,28 +233,19 @@ def has_invalid_utf8(column: Column, data_type: DataType) -> Column | None:
 
     if isinstance(data_type, StringType):
         return ~F.is_valid_utf8(column)
-    if isinstance(data_type, StructType):
-        checks = [has_invalid_utf8(column.getField(field.name), field.dataType) for field in data_type.fields]
-        return _combine_or([item for item in checks if item is not None])
-    if isinstance(data_type, MapType):
-        sides = [(F.map_keys(column), data_type.keyType), (F.map_values(column), data_type.valueType)]
-        return _combine_or(
-            [
-                item
-                for item in (has_invalid_utf8(part, ArrayType(part_type)) for part, part_type in sides)
-                if item is not None
-            ]
-        )
     if isinstance(data_type, ArrayType):
         element = data_type.elementType
-        if has_invalid_utf8(column, element) is not None:
-            return F.exists(column, lambda item: has_invalid_utf8(item, element))  # type: ignore[arg-type, return-value]
-    return None
-
-
-def _combine_or(conditions: Sequence[Column]) -> Column | None:
-    """Combine conditions with OR, or return None if there are none."""
-    return reduce(operator.or_, conditions) if conditions else None
+        if has_invalid_utf8(column, element) is None:
+            return None
+        return F.exists(column, lambda item: has_invalid_utf8(item, element))  # type: ignore[arg-type, return-value]
+    parts: list[tuple[Column, DataType]] = []
+    if isinstance(data_type, StructType):
+        parts = [(column.getField(field.name), field.dataType) for field in data_type.fields]
+    elif isinstance(data_type, MapType):
+        parts = [(F.map_keys(column), ArrayType(data_type.keyType))]
+        parts.append((F.map_values(column), ArrayType(data_type.valueType)))
+    checks = [check for part in parts if (check := has_invalid_utf8(*part)) is not None]
+    return reduce(operator.or_, checks) if checks else None
 
 
 def _convert_struct(

@@ -24,7 +24,6 @@ from lakelog.ingest.values.serialization import serialize_value
 from lakelog.model.delta_types import DeltaType
 from lakelog.model.records import FLAT_FIELDS, RECORD_FIELDS, Types
 
-HEADERS_FORM = 'headers should be [["name", value], …] with values that are integers, text, {"hex": "…"} or null'
 # The field that wraps the columns of a Debezium message, and the path of a field that identifies it.
 ENVELOPES = (("after", "source", "connector"), ("payload", "schema", "fields"))
 
@@ -68,7 +67,7 @@ class RecordConverters(Converters):
         if self._policy == "add" and (new := [name for name, item in unknown.items() if item is not None]):
             raise NewColumn(f"{field.path}.{min(new)}")
         if self._policy == "fail":
-            remedy = "" if field.path.startswith("key") else variant.describe_unknown_field_remedy()
+            remedy = "" if field.path.startswith("key") else variant.UNKNOWN_FIELD_REMEDY
             raise RecordProblem(f"{field.path} has an unknown field {min(unknown)}{remedy}")
 
     def build_struct(self, field: Field, skip: Collection[str] = ()) -> Converter:
@@ -253,9 +252,9 @@ def _convert_headers(pairs: Any) -> list[dict[str, Any]] | None:
     if pairs is None:
         return None
     if not isinstance(pairs, list) or not all(isinstance(pair, list) and len(pair) == 2 for pair in pairs):
-        raise RecordProblem(HEADERS_FORM)
+        raise RecordProblem(variant.HEADERS_FORM)
     if not all(isinstance(name, str) for name, _ in pairs):
-        raise RecordProblem(HEADERS_FORM)
+        raise RecordProblem(variant.HEADERS_FORM)
     return [{"key": name, "value": _convert_header(item)} for name, item in pairs]
 
 
@@ -265,7 +264,7 @@ def _convert_header(item: Any) -> Any:
     try:
         return None if item is None else _build_converter("header", DeltaType("binary"), "fail")(item)
     except RecordProblem:
-        raise RecordProblem(HEADERS_FORM) from None
+        raise RecordProblem(variant.HEADERS_FORM) from None
 
 
 def _convert_timestamp(item: Any, flat: bool) -> int | None:

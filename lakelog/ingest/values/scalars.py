@@ -15,7 +15,7 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 from lakelog.ingest.values.numbers import ABBREVIATED, FLOATS, NON_FINITE, NUMBER, ONE_OR_THOUSAND
-from lakelog.ingest.values.times import DATETIME_PATTERNS, MONTHS, SPELLINGS
+from lakelog.ingest.values.times import DATETIME_PATTERNS, MONTH_TABLE, SPELLINGS
 from lakelog.model.json_values import EPOCH
 
 MICROS_PER_DAY = 86_400_000_000
@@ -24,7 +24,6 @@ INTEGER_LIMITS = {"tinyint": 2**7, "smallint": 2**15, "int": 2**31, "bigint": 2*
 BOOLEANS = dict.fromkeys(("t", "true", "y", "yes", "1"), True) | dict.fromkeys(("f", "false", "n", "no", "0"), False)
 # The characters that Spark's casts trim.
 PADDING = "".join(map(chr, [*range(33), 127]))
-MONTH_TABLE = "".join(f" {name}={number}" for number, name in enumerate(MONTHS.split(), 1))
 TIME_FIELDS = re.compile(r"(\d+)-(\d+)-(\d+)(?:[ T](\d+):(\d+)(?::(\d+)(?:\.(\d*))?)?)? ?(.*)")
 OFFSET = re.compile(r"(?:UTC?|GMT)?([+-])(\d\d?(?=:\d\d\Z|:\d\d:|\Z)|\d\d)(?:(:?)([0-5]\d)(?:\3([0-5]\d))?)?")
 # A dict, because cloudpickle sends a function with `functools.cache` by name.

@@ -50,11 +50,9 @@ def serialize_records(records: Iterable[Any], types: Mapping[str, DataType]) -> 
         try:
             yield serialize_record(record, types)
         except (TypeError, ValueError, RecursionError) as error:
-            reason = (
-                str(error)
-                if not isinstance(error, UnicodeEncodeError)
-                else "has half of a surrogate pair, which is not valid Unicode"
-            )
+            reason = str(error)
+            if isinstance(error, UnicodeEncodeError):
+                reason = "has half of a surrogate pair, which is not valid Unicode"
             problem = {"record": number, "reason": reason}
             raise InvalidRecords(
                 f"record {number}: {reason}. The batch was not written.", problems=[problem], count=1

@@ -30,6 +30,7 @@ DATETIME_PATTERNS = {
 }
 WITH_SECONDS = rf"\A{DATE_PATTERN}[ T]\d{{1,2}}:\d{{1,2}}{SECONDS}"
 MONTHS = "january february march april may june july august september october november december"
+MONTH_TABLE = "".join(f" {name}={number}" for number, name in enumerate(MONTHS.split(), 1))
 # The other unambiguous spellings of a date. Day and month around a slash or hyphen could be in either order.
 SPELLINGS = (
     r"(?<y0>\d{4})/(?<m0>\d\d?)/(?<d0>\d\d?)",
@@ -142,10 +143,9 @@ def _rewrite_as_iso(text: Column) -> Column:
     One replacement covers all spellings, which keeps the plan small: groups that did not match are empty, and a
     lookahead finds the number of a month in a table that is appended to the text for that purpose.
     """
-    table = "".join(f" {name}={number}" for number, name in enumerate(MONTHS.split(), 1))
     iso = "-".join("".join(f"${{{part}{index}}}" for index in range(len(SPELLINGS))) for part in "ymd")
-    rewritten = F.regexp_replace(F.concat(text, F.lit(table)), rf"(?i)\A\s*(?:{'|'.join(SPELLINGS)})(?!\d)", iso)
-    return F.replace(rewritten, F.lit(table))
+    rewritten = F.regexp_replace(F.concat(text, F.lit(MONTH_TABLE)), rf"(?i)\A\s*(?:{'|'.join(SPELLINGS)})(?!\d)", iso)
+    return F.replace(rewritten, F.lit(MONTH_TABLE))
 
 
 def convert_micros(micros: Column, type_name: str) -> Column:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from lakelog.ingest.columns import build_names_sql
+from lakelog.ingest.columns import build_names_sql, is_struct
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.values import numbers, times
 from lakelog.ingest.values.texts import NO_FORMATS, describe_mismatch, is_exact_number, parse_text
@@ -24,6 +24,8 @@ OBJECT = "map<string,variant>"
 # Numbers that a DOUBLE may not preserve: more than 15 significant digits, or an exponent near its limit.
 IMPRECISE = r"(?<![\d.])(?=[0.]*+(?:\d\.?){15}[0.]*[1-9]|[0.]{300}|[\d.]++[eE]-\d{3})[\d.]+(?:[eE][+-]?\d+)?"
 COLLISION = "has two fields whose names differ only in case or spaces"
+UNKNOWN_FIELD_REMEDY = "; set the topic's unknown.columns=add to add it, or unknown.columns=ignore to drop it"
+HEADERS_FORM = 'headers should be [["name", value], …] with values that are integers, text, {"hex": "…"} or null'
 
 
 def convert_variant(
@@ -39,7 +41,6 @@ def convert_variant(
     """Convert a VARIANT column to a declared type.
 
     Args:
-        json: The VARIANT column.
         where: The name of the value in error messages.
         document: The JSON text that contains the value.
         fields: For a struct, the object's fields under their declared names, from `columns.build_match_sql`.
@@ -49,7 +50,7 @@ def convert_variant(
     Returns:
         The converted value, and an error message that is NULL for valid values.
     """
-    remedy = None if ignore_unknown else "" if where == "key" else describe_unknown_field_remedy()
+    remedy = None if ignore_unknown else "" if where == "key" else UNKNOWN_FIELD_REMEDY
     value, problem = _Converter(document, formats, remedy).convert(json, data_type, F.lit(where), fields)
     problems = _detect_envelopes(json, data_type, where)
     if fields is not None:
@@ -60,22 +61,15 @@ def convert_variant(
 
 def _detect_envelopes(json: Column, data_type: DataType, where: str) -> list[Column]:
     """Build the errors for undecoded Debezium messages. Ignoring their fields as unknown would store rows of NULLs."""
-    from pyspark.sql.types import StructType
-
     problems = []
     for wrapper, marker in (("after", "source.connector"), ("payload", "schema.fields")):
-        if isinstance(data_type, StructType) and wrapper not in data_type.names:
+        if is_struct(data_type) and wrapper not in data_type.names:
             has_wrapper, has_marker = (
                 F.try_variant_get(json, f"$.{path}", "variant").isNotNull() for path in (wrapper, marker)
             )
             message = f"{where} looks like a Debezium message, with its columns in {wrapper}; set decode to debezium"
             problems.append(F.when(has_wrapper & has_marker, message))
     return problems
-
-
-def describe_unknown_field_remedy() -> str:
-    """Return the advice that follows the name of an undeclared value field."""
-    return "; set the topic's unknown.columns=add to add it, or unknown.columns=ignore to drop it"
 
 
 # Builders of a converted value and of its problem. They are lazy because a Spark lambda needs only one of the two.
@@ -269,8 +263,5 @@ def convert_headers(json: Column) -> tuple[Column, Column]:
         known = value.isNull() | (F.schema_of_variant(value) == "VOID") | header(pair)["value"].isNotNull()
         return (F.size(pair) == 2) & F.coalesce(F.schema_of_variant(name) == "STRING", F.lit(False)) & known
 
-    problem = F.when(
-        ~absent & ~F.coalesce(F.forall(pairs, fits), F.lit(False)),
-        F.lit('headers should be [["name", value], …] with values that are integers, text, {"hex": "…"} or null'),
-    )
+    problem = F.when(~absent & ~F.coalesce(F.forall(pairs, fits), F.lit(False)), HEADERS_FORM)
     return F.when(problem.isNull(), F.transform(pairs, header)), problem

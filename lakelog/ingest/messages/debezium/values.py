@@ -24,7 +24,7 @@ from lakelog.ingest.messages.values import (
     decode_decimal,
     format_text,
 )
-from lakelog.ingest.values.converter import LOCAL_EPOCH, Converter, Converters, Field, Mismatch, Schema, parse_variant
+from lakelog.ingest.values.converter import LOCAL_EPOCH, Converter, Converters, Field, Mismatch, Schema
 from lakelog.ingest.values.scalars import INTEGER_LIMITS, MICROS_PER_DAY, MICROSECOND, build_exact_context
 from lakelog.model.changes import UNAVAILABLE_REMEDY
 
@@ -102,11 +102,8 @@ class DebeziumConverters(ColumnConverters):
         return self._reject_placeholder(super().build_map(field))
 
     def build_variant(self, field: Field) -> Converter:
-        """Parse the text of a JSON column."""
-        convert, is_json = super().build_variant(field), field.schema.get("name") == "io.debezium.data.Json"
-        return self._reject_placeholder(
-            lambda value: parse_variant(value) if is_json and type(value) is str else convert(value)
-        )
+        """Reject the placeholder."""
+        return self._reject_placeholder(super().build_variant(field))
 
     def build_integer(self, field: Field) -> Converter:
         """Decode a decimal column."""

@@ -10,8 +10,8 @@ from lakelog.ingest.messages.debezium.values import DECIMAL, VARIABLE_DECIMAL
 from lakelog.ingest.messages.events import NO_SCHEMA, ChangeEvent, Schema
 from lakelog.ingest.messages.formats.tool_format import ABSENT_COLUMNS, ToolFormat, select_key
 from lakelog.ingest.messages.parsing import read_field
-from lakelog.ingest.messages.values import ColumnConverters
-from lakelog.ingest.values.converter import Converter, Field, Mismatch, parse_variant
+from lakelog.ingest.messages.values import JSON_COLUMN, ColumnConverters
+from lakelog.ingest.values.converter import Converter, Field, Mismatch
 from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, TRUNCATE
 
 OPERATIONS = {"INSERT": CHANGE, "UPDATE": CHANGE, "DELETE": DELETE, "INIT": SNAPSHOT}
@@ -25,12 +25,11 @@ NUMBER_TYPES = {
     "float": ("float32", "float32"),
     **dict.fromkeys(("double", "real"), ("float64", "float64")),
 }
-JSON = "io.debezium.data.Json"
 # Canal writes a TIMESTAMP in the time zone of its own process, without naming the zone.
 LOGICAL_TYPES = {
     "date": "io.debezium.time.IsoDate",
     **dict.fromkeys(("datetime", "timestamp"), "io.debezium.time.IsoTimestamp"),
-    "json": JSON,
+    "json": JSON_COLUMN,
 }
 COLUMN_TYPE = re.compile(r"\s*(\w*)\s*(?:\((.*)\))?(.*)", re.DOTALL)
 
@@ -44,11 +43,6 @@ class CanalConverters(ColumnConverters):
         if field.schema.get("type", "bytes") != "bytes":
             return convert
         return lambda value: value.encode("latin-1") if type(value) is str else convert(value)
-
-    def build_variant(self, field: Field) -> Converter:
-        """Parse the text of a JSON column."""
-        convert, is_json = super().build_variant(field), field.schema.get("name") == JSON
-        return lambda value: parse_variant(value) if is_json and type(value) is str else convert(value)
 
     def build_string(self, field: Field) -> Converter:
         """Replace the number of an ENUM or a SET by its labels."""
