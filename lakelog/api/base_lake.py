@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api import lake_settings, lake_snapshots, sql
+from lakelog.api import adoption, copying, lake_settings, lake_snapshots, lifecycle, sql
 from lakelog.api.context import ContextAttribute
 from lakelog.api.lake_context import LakeContext
 from lakelog.api.warning_log import log_result_warnings
@@ -160,8 +160,6 @@ class BaseLake:
             orders = lake.create_topic("orders", key="order_id BIGINT", value="status STRING", partitions=4)
         """
         self._context.require_session("create_topic")
-        from lakelog.api import lifecycle
-
         return lifecycle.create_topic(
             self._context,
             name,
@@ -211,8 +209,6 @@ class BaseLake:
             lake.adopt("customers", "sales.customers", key_columns=["id"], order_by="updated_at")
         """
         self._context.require_session("adopt")
-        from lakelog.api import adoption
-
         return adoption.adopt(
             self._context,
             name,
@@ -271,8 +267,6 @@ class BaseLake:
             clients = lake.copy_topic("customers", "clients", select="id, name AS full_name", partitions=8)
         """
         self._context.require_session("copy_topic")
-        from lakelog.api import copying
-
         return copying.copy_topic(
             self._context,
             old,
@@ -313,8 +307,6 @@ class BaseLake:
             copy = lake.import_topic("./exports/orders", name="orders_copy")
         """
         self._context.require_session("import_topic")
-        from lakelog.api import lifecycle
-
         return lifecycle.import_topic(self._context, directory, name=name)
 
     def delete_topic(self, name: str, *, dry_run: bool = False) -> TopicDeleted:
@@ -333,8 +325,6 @@ class BaseLake:
         Cost: removes every file. Under a path, starts three small Spark jobs.
         """
         self._context.require_session("delete_topic")
-        from lakelog.api import lifecycle
-
         return lifecycle.delete_topic(self._context, name, dry_run=dry_run)
 
     # ---- SQL ----

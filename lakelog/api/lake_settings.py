@@ -8,6 +8,7 @@ from typing import Any
 from lakelog.api.lake_context import LakeContext
 from lakelog.errors import InvalidConfig
 from lakelog.latest import derived_views, silver
+from lakelog.maintenance import upgrade
 from lakelog.model.arguments import validate_settings
 from lakelog.model.config import SETTINGS, TopicConfig, did_you_mean, parse
 from lakelog.model.results import Upgraded
@@ -63,8 +64,6 @@ def configure_lake(context: LakeContext, settings: Mapping[str, Any]) -> None:
 def upgrade_lake(context: LakeContext) -> Upgraded:
     """Upgrade the lake's tables and catalog views to the current storage format."""
     stored = context.table.require_lake()
-    from lakelog.maintenance import upgrade
-
     changes = [
         change
         for topic in context.open_all(context.open_topic)

@@ -9,6 +9,7 @@ import typer
 
 from lakelog.cli.console import output, reports
 from lakelog.cli.console.context import CommandContext, TopicArgument, register_command
+from lakelog.cli.console.input import parse_key
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import CleanFlags
@@ -124,8 +125,6 @@ def erase(
     Asks for confirmation, then removes the key from the log, the latest table, quarantine, snapshots and exports.
     Run it again to see where copies of the key remain.
     """
-    from lakelog.cli.console.input import parse_key
-
     target = call.lake([topic], writing=not dry_run).topic(topic)
     parsed_key = parse_key(key, target)
     if dry_run or not call.yes:

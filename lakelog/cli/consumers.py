@@ -6,10 +6,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from lakelog.cli.console import output, status
+from lakelog.cli.console import output, rows, status
 from lakelog.cli.console.context import CommandContext, Engine, FormatOption, Limit, TopicArgument, register_command
 from lakelog.errors import InvalidRequest
+from lakelog.ingest.columns import list_names
 from lakelog.model.names import quote_identifier
+from lakelog.model.point_in_time import parse_timestamp
 from lakelog.model.results import Committed, Lag, Position
 
 if TYPE_CHECKING:
@@ -71,8 +73,6 @@ def read(
 
 def _check_position(text: str, option: str) -> None:
     """Reject an invalid position before Spark starts. ``option`` names the argument in the error."""
-    from lakelog.model.point_in_time import parse_timestamp
-
     if text not in ("start", "end") and not text.lstrip().startswith("{"):
         parse_timestamp(text, what=option, also=", a position, start or end")
 
@@ -85,8 +85,6 @@ def resolve_position(topic: Topic, text: str) -> Position:
 
 
 def _print_since(topic: Topic, position: Position, format: str, limit: int | None, *, whole: bool) -> None:
-    from lakelog.cli.console import rows
-
     if limit is None and format == "table" and not whole:
         limit = rows.TABLE_ROWS
     batch = topic.read(since=position, max_records=limit)
@@ -116,8 +114,6 @@ def _follow(topic: Topic, position: Position, format: str, limit: int | None) ->
 
 
 def _print_records(records: Any, format: str, limit: int | None, *, whole: bool) -> None:
-    from lakelog.cli.console import rows
-
     if whole:
         output.print_json({"records": list(rows.iter_records(records, placed=True))})
     elif format == "json":
@@ -137,9 +133,6 @@ def changes(
     limit: Limit = None,
 ) -> None:
     """Show the change feed of the latest table."""
-    from lakelog.cli.console import rows
-    from lakelog.ingest.columns import list_names
-
     output.validate_format(format)
     source = call.lake([topic]).topic(topic)
     with source.reading(since, until):

@@ -7,8 +7,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from lakelog.cli.apply import print_applied
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, register_command
+from lakelog.cli.console.progress import show_progress
+from lakelog.cli.running import report_run
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import CompareFlags
 from lakelog.model.text import format_count
@@ -53,10 +56,8 @@ def replicate(
 
     Afterwards, schedule `lakelog run --all`. To resume after an interruption, repeat the command.
     """
-    from lakelog.cli.apply import print_applied
     from lakelog.cli.console import root
     from lakelog.cli.console.run_progress import TerminalCaller
-    from lakelog.cli.running import report_run
     from lakelog.job.config.replicate import Draft, build_section, choose_name
     from lakelog.job.running.databases import apply_settings
     from lakelog.job.running.preparation import RunOptions
@@ -110,7 +111,6 @@ def compare(
     Loads the pending changes, and then reports the keys that are missing, extra or different in two reads of the
     table. Exits with code 3 if any remain.
     """
-    from lakelog.cli.console.progress import show_progress
     from lakelog.job.commands.compare import compare_topics
 
     if all == (topic is not None):

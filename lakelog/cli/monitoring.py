@@ -14,6 +14,7 @@ from lakelog.cli.console.context import (
     Engine,
     register_command,
 )
+from lakelog.cli.console.status import TopicFailure, describe_state, print_status, read_each_topic
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import CheckFlags, VerifyFlags
@@ -44,7 +45,6 @@ def status(
 
     For named topics, also show the ordering rule, offsets, the last quality check and the cleaner's backlog.
     """
-    from lakelog.cli.console.status import TopicFailure, print_status, read_each_topic
     from lakelog.job.reporting.freshness import read_freshness
 
     if html is not None:
@@ -84,8 +84,6 @@ def status(
 
 def _build_entry(status: Any, freshness: Freshness | None) -> dict[str, Any]:
     """Build a topic's JSON entry. One that could not be read has only its error."""
-    from lakelog.cli.console.status import describe_state
-
     entry: dict[str, Any] = status.to_dict()
     if freshness is not None:
         entry |= {"state": describe_state(status, freshness), "freshness": freshness.to_dict()}

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, TopicArgument, register_command
 from lakelog.cli.console.input import parse_settings
+from lakelog.cli.console.progress import show_progress
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.cli.topics import Settings
 from lakelog.job.commands.flags import PublishFlags
 from lakelog.model.config import parse
 from lakelog.model.names import check_topic_name
+from lakelog.model.results import Adopted, Published
 from lakelog.model.text import format_count
-
-if TYPE_CHECKING:
-    from lakelog.model.results import Adopted, Published
 
 commands = typer.Typer()
 
@@ -69,8 +68,6 @@ def adopt(
     The table keeps its name, columns, history and rows, and becomes the topic's published table. Stop the job that
     writes to it first. To resume after an interruption, repeat the command.
     """
-    from lakelog.cli.console.progress import show_progress
-
     check_topic_name(topic)
     settings = parse(parse_settings(setting))
     lake = call.lake(creating=True, files=[table])

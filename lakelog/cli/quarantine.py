@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from lakelog.cli.console import output, reports
+from lakelog.cli.console import output, reports, rows
 from lakelog.cli.console.context import CommandContext, FormatOption, Limit, TopicArgument, register_command
 from lakelog.cli.console.input import parse_key
 from lakelog.errors import InvalidRequest
@@ -63,7 +63,6 @@ def list_quarantine(
     limit: Limit = None,
 ) -> None:
     """List quarantined records with their reason, load and file."""
-    from lakelog.cli.console import rows
     from lakelog.quality.selection import build_sort_order
     from lakelog.storage.tables import translate_errors
 

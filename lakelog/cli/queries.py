@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from lakelog.cli.console import output, reports
+from lakelog.cli.console import output, reports, rows
 from lakelog.cli.console.context import (
     CommandContext,
     Engine,
@@ -19,8 +19,11 @@ from lakelog.cli.console.context import (
     TopicArgument,
     register_command,
 )
+from lakelog.cli.console.input import open_stdin, parse_key, parse_settings
 from lakelog.errors import IncompleteHistoryWarning, InvalidRequest, NotFound
 from lakelog.model.config import did_you_mean
+from lakelog.model.point_in_time import is_snapshot_reference, parse_version_or_time
+from lakelog.model.queries import classify_statement
 
 commands = typer.Typer()
 At = Annotated[
@@ -57,10 +60,6 @@ def sql(
     orders_fresh (live rows including unmerged records) and orders_history (every value of each key). --at does not
     apply to orders_log, and cannot be used with the last two.
     """
-    from lakelog.cli.console import rows
-    from lakelog.cli.console.input import open_stdin
-    from lakelog.model.queries import classify_statement
-
     output.validate_format(format)
     _check_at(at)
     if query == "-":
@@ -103,8 +102,6 @@ def latest(
     engine: Engine = "auto",
 ) -> None:
     """Show the latest row for each key, in offset order."""
-    from lakelog.cli.console import rows
-
     output.validate_format(format)
     _check_at(at)
     source = call.open_for_reading([topic], engine).topic(topic)
@@ -129,9 +126,6 @@ def get(
 
     Keys that are deleted or unknown have no row. If none has a row, the exit code is 5.
     """
-    from lakelog.cli.console import rows
-    from lakelog.cli.console.input import parse_key
-
     output.validate_format(format)
     _check_at(at)
     source = call.open_for_reading([topic], engine).topic(topic)
@@ -161,9 +155,6 @@ def history(
 
     The history (SCD type 2) follows the topic's ordering rule. Set history.keep=true to keep it from the cleaner.
     """
-    from lakelog.cli.console import rows
-    from lakelog.cli.console.input import parse_key
-
     output.validate_format(format)
     source = call.open_for_reading([topic], engine).topic(topic)
     with _print_history_warnings(), source.reading():
@@ -208,7 +199,6 @@ def _translate_query_errors(engine: str) -> Iterator[None]:
 
 def _check_at(at: str | None) -> None:
     from lakelog.api.base_lake import system_clock
-    from lakelog.model.point_in_time import is_snapshot_reference, parse_version_or_time
 
     if not is_snapshot_reference(at):
         try:
@@ -236,8 +226,6 @@ def explain(
 
     Lists every record of the key in the log, why it was superseded, and what the cleaner will do with it.
     """
-    from lakelog.cli.console.input import parse_key, parse_settings
-
     source = call.lake([topic]).topic(topic)
     call.print_result(
         source.explain(parse_key(key, source), config=parse_settings(rule, "--if")), reports.print_explained
@@ -247,8 +235,6 @@ def explain(
 @register_command(commands, example="lakelog what-if orders --if compaction.strategy=timestamp")
 def what_if(call: CommandContext, topic: TopicArgument, rule: Rule = None) -> None:
     """Preview which keys another ordering rule would change."""
-    from lakelog.cli.console.input import parse_settings
-
     settings = parse_settings(rule, "--if")
     if not settings:
         raise InvalidRequest(

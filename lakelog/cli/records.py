@@ -14,8 +14,11 @@ import typer
 from lakelog.cli import running
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, InputOptions, Inputs, TopicArgument, register_command
+from lakelog.cli.console.input import STDIN, require_files, resolve_files, write_problems
+from lakelog.cli.console.progress import show_progress
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.errors import InvalidRequest
+from lakelog.ingest.identity import identify_files
 from lakelog.ingest.options import FILE_OPTIONS, INPUT_OPTIONS, KAFKA_OPTIONS
 from lakelog.job.commands.flags import MergeFlags
 from lakelog.model.names import TOPIC_NAME
@@ -59,9 +62,6 @@ def append(
     Files are written as one batch, or in chunks with --bulk. Without FILE, append what is new in the --from sources
     or in the topic's sources in lakelog.toml.
     """
-    from lakelog.cli.console.input import STDIN, require_files, resolve_files, write_problems
-    from lakelog.cli.console.progress import show_progress
-
     if not TOPIC_NAME.match(topic) and os.path.isfile(topic):
         raise InvalidRequest(
             f"{topic} is a file, not a topic. Nothing was written. Put the topic name before the files."
@@ -91,8 +91,6 @@ def append(
         with resolve_files(files, format) as paths, show_progress(activity, lake.spark) as on_progress:
             form = "ndjson" if files == ["-"] and not format else format
             if bulk:
-                from lakelog.ingest.identity import identify_files
-
                 loaded = target.load(
                     paths,
                     format=form,
@@ -128,9 +126,6 @@ def sync(
 
     Append its new and changed rows, and delete the keys that it lacks, in one commit. The next merge applies them.
     """
-    from lakelog.cli.console.input import require_files, resolve_files
-    from lakelog.cli.console.progress import show_progress
-
     format = inputs.pop("format", "ndjson" if files == ["-"] else None)
     call.require_stdin_available(files)
     require_files(files, format)

@@ -10,6 +10,7 @@ import typer
 
 from lakelog.cli.console import output, reports
 from lakelog.cli.console.context import CommandContext, Inputs, register_command
+from lakelog.cli.console.progress import show_progress
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import RunFlags
 from lakelog.job.config.source_options import select_sources
@@ -30,7 +31,6 @@ From = Annotated[
 
 def append_from(call: CommandContext, topic: str, locations: Sequence[str], inputs: Inputs) -> None:
     """Append new data from a topic's sources."""
-    from lakelog.cli.console.progress import show_progress
     from lakelog.sources.append import append_from as append_from_sources
 
     sources = select_sources(call.settings(), topic, locations, inputs)

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from lakelog.cli.console import output, reports
+from lakelog.cli.console import output, reports, rows
 from lakelog.cli.console.context import CommandContext, Engine, FormatOption, Limit, TopicArgument, register_command
 from lakelog.cli.console.republish import announce_publish, publish_and_report
 from lakelog.errors import InvalidRequest
@@ -104,8 +104,6 @@ def diff(
     limit: Limit = None,
 ) -> None:
     """Show the keys added, changed or removed between two points."""
-    from lakelog.cli.console import rows
-
     output.validate_format(format)
     source = call.lake([topic]).topic(topic)
     with source.reading(before, after):

@@ -17,9 +17,16 @@ from lakelog.errors import (
     Refused,
     extend_message,
 )
+from lakelog.ingest.columns import list_names
+from lakelog.ingest.files.detection import identify_header
 from lakelog.ingest.files.file_order import sort_paths
-from lakelog.ingest.inputs.opening import FORMATS, FileOptions
+from lakelog.ingest.files.partitions import FileInDirectory
+from lakelog.ingest.files.tasks import get_codec
+from lakelog.ingest.inputs.opening import FORMATS, FileOptions, build_csv_settings, detect_format
+from lakelog.ingest.inputs.tabular import flatten_types
+from lakelog.ingest.messages.decoding import normalize_decode
 from lakelog.ingest.options import FILE_OPTIONS
+from lakelog.ingest.staging.hazards import apply_policy
 from lakelog.ingest.values.texts import is_mismatch
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
@@ -114,8 +121,6 @@ class DirectorySource(Source):
         """Build a source from its table in lakelog.toml."""
         options = {name: value for name, value in settings.items() if name != cls.KIND}
         if "decode" in options:
-            from lakelog.ingest.messages.decoding import normalize_decode
-
             options["decode"] = normalize_decode(options["decode"], f"{where}.decode", folder)
         return cls.parse_location(settings[cls.KIND], folder).override(options)
 
@@ -291,8 +296,6 @@ def _find_order_warnings(
     topic: Topic, source: DirectorySource, names: Collection[str], listing: Listing
 ) -> dict[str, int]:
     """Return the warnings for files that arrive out of order, or raise if one is a hazard that the topic rejects."""
-    from lakelog.ingest.staging.hazards import apply_policy
-
     if any(name in listing.corrected for name in names):
         return {}
     if moved := next((name for name in names if name in listing.renamed), None):
@@ -430,7 +433,6 @@ def _append(
     is_corrected: bool = False,
 ) -> Appended | None:
     """Append a batch of files. Return None if the directory has to be listed again."""
-    from lakelog.ingest.files.partitions import FileInDirectory
 
     def unchanged() -> None:
         for file, _ in batch.values():
@@ -487,12 +489,6 @@ def can_share_append(batch: Sequence[File], file: File) -> bool:
 
 def _get_batch_key(topic: Topic, source: DirectorySource, file: File, content: Fingerprint) -> object:
     """Return a key that is equal for files that can share an append, or None if the file must go alone."""
-    from lakelog.ingest.columns import list_names
-    from lakelog.ingest.files.detection import identify_header
-    from lakelog.ingest.files.tasks import get_codec
-    from lakelog.ingest.inputs.opening import build_csv_settings, detect_format
-    from lakelog.ingest.inputs.tabular import flatten_types
-
     options = replace(FileOptions.of(**source.files), mapping=source.mapping)
     form = detect_format([file.path], options.form, messages=bool(source.decode))
     if form == "ndjson":

@@ -12,24 +12,23 @@ import sys
 import textwrap
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from lakelog.errors import InvalidRequest, LakelogError
 from lakelog.model.config import did_you_mean
+from lakelog.model.results import (
+    Appended,
+    Loaded,
+    Merged,
+    Repaired,
+    Synced,
+    TopicDeleted,
+    TopicDescription,
+    Upgraded,
+    Verified,
+    format_warnings,
+)
 from lakelog.model.text import format_count
-
-if TYPE_CHECKING:
-    from lakelog.model.results import (
-        Appended,
-        Loaded,
-        Merged,
-        Repaired,
-        Synced,
-        TopicDeleted,
-        TopicDescription,
-        Upgraded,
-        Verified,
-    )
 
 FORMATS = ("table", "json", "csv", "excel-csv")
 # Table widths when stdout is not a terminal: for descriptions, and for data.
@@ -242,8 +241,6 @@ def print_quarantined(topic: str, records: int) -> None:
 
 def print_warnings(warnings: Mapping[str, int]) -> None:
     """Print the warnings of an append to stderr."""
-    from lakelog.model.results import format_warnings
-
     for warning in format_warnings(warnings):
         print_message(f"Warning: {warning}")
 

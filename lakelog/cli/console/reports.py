@@ -18,6 +18,7 @@ from lakelog.cli.console.output import (
 from lakelog.model.cleaning_policy import NO_COMPACTION
 from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.results import (
+    PASSED,
     Cleaned,
     Dropped,
     Erased,
@@ -476,8 +477,6 @@ def print_initialized(result: Initialized) -> None:
 
 def print_verdict(result: Verdict) -> None:
     """Print the result of an audit, with a line for each rule that did not pass."""
-    from lakelog.model.results import PASSED
-
     passed = len(result.of(PASSED))
     version = "" if result.version is None else f" of version {result.version}"
     print_line(

@@ -9,10 +9,10 @@ import typer
 
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext
+from lakelog.job.commands.republish import Republished, find_worst_error, republish
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
-    from lakelog.job.commands.republish import Republished
     from lakelog.model.loads import Reverted
     from lakelog.model.results import Restored
 
@@ -37,8 +37,6 @@ def publish_and_report(
     skipped: Mapping[str, str] | None = None,
 ) -> None:
     """Publish each changed topic, and exit with the code of any failure. ``skipped`` is given for a whole lake."""
-    from lakelog.job.commands.republish import find_worst_error
-
     for change in () if call.json else changes:
         print_change(change)
     results = [_publish(call, lake, change, no_publish=no_publish) for change in changes]
@@ -50,7 +48,6 @@ def publish_and_report(
 
 
 def _publish(call: CommandContext, lake: BaseLake, change: Reverted | Restored, *, no_publish: bool) -> Republished:
-    from lakelog.job.commands.republish import Republished, republish
     from lakelog.publishing.state import is_due
 
     name = change.topic

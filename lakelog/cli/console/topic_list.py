@@ -9,7 +9,9 @@ import typer
 
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext
+from lakelog.cli.console.progress import show_progress
 from lakelog.errors import InvalidRequest, LakelogError
+from lakelog.job.commands.each_topic import TopicOutcomes, apply_to_topics, list_topics
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
@@ -42,9 +44,6 @@ def run_on_topics(
         writing: Whether the operation writes.
         select: Chooses the topics of ``--all``.
     """
-    from lakelog.cli.console.progress import show_progress
-    from lakelog.job.commands.each_topic import TopicOutcomes, apply_to_topics, list_topics
-
     if all == bool(names):
         raise InvalidRequest("Specify either TOPIC or --all.")
     lake = call.lake(names[:1] if names else (), writing=writing)

@@ -20,7 +20,9 @@ from lakelog.job.config.settings import Settings, get_root_override, load
 from lakelog.job.config.source_options import parse_inputs, select_sources
 from lakelog.job.interrupt import Signals
 from lakelog.job.placeholders import fill_topic_in_error
+from lakelog.log.ledger import InputToken
 from lakelog.model.checks import build_report, list_failed
+from lakelog.publishing.target import locate
 from lakelog.storage.activity import print_activity, print_progress
 from lakelog.storage.crashes import translate_crash, translate_crashes
 
@@ -146,7 +148,6 @@ def _resolve_sources(args: Namespace, settings: Settings) -> list[Source]:
 
 def _append(work: JobContext) -> Outcome:
     from lakelog.ingest.identity import expand_glob, identify_files
-    from lakelog.log.ledger import InputToken
     from lakelog.sources.append import append_from
 
     topic, args = work.topic, work.given
@@ -253,8 +254,6 @@ def _check(work: JobContext) -> Outcome:
 
 
 def _publish(work: JobContext) -> Outcome:
-    from lakelog.publishing.target import locate
-
     return _run_on_topics(
         work,
         "published",

@@ -57,7 +57,9 @@ from lakelog.sources.configured import Lookup, Source, parse_source, parse_sourc
 from lakelog.sources.databases.config import Database, parse_database
 from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.storage import databricks_connect
+from lakelog.storage.deltars import stores
 from lakelog.storage.metastore import place_metastore
+from lakelog.storage.object_store import explain_foreign_commits, explain_spark_only_writes
 from lakelog.storage.prerequisites import FETCHED_SCHEMES
 from lakelog.storage.session import build_s3_defaults, get_launcher_session, local_session
 
@@ -155,9 +157,6 @@ class Settings:
 
     def connect_store(self) -> bool:
         """Give delta-rs the access that a local session would have. Return whether it reaches the root's store."""
-        from lakelog.storage.deltars import stores
-        from lakelog.storage.object_store import explain_foreign_commits
-
         root, settings = self.lake_root(), self.build_store_settings()
         stores.use_settings(settings, s3_writer=explain_foreign_commits(root, settings.get))
         return os.environ.get(stores.READER_VARIABLE) != "spark" and stores.connect(None, root) is not None
@@ -248,12 +247,10 @@ class Settings:
         """
         root = self.lake_root()
         from lakelog.api.base_lake import BaseLake
-        from lakelog.storage.deltars.stores import use_settings
-        from lakelog.storage.object_store import explain_spark_only_writes
 
         session = self.open_session()
         # A run that is interrupted by a signal is recorded without Spark.
-        use_settings(self.spark, s3_writer=explain_spark_only_writes(session, root))
+        stores.use_settings(self.spark, s3_writer=explain_spark_only_writes(session, root))
         return BaseLake(session, root)
 
     def open_native(self) -> BaseLake:
@@ -263,9 +260,8 @@ class Settings:
             InvalidRequest: No root is set, or it cannot be read without Spark.
         """
         from lakelog.api.base_lake import BaseLake
-        from lakelog.storage.deltars.stores import use_settings
 
-        use_settings(self.spark)
+        stores.use_settings(self.spark)
         return BaseLake(None, self.lake_root())
 
 

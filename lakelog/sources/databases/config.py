@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest
+from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.model.mapping import DMS, RowMapping
 from lakelog.model.names import RESERVED_SUFFIXES, check_topic_name
@@ -249,8 +250,6 @@ def _parse_stream(
         names = ("directory", "pattern", "recursive", "decode")
         stream = DirectorySource.parse({name: section[name] for name in names if name in section}, where, folder)
     if kind != DMS:
-        from lakelog.ingest.messages.decoding import Decoding
-
         assert isinstance(stream.decode, Mapping)
         if not Decoding(stream.decode).value_format.has_changes or "table" in stream.decode:
             raise InvalidConfig(

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import NotFound
 from lakelog.ingest.messages.events import TableName
+from lakelog.model.records import ATOMIC, format_ddl
 from lakelog.sources.jdbc.catalog_queries import ColumnRow, KeyRow
 from lakelog.sources.jdbc.connection import JdbcConnection
 from lakelog.sources.jdbc.dialects import ColumnType, Dialect
@@ -154,8 +155,6 @@ def build_table_sql(connection: JdbcConnection, table: TableName) -> str:
 
 def _ask_spark(spark: SparkSession, connection: JdbcConnection, name: str) -> SourceTable:
     """Describe a table by the types that Spark gives its columns. Its primary key stays unknown."""
-    from lakelog.model.records import ATOMIC, format_ddl
-
     schema, _, rest = name.rpartition(".")
     database, _, schema = schema.rpartition(".")
     table = TableName(database or None, schema or None, rest)

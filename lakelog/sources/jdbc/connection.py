@@ -15,6 +15,11 @@ from lakelog.model.toml_tables import NonEmpty, SettingType, flatten_table
 from lakelog.sources import secrets
 from lakelog.sources.jdbc import failures
 from lakelog.sources.jdbc.dialects import MAX_FETCH_ROWS, Dialect, find_dialect
+from lakelog.storage.class_path import add_jar
+from lakelog.storage.location import is_connect_session
+from lakelog.storage.prerequisites import fetch_driver_jars
+from lakelog.storage.redaction import redact_from_logs
+from lakelog.storage.session import has_launcher
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -141,20 +146,12 @@ class JdbcConnection:
 
     def _hide_secrets(self, spark: SparkSession) -> None:
         """Have a Spark Connect server leave the secret options out of its logs and its UI, which show each request."""
-        from lakelog.storage.location import is_connect_session
-        from lakelog.storage.redaction import redact_from_logs
-
         names = "|".join(map(re.escape, sorted(self._list_references())))
         if names and is_connect_session(spark):
             redact_from_logs(spark, rf'key: "(?:{names})"\s+value: "(?:[^"\\]|\\.)*+"')
 
     def _add_driver(self, spark: SparkSession) -> bool:
         """Fetch the usual driver and add it to a session that lakelog or the user started. Return whether it did."""
-        from lakelog.storage.class_path import add_jar
-        from lakelog.storage.location import is_connect_session
-        from lakelog.storage.prerequisites import fetch_driver_jars
-        from lakelog.storage.session import has_launcher
-
         package = self.dialect.PACKAGE
         if package is None or self.driver not in (None, self.dialect.DRIVER):
             return False
