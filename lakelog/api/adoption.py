@@ -163,17 +163,7 @@ def _create(
 ) -> Topic:
     key, value = existing.format_type(existing.keys), existing.format_type(existing.values)
     try:
-        return lifecycle.create_topic(
-            context,
-            name,
-            key=key,
-            value=value,
-            partitions=partitions,
-            config=stored,
-            like=None,
-            key_columns=(),
-            decode=None,
-        )
+        return lifecycle.create_topic(context, name, key=key, value=value, partitions=partitions, config=stored)
     except InvalidRequest as error:
         # This also completes a topic whose creation was interrupted.
         if error.name != "TOPIC_ALREADY_EXISTS" or not context.is_lake():

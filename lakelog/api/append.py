@@ -114,8 +114,7 @@ def append_prepared(
             with translate_mapping_errors(mapping):
                 parsed, captured = parse_and_evolve(context, opened, mapping, options, captured, now, rewrite, fit=fit)
                 if is_plain:
-                    parsed = flag_redeliveries(context, parsed, captured.end)
-                    parsed = flag_late_keys(context, parsed, captured.end)
+                    parsed = flag_undone_deletes(context, parsed, captured.end)
                     parsed = flag_unknown_keys(context.log, parsed, captured.end, mapping)
                     parsed = flag_skipped_rows(context.log, opened, mapping, parsed, captured.end, now)
                 request = rewrite(context.log, parsed, captured.end, now)
@@ -172,14 +171,10 @@ def open_source(
     return mark_partial(opened) if mapping.partial else opened
 
 
-def flag_redeliveries(context: TopicContext, request: Request, end: LogEnd) -> Request:
-    """Add the hazard of records that undo a sync's deletes, if the topic has had such deletes."""
-    is_checked = redelivery.is_checked(context.log, context.properties)
-    return redelivery.flag_redeliveries(context.log, request, end) if is_checked else request
-
-
-def flag_late_keys(context: TopicContext, request: Request, end: LogEnd) -> Request:
-    """Flag the records that may undo a delete from before the topic's table was adopted."""
+def flag_undone_deletes(context: TopicContext, request: Request, end: LogEnd) -> Request:
+    """Flag the records that may undo a sync's delete, or one from before the topic's table was adopted."""
+    if redelivery.is_checked(context.log, context.properties):
+        request = redelivery.flag_redeliveries(context.log, request, end)
     newest = adopted_keys.find_newest_version(context.log, context.properties)
     return request if newest is None else adopted_keys.flag_late_keys(context.log, request, end, newest)
 

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from lakelog.api.append import create_append_gate, flag_late_keys, flag_redeliveries, open_source, parse_and_evolve
+from lakelog.api.append import create_append_gate, flag_undone_deletes, open_source, parse_and_evolve
 from lakelog.api.context import TopicContext
 from lakelog.errors import Refused
 from lakelog.ingest.files.file_order import BY_CHARACTER, sort_paths
@@ -46,8 +46,7 @@ def load_files(
     with translate_mapping_errors(mapping):
         options = AppendOptions(problems=problems, gate=gate)
         request, captured = parse_and_evolve(context, opened, mapping, options, captured, now)
-        request = flag_redeliveries(context, request, captured.end)
-        request = flag_late_keys(context, request, captured.end)
+        request = flag_undone_deletes(context, request, captured.end)
         context.cached_end = None
         loaded = bulk.load(
             context.log,

@@ -170,13 +170,10 @@ class TopicContext:
 
 
 class ContextAttribute(Generic[T]):
-    """A readable and assignable attribute that is stored on its owner's ``_context``, by default under its own name."""
-
-    def __init__(self, name: str = "") -> None:
-        self._name = name
+    """A readable and assignable attribute that is stored under the same name on its owner's ``_context``."""
 
     def __set_name__(self, owner: type, name: str) -> None:
-        self._name = self._name or name
+        self._name = name
 
     def __get__(self, instance: Any, owner: type | None = None) -> T:
         return cast("T", self if instance is None else getattr(instance._context, self._name))

@@ -53,12 +53,12 @@ def copy_topic(
     old_name: str,
     name: str,
     *,
-    select: str | Sequence[str] | None,
-    key: str | None,
-    value: str | None,
-    partitions: int | None,
-    config: Mapping[str, Any] | None,
-    take_published: bool,
+    select: str | Sequence[str] | None = None,
+    key: str | None = None,
+    value: str | None = None,
+    partitions: int | None = None,
+    config: Mapping[str, Any] | None = None,
+    take_published: bool = False,
     reserved: TableRef | None = None,
 ) -> Topic:
     """Create the new log, merge it, register the topic, and move the published table. A repeat completes the steps.

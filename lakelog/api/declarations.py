@@ -45,7 +45,7 @@ def apply_declarations(lake: BaseLake, declarations: Mapping[str, TopicDeclarati
     Raises:
         InvalidConfig: Some declarations cannot be applied. The error lists all of them, and nothing was written.
     """
-    table = LakeTable(lake.spark, lake.root, None)
+    table = LakeTable(lake.spark, lake.root)
     existing, defaults = ([] if table.properties() is None else lake.topics()), table.defaults()
     plans, errors = [], {}
     for name, declared in declarations.items():

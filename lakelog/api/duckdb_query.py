@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.topic import Topic
-from lakelog.errors import Damaged, InvalidConfig, InvalidRequest, LakelogError, NotFound, NotReady, TopicNotFound
+from lakelog.errors import Damaged, InvalidConfig, InvalidRequest, NotFound, NotReady, TopicNotFound
 from lakelog.latest import views
 from lakelog.model.delta_types import build_struct
 from lakelog.model.point_in_time import At
@@ -64,14 +64,8 @@ def _register_and_query(
             if referenced or keyword in METADATA_KEYWORDS:
                 topic = open_topic(name)
                 if referenced:
-                    register_views(
-                        db,
-                        topic,
-                        at,
-                        referenced,
-                        empty=keyword in METADATA_KEYWORDS,
-                        behind=internal_views.difference(referenced),
-                    )
+                    behind = internal_views.difference(referenced)
+                    register_views(db, topic, at, referenced, empty=keyword in METADATA_KEYWORDS, behind=behind)
                     any_registered = True
                 if keyword in METADATA_KEYWORDS:
                     unreferenced = [view for view in available if view not in referenced]
@@ -109,13 +103,7 @@ def _list_internal_views(db: duckdb.DuckDBPyConnection) -> frozenset[str]:
 
 
 def register_views(
-    db: duckdb.DuckDBPyConnection,
-    topic: Topic,
-    at: At,
-    names: Sequence[str],
-    *,
-    empty: bool = False,
-    behind: Set[str] = frozenset(),
+    db: duckdb.DuckDBPyConnection, topic: Topic, at: At, names: Sequence[str], *, empty: bool, behind: Set[str]
 ) -> None:
     """Load views of a topic into memory and register them with DuckDB.
 
@@ -203,20 +191,13 @@ def _execute_interruptibly(db: duckdb.DuckDBPyConnection, query: str) -> pyarrow
 
 def _cast_unsupported_types(rows: duckdb.DuckDBPyRelation) -> duckdb.DuckDBPyRelation:
     """Cast values of the `TEXT_TYPES` types to strings, including nested values."""
-    cast_types = [
-        _format_cast_type(data_type) if TEXT_TYPE_PATTERN.search(str(data_type)) else "" for data_type in rows.types
-    ]
-    if not any(cast_types):
+    if not any(TEXT_TYPE_PATTERN.search(str(data_type)) for data_type in rows.types):
         return rows
-    expressions = [
-        f"#{position}{f'::{data_type}' if data_type else ''}" for position, data_type in enumerate(cast_types, start=1)
-    ]
-    return rows.project(
-        ", ".join(
-            f"{expression} AS {_quote_identifier(name)}"
-            for expression, name in zip(expressions, rows.columns, strict=True)
-        )
-    )
+    columns = []
+    for position, (name, data_type) in enumerate(zip(rows.columns, rows.types, strict=True), start=1):
+        cast = f"::{_format_cast_type(data_type)}" if TEXT_TYPE_PATTERN.search(str(data_type)) else ""
+        columns.append(f"#{position}{cast} AS {_quote_identifier(name)}")
+    return rows.project(", ".join(columns))
 
 
 def _format_cast_type(data_type: Any) -> str:
@@ -256,14 +237,12 @@ def _has_unquoted_offset(query: str) -> bool:
 
 
 @contextlib.contextmanager
-def translate_duckdb_errors(existing: Sequence[str], query: str = "") -> Iterator[None]:
+def translate_duckdb_errors(existing: Sequence[str], query: str) -> Iterator[None]:
     """Translate DuckDB errors from a user's query into lakelog errors."""
     import duckdb
 
     try:
         yield
-    except LakelogError:
-        raise
     except duckdb.InterruptException:
         raise KeyboardInterrupt from None
     except duckdb.CatalogException as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 from typing import Any
 
 from lakelog.api.context import TopicContext
@@ -27,17 +28,14 @@ def erase_key(context: TopicContext, key: Any, *, dry_run: bool) -> Erased:
     target = erase.KeyDigests.from_key(context.log, typed_key)
     occurrences = erase.find(context.log, target)
     restrictions = erase.find_restrictions(context.log)
-    if dry_run:
+
+    def report(exports: export_registry.ExportOccurrences, skipped: Sequence[str]) -> Erased:
         return build_receipt(
-            context.log,
-            typed_key,
-            target,
-            occurrences,
-            export_registry.find_key(context.log, target.digest),
-            dry_run=True,
-            skipped=restrictions,
-            now=context.clock(),
+            context.log, typed_key, target, occurrences, exports, dry_run=dry_run, skipped=skipped, now=context.clock()
         )
+
+    if dry_run:
+        return report(export_registry.find_key(context.log, target.digest), restrictions)
     if restrictions:
         LOGGER.warning("%s The key will leave query results, but not the files. %s", restrictions[0], RESTRICTED_REMEDY)
     erased_digests = {erasure.digest for erasure in erased.read_erasures(context.spark, context.root, context.uuid)}
@@ -59,15 +57,6 @@ def erase_key(context: TopicContext, key: Any, *, dry_run: bool) -> Erased:
     if not skipped:
         start_retention(context.log, target, now=context.clock())
     skipped += erase.vacuum(context.log, context.prepare_write(pin=True))
-    result = build_receipt(
-        context.log,
-        typed_key,
-        target,
-        occurrences,
-        export_registry.erase_key(context.log, target.digest),
-        dry_run=False,
-        skipped=skipped,
-        now=context.clock(),
-    )
+    result = report(export_registry.erase_key(context.log, target.digest), skipped)
     LOGGER.info("%s: erased the key %s: %s", context.name, target.digest[:12], result.removed)
     return result

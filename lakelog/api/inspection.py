@@ -38,10 +38,12 @@ def describe_topic(context: TopicContext) -> TopicDescription:
 def list_snapshots(context: TopicContext) -> list[Snapshot]:
     """List the topic's snapshots, sorted by epoch and then by end offsets."""
     context.refresh()
-    entries = snapshot_registry.filter_visible(
-        snapshot_registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
-    )
-    return describe_snapshots(context.log, entries)
+    return describe_snapshots(context.log, snapshot_registry.filter_visible(read_snapshot_entries(context.log)))
+
+
+def read_snapshot_entries(log: TopicLog) -> list[SnapshotEntry]:
+    """Read a topic's rows of the snapshot registry."""
+    return snapshot_registry.read_entries(log.spark, log.root, log.uuid)
 
 
 def describe_snapshots(log: TopicLog, entries: Sequence[SnapshotEntry]) -> list[Snapshot]:
@@ -52,9 +54,6 @@ def describe_snapshots(log: TopicLog, entries: Sequence[SnapshotEntry]) -> list[
 
 def list_snapshot_positions(context: TopicContext) -> list[SnapshotPosition]:
     """List the live snapshots that a consumer can start from: those taken under the current ordering rule."""
-    log, rule = context.log, context.log.rule.to_json()
-    return [
-        time_travel.to_snapshot_position(entry)
-        for entry in snapshot_registry.read_entries(log.spark, log.root, log.uuid)
-        if entry.rule == rule
-    ]
+    rule = context.log.rule.to_json()
+    entries = read_snapshot_entries(context.log)
+    return [time_travel.to_snapshot_position(entry) for entry in entries if entry.rule == rule]

@@ -15,7 +15,6 @@ from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.text import choose_hint
 from lakelog.storage import table_properties
 from lakelog.storage.filesystem import list_directory
-from lakelog.storage.reader import read_properties_without_spark
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -30,14 +29,12 @@ class LakeContext:
     clock: Callable[[], int]
 
     def __post_init__(self) -> None:
-        self.table = LakeTable(self.session, self.root, read_properties_without_spark if self.session is None else None)
+        self.table = LakeTable(self.session, self.root)
 
     @property
     def spark(self) -> SparkSession:
         """The Spark session."""
-        if self.session is None:
-            raise build_needs_spark_error("This operation", self.root)
-        return self.session
+        return self.table.spark
 
     def require_session(self, method: str) -> None:
         """Raise `NotReady` (NEEDS_SPARK) if there is no session. Call this before any other validation."""
@@ -73,10 +70,6 @@ class LakeContext:
     def open_topic(self, name: str) -> Topic:
         """Open a topic, registered or not."""
         return Topic(self.session, self.root, name, self.clock, self.table.defaults)
-
-    def open_native(self, name: str) -> Topic:
-        """Open a topic for reading through delta-rs, even if there is a session."""
-        return Topic(None, self.root, name, self.clock, self.table.defaults)
 
     def open_all(self, open_topic: Callable[[str], Topic]) -> list[Topic]:
         """Open all registered topics, skipping those left on the list by an interrupted deletion."""

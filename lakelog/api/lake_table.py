@@ -6,7 +6,7 @@ Its properties hold the lake-wide defaults and the list of topics. Its rows reco
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -17,6 +17,7 @@ from lakelog.model.retry import retry_on_conflict
 from lakelog.model.text import choose_hint
 from lakelog.storage import frames, table_properties, tables
 from lakelog.storage.filesystem import list_directory
+from lakelog.storage.reader import read_properties_without_spark
 from lakelog.storage.schemas import create_schema
 from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, PREFIX
 
@@ -33,11 +34,10 @@ RUNS_SCHEMA = (
 
 @dataclass(frozen=True)
 class LakeTable:
-    """A lake's metadata table. Without a Spark session, ``read`` is used to read table properties."""
+    """A lake's metadata table. Without a Spark session, it can only be read."""
 
     session: SparkSession | None
     root: str
-    read: Callable[[TableRef], dict[str, str] | None] | None = None
 
     @property
     def spark(self) -> SparkSession:
@@ -53,7 +53,9 @@ class LakeTable:
 
     def _read_properties(self) -> dict[str, str] | None:
         """Read the table's properties without validating them."""
-        return self.read(self.table) if self.read else table_properties.read(self.spark, self.table)
+        if self.session is None:
+            return read_properties_without_spark(self.table)
+        return table_properties.read(self.session, self.table)
 
     def properties(self) -> dict[str, str] | None:
         """Return the table's properties, or None if the root is not a lake. Starts no Spark job.

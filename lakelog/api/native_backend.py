@@ -93,9 +93,8 @@ class NativeBackend:
             validate_position.require_within(
                 self._context.log, end, partition, offset, lambda: list_snapshot_positions(self._context)
             )
-        rows = log_scan.read_records(bronze, self._value, partition=partition, offset=offset).orderBy(
-            *log_scan.POSITION_COLUMNS
-        )
+        rows = log_scan.read_records(bronze, self._value, partition=partition, offset=offset)
+        rows = rows.orderBy(*log_scan.POSITION_COLUMNS)
         return rows if limit is None else rows.limit(limit)
 
     def read_views(self, names: Sequence[str], at: At = None) -> dict[str, Rows]:
@@ -158,12 +157,8 @@ class NativeBackend:
         if isinstance(at, Snapshot):
             at = at.name or at.id
         if is_snapshot_reference(at):
-            return snapshot_scan.open_snapshot(
-                self._context.name,
-                self._context.root,
-                self._context.silver,
-                find_snapshot(self._context.log, str(at), any_point=True),
-            )
+            entry = find_snapshot(self._context.log, str(at), any_point=True)
+            return snapshot_scan.open_snapshot(self._context.name, self._context.root, self._context.silver, entry)
         point = parse_version_or_time(at)
         if point is None:
             table = latest_scan.open_latest_table(self._context.silver)

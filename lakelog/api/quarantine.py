@@ -37,12 +37,14 @@ LOGGER = logging.getLogger("lakelog")
 def read_quarantined(context: TopicContext, selection: Selection, *, closed: bool) -> DataFrame:
     """Return the quarantined records: those excluded by the append gate or removed from the log by a restore."""
     context.refresh()
-    rows = quarantine.mask_unparsed(
-        selection.filter_rows(quarantine.read_rows(context.log, closed=closed), context.log.types.key)
-    )
+    rows = quarantine.mask_unparsed(_select_rows(context.log, selection, closed=closed))
     return rows.select(
         *RECORD_COLUMNS, *quarantine.METADATA_COLUMNS, *(("outcome", "closed_at", "note") if closed else ())
     )
+
+
+def _select_rows(log: TopicLog, selection: Selection, *, closed: bool = False) -> DataFrame:
+    return selection.filter_rows(quarantine.read_rows(log, closed=closed), log.types.key)
 
 
 def requeue_records(
@@ -51,10 +53,7 @@ def requeue_records(
     """Append quarantined records to the log, optionally corrected, and remove them from the quarantine."""
     end = context.prepare_operation(dry_run=True) if dry_run else context.prepare_write()
     log = context.log
-
-    def select_rows() -> DataFrame:
-        return selection.filter_rows(quarantine.read_rows(log), log.types.key)
-
+    select_rows = partial(_select_rows, log, selection)
     if dry_run:
         return _preview_requeue(context, select_rows(), correction, selection.rule, end)
     count, offsets, keys = requeue.requeue(
@@ -73,10 +72,7 @@ def drop_records(context: TopicContext, selection: Selection, reason: str, *, dr
     else:
         context.prepare_write()
     log = context.log
-
-    def select_rows() -> DataFrame:
-        return selection.filter_rows(quarantine.read_rows(log), log.types.key)
-
+    select_rows = partial(_select_rows, log, selection)
     count = (
         select_rows().count()
         if dry_run

@@ -10,6 +10,7 @@ from typing import Any
 
 from lakelog.api.consumers import read_active_offsets
 from lakelog.api.context import TopicContext
+from lakelog.api.inspection import read_snapshot_entries
 from lakelog.errors import InvalidRequest
 from lakelog.latest.fresh import TopicState, read_topic_state
 from lakelog.log.loads import Appends
@@ -94,7 +95,7 @@ def _describe(context: TopicContext, state: TopicState, target: Target) -> Rever
     ]
     snapshots = [
         entry.name or entry.id.text
-        for entry in snapshot_registry.filter_visible(snapshot_registry.read_entries(log.spark, log.root, log.uuid))
+        for entry in snapshot_registry.filter_visible(read_snapshot_entries(log))
         if any(
             entry.id.ends[index] > first
             and is_on_epoch_history(state.end.tails[index].state.epochs, entry.id.epoch, first + 1)

@@ -6,6 +6,7 @@ import logging
 from dataclasses import replace
 
 from lakelog.api.context import TopicContext
+from lakelog.api.inspection import read_snapshot_entries
 from lakelog.api.merge import merge_topic
 from lakelog.errors import Conflict, Damaged
 from lakelog.maintenance import maintain
@@ -32,7 +33,7 @@ def take_snapshot(
     entries = None
     if at is None and name is not None:
         context.prepare_write()  # Reloads context.log if the topic was recreated.
-        entries = snapshot_registry.read_entries(context.spark, context.root, context.uuid)
+        entries = read_snapshot_entries(context.log)
         take.require_name_available(context.log, name, entries, context.prepare_write)
     exhausted = Conflict(f"{context.name}: concurrent merges prevented the snapshot. Nothing was created. Try again.")
     attempts = Attempts(context.name, error=exhausted)
@@ -79,9 +80,7 @@ def take_snapshot(
 
 def find_latest_snapshot(context: TopicContext) -> Snapshot | None:
     """Return the newest snapshot that the log has not diverged from, or None if there is none."""
-    entries = snapshot_registry.filter_visible(
-        snapshot_registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
-    )
+    entries = snapshot_registry.filter_visible(read_snapshot_entries(context.log))
     newest = take.find_newest(entries, read_log_end(context.log)) if entries else None
     return None if newest is None else newest.to_result(context.log.root)
 
@@ -111,7 +110,7 @@ def _check_sole_coverage(context: TopicContext, entry: SnapshotEntry, end: LogEn
     removal = next((other.missing_description for other in states.values() if other.needs_snapshot), None)
     if removal is None:
         return None
-    entries = snapshot_registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
+    entries = read_snapshot_entries(context.log)
     others = [time_travel.to_snapshot_position(other) for other in entries if other.key != entry.key]
     if positions.find_covering_snapshots(states, end.ends(), others) or not positions.find_covering_snapshots(
         states, end.ends(), [time_travel.to_snapshot_position(entry)]
@@ -126,7 +125,7 @@ def _check_sole_coverage(context: TopicContext, entry: SnapshotEntry, end: LogEn
 def expire_snapshots(context: TopicContext, *, dry_run: bool) -> list[SnapshotDeleted]:
     """Delete expired snapshots."""
     context.refresh()
-    entries = snapshot_registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
+    entries = read_snapshot_entries(context.log)
     if not entries:
         return []
     config, newest = context.log.config, take.find_newest(entries, read_log_end(context.log))
@@ -141,10 +140,7 @@ def expire_snapshots(context: TopicContext, *, dry_run: bool) -> list[SnapshotDe
     if deleted and not dry_run:
         snapshot_registry.remove(context.log.spark, context.log.root, deleted, as_known=True)
         # A snapshot that was extended concurrently has not been deleted.
-        remaining = {
-            (entry.key, entry.created)
-            for entry in snapshot_registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
-        }
+        remaining = {(entry.key, entry.created) for entry in read_snapshot_entries(context.log)}
         deleted = [entry for entry in deleted if (entry.key, entry.created) not in remaining]
     return [SnapshotDeleted(context.name, entry.id.text, entry.name, dry_run) for entry in deleted]
 

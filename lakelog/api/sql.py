@@ -124,9 +124,9 @@ def _define_derived_views(context: LakeContext, name: str, at: At, referenced: S
 
 
 def _open_registered_native(context: LakeContext, name: str) -> Topic:
-    """Open a registered topic without Spark."""
+    """Open a registered topic for reading through delta-rs, even if there is a session."""
     try:
-        return context.open_native(name)
+        return Topic(None, context.root, name, context.clock, context.table.defaults)
     except TopicNotFound as error:
         raise context.build_missing_log_error(name) from error
 
@@ -135,9 +135,6 @@ def find_file_owners(context: LakeContext, path: str) -> Iterator[TopicLog]:
     """Yield the topics that may own a file. In a catalog, which chooses its own paths, that is every topic."""
     for name in context.list_topics():
         if f"/{name}/silver/" in path or "/" not in context.root:
-            log = None
             # A topic that cannot be opened was not read by the query.
             with suppress(LakelogError):
-                log = context.open_topic(name).log
-            if log is not None:
-                yield log
+                yield context.open_topic(name).log

@@ -6,13 +6,13 @@ import logging
 from functools import partial
 
 from lakelog.api.context import TopicContext
-from lakelog.api.inspection import list_snapshot_positions
+from lakelog.api.inspection import list_snapshot_positions, read_snapshot_entries
 from lakelog.api.merge import merge_all
 from lakelog.errors import Refused
 from lakelog.maintenance import truncate
 from lakelog.maintenance.cleaner import retention
 from lakelog.maintenance.truncate import LogDependents
-from lakelog.metadata import positions, snapshot_registry
+from lakelog.metadata import positions
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.arguments import require_partition
@@ -66,15 +66,8 @@ def delete_records(context: TopicContext, partition: int, offset: int, *, dry_ru
     require_partition(context.name, partition, context.partitions)
     start = retention.require_deletable(context.log, end, read_log_holds(context), partition, offset)
     if dry_run:
-        current_start = end.tails[partition].state.start
-        return RecordsDeleted(
-            context.name,
-            partition,
-            current_start,
-            start,
-            retention.count_records_below(context.log, partition, start),
-            True,
-        )
+        count = retention.count_records_below(context.log, partition, start)
+        return RecordsDeleted(context.name, partition, end.tails[partition].state.start, start, count, dry_run=True)
     merge_all(context)
     end = context.prepare_write(pin=True)
     start = retention.require_deletable(context.log, end, read_log_holds(context), partition, offset)
@@ -95,11 +88,10 @@ def delete_records(context: TopicContext, partition: int, offset: int, *, dry_ru
 
 def read_log_holds(context: TopicContext) -> LogDependents:
     """Read the snapshots and consumer positions that limit how far the log can be truncated."""
-    now, log = context.clock(), context.log
-    entries = snapshot_registry.read_entries(log.spark, log.root, log.uuid)
+    now = context.clock()
     kept = [
         time_travel.to_snapshot_position(entry)
-        for entry in entries
+        for entry in read_snapshot_entries(context.log)
         if entry.kept_until is not None and entry.kept_until > now
     ]
     return LogDependents(

@@ -24,7 +24,6 @@ from lakelog.model.retry import raise_if_locked
 from lakelog.storage.deltars.stores import connect, describe_store_error, get_key, is_object_store
 from lakelog.storage.local_tables import can_skip_spark
 from lakelog.storage.location import resolve_local_path
-from lakelog.storage.reader import read_properties_without_spark
 from lakelog.storage.session import get_conf
 from lakelog.storage.statement import small_statement
 
@@ -107,7 +106,7 @@ def _append_table(topic: Topic, rows: Any, token: SourceToken, epoch: int, *, fi
     try:
         rows.validate(full=True)
         token.require_unchanged()
-        defaults = LakeTable(None, topic.root, read_properties_without_spark).defaults
+        defaults = LakeTable(None, topic.root).defaults
         writer = NativeWriter(TopicContext(None, topic.root, topic.name, topic.clock, defaults))
         return writer.append(rows, AppendOptions(token=token, epoch=epoch), file=file)
     except (LakelogError, OSError, pyarrow.ArrowException) as error:

@@ -173,8 +173,7 @@ def _copy(lake: BaseLake, old: str, new: str, **options: Any) -> Topic:
     with warnings.catch_warnings():
         # They are about what stays with the old name, such as the quality suites.
         warnings.simplefilter("ignore", UserWarning)
-        unchanged = dict.fromkeys(("select", "key", "value", "partitions", "config"))
-        return copying.copy_topic(lake._context, old, new, take_published=False, **(unchanged | options))
+        return copying.copy_topic(lake._context, old, new, **options)
 
 
 def _format_side(side: str, topic: Topic, renamed: Mapping[str, str], retyped: Mapping[str, DataType]) -> str:
