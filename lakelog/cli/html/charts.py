@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime
+import html
 import io
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -80,7 +81,7 @@ def draw_lines(
         formatter: Formats the ticks of the y axis.
         y_max: The top of the y axis. By default it fits the values.
     """
-    with _create_figure(alt_text) as (figure, axes, out):
+    with _create_figure(alt_text) as (figure, axes):
         for colour, (name, points) in zip(COLOURS, series.items(), strict=False):
             times, values = [_to_days(at) for at, _ in points], [value for _, value in points]
             axes.step(times, values, where="post", color=colour, linewidth=1.4, label=name, clip_on=False)
@@ -96,8 +97,7 @@ def draw_lines(
         _format_time_axis(axes)
         if len(series) > 1:
             _add_legend(axes, len(series))
-        _save_svg(figure, out, alt_text)
-    return out.getvalue()
+        return _save_svg(figure, alt_text)
 
 
 def draw_bars(runs: Sequence[tuple[datetime.datetime, Mapping[str, float], bool]], *, alt_text: str) -> str:
@@ -107,13 +107,10 @@ def draw_bars(runs: Sequence[tuple[datetime.datetime, Mapping[str, float], bool]
         runs: The start time, the seconds by step and whether the run succeeded, oldest first.
     """
     steps = list(dict.fromkeys(step for _, seconds, _ in runs for step in seconds))
-    with _create_figure(alt_text) as (figure, axes, out):
+    with _create_figure(alt_text) as (figure, axes):
         bottoms = [0.0] * len(runs)
-        colours = [
-            GREY if step == OVERHEAD else STEP_COLOURS[position % len(STEP_COLOURS)]
-            for position, step in enumerate(steps)
-        ]
-        for colour, step in zip(colours, steps, strict=True):
+        for position, step in enumerate(steps):
+            colour = GREY if step == OVERHEAD else STEP_COLOURS[position % len(STEP_COLOURS)]
             heights = [seconds.get(step, 0.0) for _, seconds, _ in runs]
             axes.bar(range(len(runs)), heights, bottom=bottoms, width=0.75, color=colour, label=_shorten_label(step))
             bottoms = [low + height for low, height in zip(bottoms, heights, strict=True)]
@@ -141,8 +138,7 @@ def draw_bars(runs: Sequence[tuple[datetime.datetime, Mapping[str, float], bool]
         axes.set_xticks(list(ticks), [runs[index][0].strftime(tick_format) for index in ticks])
         _format_y_axis(axes, lambda seconds: f"{seconds:g} s")
         _add_legend(axes, len(steps) + bool(failed))
-        _save_svg(figure, out, alt_text)
-    return out.getvalue()
+        return _save_svg(figure, alt_text)
 
 
 def draw_lifetimes(
@@ -162,7 +158,7 @@ def draw_lifetimes(
     # A snapshot may be kept for years. Limit the axis so that the shorter lifetimes stay visible.
     span = max(now - first, datetime.timedelta(minutes=10))
     edge = min(last, now + 3 * span) + span * 0.08
-    with _create_figure(alt_text, width=FULL_WIDTH, height=0.6 + ROW_HEIGHT * max(len(rows), 2)) as (figure, axes, out):
+    with _create_figure(alt_text, width=FULL_WIDTH, height=0.6 + ROW_HEIGHT * max(len(rows), 2)) as (figure, axes):
         for index, (_, begin, end, kept) in enumerate(rows):
             continues = end is None or end > edge
             stop = edge if end is None or end > edge else end
@@ -183,14 +179,11 @@ def draw_lifetimes(
         axes.grid(axis="x", color=FAINT, linewidth=0.7)
         axes.spines["left"].set_visible(False)
         _format_time_axis(axes)
-        _save_svg(figure, out, alt_text)
-    return out.getvalue()
+        return _save_svg(figure, alt_text)
 
 
 @contextlib.contextmanager
-def _create_figure(
-    alt_text: str, *, width: float = WIDTH, height: float = HEIGHT
-) -> Iterator[tuple[Figure, Axes, io.StringIO]]:
+def _create_figure(alt_text: str, *, width: float = WIDTH, height: float = HEIGHT) -> Iterator[tuple[Figure, Axes]]:
     import matplotlib
     from matplotlib.figure import Figure
 
@@ -201,7 +194,7 @@ def _create_figure(
         axes.set_axisbelow(True)
         for side in ("top", "right"):
             axes.spines[side].set_visible(False)
-        yield figure, axes, io.StringIO()
+        yield figure, axes
 
 
 def _shorten_label(label: str) -> str:
@@ -241,10 +234,9 @@ def _add_legend(axes: Axes, entries: int) -> None:
     )
 
 
-def _save_svg(figure: Figure, out: io.StringIO, alt_text: str) -> None:
-    """Write a figure as an inline SVG element with an ARIA label, and without a prolog or unreferenced ids."""
-    import html
-
+def _save_svg(figure: Figure, alt_text: str) -> str:
+    """Return a figure as an inline SVG element with an ARIA label, and without a prolog or unreferenced ids."""
+    out = io.StringIO()
     figure.savefig(out, format="svg", transparent=True, metadata=dict.fromkeys(("Creator", "Date", "Format", "Type")))
     text = out.getvalue()
     text = text[text.index("<svg") :]
@@ -254,6 +246,4 @@ def _save_svg(figure: Figure, out: io.StringIO, alt_text: str) -> None:
     label = html.escape(alt_text, quote=True)
     text = re.sub(r'(<svg[^>]*?) width="[^"]*" height="[^"]*"|(<svg[^>]*?) height="[^"]*"', r"\1\2", text, count=1)
     text = re.sub(r"<svg", f'<svg role="img" aria-label="{label}"', text, count=1)
-    out.seek(0)
-    out.truncate()
-    out.write(re.sub(r"\n\s*", "\n", text))
+    return re.sub(r"\n\s*", "\n", text)

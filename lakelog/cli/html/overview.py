@@ -10,16 +10,19 @@ from functools import partial
 from typing import Any, TypeVar
 
 from lakelog.api.base_lake import BaseLake
+from lakelog.api.inspection import read_snapshot_entries
 from lakelog.api.topic import Topic
 from lakelog.cli.html import activity, growth
 from lakelog.cli.html.growth import Series
 from lakelog.errors import LakelogError, NotFound
 from lakelog.job.reporting.freshness import Freshness
+from lakelog.metadata import positions, snapshot_registry
 from lakelog.model.durations import FOREVER
 from lakelog.model.loads import Load
 from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.records import as_datetime
 from lakelog.model.results import TopicStatus
+from lakelog.snapshots.time_travel import find_lost_snapshots
 from lakelog.storage.reader import open_table, select_if_exists
 
 # The maximum number of runs, commits, verdicts and loads read per topic.
@@ -81,11 +84,6 @@ class TopicView:
     quarantined: list[dict[str, Any]] = field(default_factory=list)
     freshness: Freshness | None = None
 
-    @property
-    def oldest_first(self) -> list[dict[str, Any]]:
-        """The runs in chronological order."""
-        return self.runs[::-1]
-
 
 @dataclass(frozen=True)
 class Overview:
@@ -126,13 +124,9 @@ def _read_topic(lake: BaseLake, name: str, status: TopicStatus | LakelogError, n
         view.error = error
         return view
     view.status, predicate = status, f"uuid = {quote_literal(topic.uuid)}"
-    retention = topic.config.number("snapshot.retention.ms")
-    view.snapshots = try_read("snapshots", lambda: _read_snapshots(lake, topic, predicate, retention), [])
+    view.snapshots = try_read("snapshots", lambda: _read_snapshots(topic), [])
     view.verdicts = try_read("verdicts", lambda: _read_verdicts(lake, predicate), [])
-    offsets_retention = topic.config.number("offsets.retention.ms")
-    view.readers = try_read(
-        "readers", lambda: _read_consumer_groups(lake, predicate, status, now, offsets_retention), []
-    )
+    view.readers = try_read("readers", lambda: _read_consumer_groups(topic, status, now), [])
     view.loads = try_read("loads", lambda: topic.loads(limit=MAX_LOADS), [])
     view.quarantined = try_read("the quarantine", lambda: activity.count_quarantined(topic.log), [])
     for label, table in (("log", topic.bronze), ("latest table", topic.silver)):
@@ -164,30 +158,27 @@ def _read_runs(lake: BaseLake, topic: str) -> list[dict[str, Any]]:
     return sorted(reports, key=lambda report: (growth.get_start_time(report), report.get("lease") or 0), reverse=True)
 
 
-def _read_snapshots(lake: BaseLake, topic: Topic, predicate: str, retention: int) -> list[SnapshotLifetime]:
-    times = "unix_millis(created_at) AS created, unix_millis(kept_until) AS until"
-    table = TableRef.of(lake.root, "_lakelog", "snapshots")
-    rows = _select(lake, table, f"name, id, version, form, automatic, note, {times}", predicate, "ORDER BY created, id")
-    named = {row["id"] for row in rows if row["name"] is not None}
-    lost = {(snapshot.name, snapshot.id) for snapshot in topic.snapshots() if snapshot.lost}
+def _read_snapshots(topic: Topic) -> list[SnapshotLifetime]:
+    retention = topic.config.number("snapshot.retention.ms")
+    entries = snapshot_registry.filter_visible(read_snapshot_entries(topic.log))
+    lost = find_lost_snapshots(topic.log, entries)
     snapshots = []
-    for row in rows:
-        if row["name"] is None and row["id"] in named:
-            continue
-        created, kept = int(row["created"]), row["until"] is not None
-        until = int(row["until"]) if kept else FOREVER if retention < 0 else created + retention
+    for entry in sorted(entries, key=lambda entry: (entry.created, entry.id.text)):
+        until = entry.kept_until
+        if until is None:
+            until = FOREVER if retention < 0 else entry.created + retention
         snapshots.append(
             SnapshotLifetime(
-                row["name"] or row["id"],
-                row["id"],
-                row["version"],
-                as_datetime(created),
-                None if until >= FOREVER else as_datetime(until),
-                kept,
-                row["form"],
-                bool(row["automatic"]),
-                row["note"] or "",
-                (row["name"], row["id"]) in lost,
+                name=entry.name or entry.id.text,
+                id=entry.id.text,
+                version=entry.version,
+                created=as_datetime(entry.created),
+                until=None if until >= FOREVER else as_datetime(until),
+                kept=entry.kept_until is not None,
+                form="version" if entry.copy is None else "table",
+                automatic=bool(entry.automatic),
+                note=entry.note or "",
+                lost=entry in lost,
             )
         )
     return snapshots
@@ -205,32 +196,19 @@ def _read_verdicts(lake: BaseLake, predicate: str) -> list[dict[str, Any]]:
     )
     for row in runs:
         groups = [group for group in rules if group["run"] == row["run"]]
+        failed = [group for group in groups if group["outcome"] != "passed"]
         row["passed"] = sum(group["n"] for group in groups if group["outcome"] == "passed")
-        row["critical"] = sum(
-            group["n"] for group in groups if group["outcome"] != "passed" and group["severity"] == "critical"
-        )
-        row["warnings"] = sum(
-            group["n"] for group in groups if group["outcome"] != "passed" and group["severity"] != "critical"
-        )
+        row["critical"] = sum(group["n"] for group in failed if group["severity"] == "critical")
+        row["warnings"] = sum(group["n"] for group in failed if group["severity"] != "critical")
     return runs
 
 
-def _read_consumer_groups(
-    lake: BaseLake, predicate: str, status: TopicStatus, now: int, retention_ms: int
-) -> list[ConsumerGroup]:
-    table = TableRef.of(lake.root, "_lakelog", "positions")
+def _read_consumer_groups(topic: Topic, status: TopicStatus, now: int) -> list[ConsumerGroup]:
     groups = []
-    for row in _select(
-        lake, table, "group_id, offsets, unix_millis(committed_at) AS ms", predicate, "ORDER BY group_id"
-    ):
-        offsets = json.loads(row["offsets"])
-        behind = sum(
-            max(partition.log_end_offset - offsets.get(str(partition.partition), 0), 0)
-            for partition in status.partitions
-        )
-        groups.append(
-            ConsumerGroup(row["group_id"], behind, as_datetime(int(row["ms"])), now < int(row["ms"]) + retention_ms)
-        )
+    for stored in positions.read_groups(topic.log):
+        offsets = stored.position.offsets
+        behind = sum(max(part.log_end_offset - offsets.get(part.partition, 0), 0) for part in status.partitions)
+        groups.append(ConsumerGroup(stored.group, behind, as_datetime(stored.committed_ms), stored.is_active(now)))
     return groups
 
 

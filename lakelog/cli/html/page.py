@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -87,48 +87,30 @@ def _create_environment() -> jinja2.Environment:
 
 def _draw_charts(topic: TopicView) -> list[Chart]:
     """Draw each chart that the topic has data for."""
-    runs = topic.oldest_first
-    tables = {table: points for table, points in topic.growth.items() if points}
-    integer, size, percent = charts.format_integer, charts.format_bytes, charts.format_percent
-    definitions = [
-        (
-            "Merge lag",
-            "unmerged offsets before and after each run",
-            {"lag": growth.build_lag_series(runs)},
-            integer,
-            None,
-        ),
-        (
-            "Log end",
-            "sum of the log end offsets after each run",
-            {"log end": growth.build_log_end_series(runs)},
-            integer,
-            None,
-        ),
-        ("Table size", "data files after each commit", tables, size, None),
-        (
-            "Log size",
-            "keys, values and headers after each run",
-            {"log": growth.build_log_size_series(runs)},
-            size,
-            None,
-        ),
-        (
-            "Dirty ratio",
-            "of the dirtiest partition before cleaning",
-            {"dirty": growth.build_dirty_ratio_series(runs)},
-            percent,
-            1.0,
-        ),
-    ]
+    runs = topic.runs[::-1]
     drawn = []
-    for title, caption, series, formatter, y_max in definitions:
+
+    def draw(
+        title: str,
+        caption: str,
+        series: Mapping[str, growth.Series],
+        formatter: Callable[[float], str] = charts.format_integer,
+        y_max: float | None = None,
+    ) -> None:
         # A chart that stays at zero says nothing.
         if any(value for points in series.values() for _, value in points):
-            svg = charts.draw_lines(
-                series, alt_text=f"{topic.name}, {title}: {caption}", formatter=formatter, y_max=y_max
-            )
+            alt_text = f"{topic.name}, {title}: {caption}"
+            svg = charts.draw_lines(series, alt_text=alt_text, formatter=formatter, y_max=y_max)
             drawn.append(Chart(title, caption, svg))
+
+    draw("Merge lag", "unmerged offsets before and after each run", {"lag": growth.build_lag_series(runs)})
+    draw("Log end", "sum of the log end offsets after each run", {"log end": growth.build_log_end_series(runs)})
+    tables = {table: points for table, points in topic.growth.items() if points}
+    draw("Table size", "data files after each commit", tables, charts.format_bytes)
+    sizes = {"log": growth.build_log_size_series(runs)}
+    draw("Log size", "keys, values and headers after each run", sizes, charts.format_bytes)
+    ratios = {"dirty": growth.build_dirty_ratio_series(runs)}
+    draw("Dirty ratio", "of the dirtiest partition before cleaning", ratios, charts.format_percent, y_max=1.0)
     recent = [
         (growth.get_start_time(run), _get_step_seconds(run), run["outcome"] == "done") for run in runs[-MAX_BARS:]
     ]
