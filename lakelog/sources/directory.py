@@ -158,6 +158,11 @@ class DirectorySource(Source):
             UNFINISHED_ENDS
         )
 
+    def list_finished(self) -> list[File]:
+        """List the files that match the pattern, and are neither empty nor still being written."""
+        files = list_files(self.directory, recursive=self.recursive)
+        return [file for file in files if file.size and self.takes(file.name) and not self.is_unfinished(file.name)]
+
     def select_complete(self, files: Sequence[File]) -> list[File]:
         """Return the first files that can be loaded now. A single run takes every file that has its final name."""
         return list(files)
@@ -389,8 +394,7 @@ def append_new_files(
             total, count = len(listing.new), 0
             for batch in _group_files(topic, source, listing.new, listing.corrected):
                 warnings = _find_order_warnings(topic, source, batch, listing)
-                is_corrected = any(name in listing.corrected for name in batch)
-                result = _append(topic, source, batch, listing.epoch, is_corrected=is_corrected)
+                result = _append(topic, source, batch, listing)
                 if result is None:
                     listing = _find_complete_files(topic, source)
                     break
@@ -425,12 +429,7 @@ def _advise_type_change() -> str:
 
 
 def _append(
-    topic: Topic,
-    source: DirectorySource,
-    batch: Mapping[str, tuple[File, Fingerprint]],
-    epoch: int,
-    *,
-    is_corrected: bool = False,
+    topic: Topic, source: DirectorySource, batch: Mapping[str, tuple[File, Fingerprint]], listing: Listing
 ) -> Appended | None:
     """Append a batch of files. Return None if the directory has to be listed again."""
 
@@ -448,13 +447,13 @@ def _append(
 
     entries = [LedgerEntry(name, file.size, content.digest, file.modified) for name, (file, content) in batch.items()]
     options: dict[str, Any] = {"sync": True} if source.sync else {"file_order": "path", "decode": source.decode}
+    token = SourceToken.of(source.identity, entries, unchanged)
+    is_corrected = any(name in listing.corrected for name in batch)
     return try_append(
         topic,
         [FileInDirectory(file.path, source.directory) for file, _ in batch.values()],
-        replace(
-            SourceToken.of(source.identity, entries, unchanged), compared=ledger.CORRECTION if is_corrected else ""
-        ),
-        epoch,
+        replace(token, compared=ledger.CORRECTION if is_corrected else ""),
+        listing.epoch,
         **source.files,
         **options,
         **source.mapping.arguments(),
@@ -462,7 +461,7 @@ def _append(
 
 
 def _group_files(
-    topic: Topic, source: DirectorySource, files: list[File], corrected: Collection[str] = ()
+    topic: Topic, source: DirectorySource, files: list[File], corrected: Collection[str]
 ) -> Iterator[dict[str, tuple[File, Fingerprint]]]:
     """Group consecutive files into batches, fingerprinting each file as its batch is built."""
     alone = source.sync or topic.config.text("quality.on.failure") == "quarantine"

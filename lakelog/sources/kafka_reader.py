@@ -292,7 +292,7 @@ def translate_errors(connection: Connection) -> Iterator[None]:
     """Translate the errors of Spark's Kafka source, and redact the connection's secrets.
 
     Raises:
-        Lost: The broker has deleted offsets that were to be read.
+        DataLoss: The broker has deleted offsets that were to be read.
     """
     try:
         yield

@@ -99,11 +99,9 @@ def require_not_rewound(topic: Topic, query: str, number: int) -> None:
     Cost: One metadata query. If a restore removed batches, a second one and at most one small Spark job.
     """
     withdrawn_entries = withdrawn.read_withdrawn_entries(topic.log, query)
-    missing = (
-        find_rewound_batches(withdrawn_entries, ledger.read_entries(topic.log, query), number)
-        if withdrawn_entries
-        else {}
-    )
+    if not withdrawn_entries:
+        return
+    missing = find_rewound_batches(withdrawn_entries, ledger.read_entries(topic.log, query), number)
     if quarantined := _find_quarantined_batches(topic, missing):
         numbers = ", ".join(map(str, quarantined[:10])) + (
             f" and {len(quarantined) - 10} more" if len(quarantined) > 10 else ""

@@ -23,13 +23,8 @@ def require_configured(topic: Topic, lookup: Lookup) -> None:
     if lookup.missing is None:
         return
     mirrored = {tail.state.mirror for tail in read_log_end(topic.log).tails.values() if tail.state.mirror is not None}
-    require_no_earlier_sources(
-        topic.name,
-        sorted(
-            {*(source for source in ledger.list_sources(topic.log) if source.startswith(SOURCE_PREFIXES)), *mirrored}
-        ),
-        lookup.missing,
-    )
+    loaded = {source for source in ledger.list_sources(topic.log) if source.startswith(SOURCE_PREFIXES)}
+    require_no_earlier_sources(topic.name, sorted(loaded | mirrored), lookup.missing)
 
 
 def require_no_earlier_sources(topic: str, taken: Sequence[str], missing: str) -> None:

@@ -30,7 +30,7 @@ from lakelog.sources import kafka_reader
 from lakelog.sources.directory import BATCH_BYTES, DirectorySource, sort_names
 from lakelog.sources.file_rows import FileRows, read_rows
 from lakelog.sources.kafka_source import KafkaSource
-from lakelog.sources.listing import File, list_files
+from lakelog.sources.listing import File
 from lakelog.storage import tables
 
 if TYPE_CHECKING:
@@ -74,12 +74,7 @@ def choose_files(source: DirectorySource) -> list[File]:
     Raises:
         InvalidRequest: The directory has no file to load, or a file's format is unknown.
     """
-    listed = list_files(source.directory, recursive=source.recursive)
-    files = {
-        file.name: file
-        for file in listed
-        if file.size and source.takes(file.name) and not source.is_unfinished(file.name)
-    }
+    files = {file.name: file for file in source.list_finished()}
     if not files:
         raise InvalidRequest(
             f"{source} has no file to infer the columns from. Nothing was written. Put a first file there, or include"

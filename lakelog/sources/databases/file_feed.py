@@ -20,7 +20,7 @@ from lakelog.sources.databases.feed import Feed, Share
 from lakelog.sources.databases.index import StreamIndex
 from lakelog.sources.databases.readers import Lakes
 from lakelog.sources.directory import DirectorySource
-from lakelog.sources.listing import File, fingerprint_file, is_unchanged, list_files
+from lakelog.sources.listing import File, fingerprint_file, is_unchanged
 from lakelog.storage import tables
 
 if TYPE_CHECKING:
@@ -51,11 +51,7 @@ class FileFeed(Feed[FileDemand]):
 
     def __init__(self, source: DirectorySource, index: StreamIndex, lakes: Lakes, warn: Callable[[str], None]) -> None:
         self._source, self._scanned, self._lakes, self._warn = source, index["file"], lakes, warn
-        files = {
-            file.name: file
-            for file in list_files(source.directory, recursive=source.recursive)
-            if source.takes(file.name) and file.size and not source.is_unfinished(file.name)
-        }
+        files = {file.name: file for file in source.list_finished()}
         self._files = source.select_complete([files[name] for name in directory.sort_names(files, source)])
         for name in self._scanned.keys() - files.keys():
             del self._scanned[name]

@@ -24,11 +24,8 @@ class StreamIndex:
 
     def __init__(self, lake: BaseLake, stream: str) -> None:
         self._table, self._stream = TableRef.of(lake.root, "_lakelog", "streams"), stream
-        spark, query = (
-            lake.spark if lake.has_session else None,
-            "SELECT kind, name, content FROM t WHERE stream = :stream",
-        )
-        rows = select_if_exists(spark, self._table, query, stream=stream) if lake.is_lake() else []
+        query = "SELECT kind, name, content FROM t WHERE stream = :stream"
+        rows = select_if_exists(lake._context.session, self._table, query, stream=stream) if lake.is_lake() else []
         self._stored = {(row["kind"], row["name"]): row["content"] for row in rows}
         self._entries: dict[str, dict[str, Any]] = {}
         for (kind, name), content in self._stored.items():

@@ -103,6 +103,7 @@ class DatabasePlan:
     Attributes:
         topics: The topic of each table that is replicated.
         declarations: What each of those topics is to be. An existing one declares only its settings.
+        error: Why the database could not be read, or a topic could not be rebuilt.
     """
 
     def __init__(
@@ -121,7 +122,7 @@ class DatabasePlan:
         self._skipped: dict[str, str] = {}
         self._unreadable: dict[str, LakelogError] = {}
         self._unfinished: Mapping[str, LakelogError] = {}
-        self._error: LakelogError | None = None
+        self.error: LakelogError | None = None
 
     def discover(self) -> None:
         """Find all tables and declare their topics, without writing."""
@@ -154,12 +155,12 @@ class DatabasePlan:
                 self._assign_topics(only)
                 self._create_missing(on_created)
         except LakelogError as error:
-            self._error = error
+            self.error = error
             return {name: FailedSource(error, self.database.name) for name in self._list_own_topics(only)}
         if only is None:
             self._warn_of_leftovers()
-            if not self.topics and self.database.stream is None and self._error is None:
-                self._error = InvalidConfig(
+            if not self.topics and self.database.stream is None and self.error is None:
+                self.error = InvalidConfig(
                     f"{self.database.name}: no table of {self.database.connection} can be replicated. Follow the"
                     " warnings, or check the URL, the user's privileges, include and exclude. Then run again."
                 )
@@ -183,19 +184,14 @@ class DatabasePlan:
         if not self._reader.has_columns(table, wanted):
             self._reader.warnings[
                 f"{table} lacks a column of key_columns ({', '.join(wanted)}), so the topic {name} keeps its key"
-                f" ({', '.join(actual)}). Correct key_columns under {self._reader.format_section(table)}."
+                f" ({', '.join(actual)}). Correct key_columns under {self.database.format_section(table)}."
             ] = None
             return None
         return InvalidConfig(
             f"{name}: its key ({', '.join(actual)}) cannot change to key_columns ({', '.join(wanted)}). Nothing was"
             f' written. To load the table into a new topic, set topic = "NEW_NAME" under'
-            f" {self._reader.format_section(table)}."
+            f" {self.database.format_section(table)}."
         )
-
-    @property
-    def error(self) -> LakelogError | None:
-        """Why the database could not be read, or a topic could not be rebuilt."""
-        return self._error
 
     def build_report(self) -> DatabaseReport:
         """Report the plan."""
@@ -205,7 +201,7 @@ class DatabasePlan:
             self._created,
             self._skipped,
             list(self._reader.warnings),
-            None if self._error is None else self._error.to_dict(),
+            None if self.error is None else self.error.to_dict(),
         )
 
     def _list_own_topics(self, only: Collection[str] | None) -> list[str]:
@@ -222,7 +218,7 @@ class DatabasePlan:
                 continue
             if failure := rebuild.find_failure(name, self._unfinished):
                 self._skipped[str(table)] = str(failure)
-                self._error = failure
+                self.error = failure
                 continue
             try:
                 self._require_free(table, name, [other for other in tables if other != table and names[other] == name])
@@ -248,7 +244,7 @@ class DatabasePlan:
 
     def _require_free(self, table: TableName, name: str, rivals: list[TableName]) -> None:
         label, owner = self.database.label(table), self._owners.get(name)
-        remedy = f'Set topic = "NAME" under {self._reader.format_section(table)}'
+        remedy = f'Set topic = "NAME" under {self.database.format_section(table)}'
         try:
             check_topic_name(name)
         except InvalidRequest:
@@ -295,7 +291,7 @@ class DatabasePlan:
         if unknown := [column for column in overrides if column not in columns]:
             raise InvalidConfig(
                 f"It has no column {unknown[0]}, which types names.{did_you_mean(unknown[0], columns)} Correct"
-                f" {self._reader.format_section(table)}."
+                f" {self.database.format_section(table)}."
             )
         settings = combine_settings(derived, parse(self._build_settings(table)))
         declaration = TopicDeclaration(sides["key"], sides["value"], options.get("partitions"), settings)
@@ -304,7 +300,7 @@ class DatabasePlan:
         except InvalidConfig as error:
             reason = error.details["topics"][name]
             raise InvalidConfig(
-                f"{reason} Adjust {self._reader.format_section(table)}, or exclude the table."
+                f"{reason} Adjust {self.database.format_section(table)}, or exclude the table."
             ) from None
         self._reader.warnings |= {f"{table}: {warning}": None for warning in derived.warnings}
         return declaration

@@ -28,12 +28,12 @@ from lakelog.sources.jdbc.reading import JdbcTableReader
 from lakelog.sources.jdbc.settings import REPLICA_SETTINGS
 from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.sources.jdbc.survey import Survey, SurveyedSource
-from lakelog.sources.listing import list_files
 from lakelog.sources.protocol import Source
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
+    from lakelog.api.topic import Topic
 
 DEFAULT_SCHEMAS = (None, "public", "dbo")
 T = TypeVar("T")
@@ -68,6 +68,9 @@ class DatabaseSource(Source):
     def parse(cls, settings: Mapping[str, Any], where: str, folder: Any) -> Source:
         """Raise `InvalidConfig`."""
         raise InvalidConfig(f"{where} must be a section under [databases].")
+
+    def check(self, topic: Topic) -> None:
+        """Do nothing, because the reader has already read the stream or the slot."""
 
 
 class DatabaseReader(ABC):
@@ -133,14 +136,10 @@ class DatabaseReader(ABC):
             lacking = "key in its source" if self.database.stream else "primary key or unique index on NOT NULL columns"
             raise InvalidRequest(
                 f"It has no {lacking}.",
-                fix=f"Name unique columns with key_columns = [...] under {self.format_section(table)}, or list the"
-                " table in exclude.",
+                fix=f"Name unique columns with key_columns = [...] under {self.database.format_section(table)}, or list"
+                " the table in exclude.",
             )
         return [clean_name(name) for name in key]
-
-    def format_section(self, table: TableName) -> str:
-        """Return the header of a table's section in lakelog.toml."""
-        return self.database.format_section(table)
 
 
 class JdbcReader(DatabaseReader):
@@ -207,7 +206,9 @@ class JdbcReader(DatabaseReader):
             reader = JdbcTableReader(self.lakes.start_spark().spark, self.open_table(table))
             following.require_exclusions(reader, None)
         except InvalidRequest as error:
-            raise InvalidRequest(f"{str(error).removesuffix('.')}, under {self.format_section(table)}.") from None
+            raise InvalidRequest(
+                f"{str(error).removesuffix('.')}, under {self.database.format_section(table)}."
+            ) from None
         names = {clean_name(column.source): column.name for column in reader.columns}
         read = {column.source for column in reader.columns}
         unique = next((key for key in reader.table.keys if read.issuperset(key)), reader.table.key)
@@ -216,13 +217,13 @@ class JdbcReader(DatabaseReader):
         if unknown := [name for name in key if name not in types]:
             raise InvalidRequest(
                 f"Its key column {unknown[0]} does not exist or is excluded. Columns: {', '.join(types)}.",
-                fix=f"Set key_columns under {self.format_section(table)}.",
+                fix=f"Set key_columns under {self.database.format_section(table)}.",
             )
         if count := reader.count_repeated_keys(key):
             raise InvalidRequest(
                 f"Its key_columns ({', '.join(key)}) are not unique: {format_count(count, 'key')} would have several"
                 " rows.",
-                fix=f"Name more columns under {self.format_section(table)}, or list the table in exclude.",
+                fix=f"Name more columns under {self.database.format_section(table)}, or list the table in exclude.",
             )
         misfits = reader.find_misfits()
         types |= dict.fromkeys(misfits, "string")
@@ -256,9 +257,7 @@ class DmsReader(DatabaseReader):
     def _folders(self) -> dict[TableName, tuple[str, list[str]]]:
         """The folder and the file names of each table."""
         root, folders = self._root, dict[TableName, tuple[str, list[str]]]()
-        for file in list_files(root.directory, recursive=True):
-            if not root.takes(file.name) or root.is_unfinished(file.name) or not file.size:
-                continue
+        for file in replace(root, recursive=True).list_finished():
             parts = file.name.split("/")[:-1]
             # DMS may partition the change files by date.
             while len(parts) > 1 and re.fullmatch(r"[\d_-]+", parts[-1]):

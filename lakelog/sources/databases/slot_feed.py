@@ -594,9 +594,6 @@ class TableOfSlot(DatabaseSource):
         """Return the table's settings and the slot's name."""
         return {**self.load.reader.source.describe_settings(), "slot": self.reader.database.section["slot"]}
 
-    def check(self, topic: Topic) -> None:
-        """Do nothing, because the slot has already been read."""
-
     def find_backlog(self, topic: Topic) -> Backlog | None:
         """Return the changes that the slot keeps for a failed topic, or an empty backlog if it had none for it."""
         load = self.load

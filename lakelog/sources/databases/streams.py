@@ -96,7 +96,7 @@ class StreamReader(DatabaseReader):
             if not feed.has_unscanned and all(share is not None and share.is_all for share in shares):
                 break
             if any(shares):
-                self.lakes.for_each(pending, self._append_in_thread)
+                self.lakes.for_each(pending, lambda lakes, load: self._append(load, lakes.start_spark().spark))
                 continue
             self._chunk = feed.read_chunk(
                 [load.demand for load in pending], [load.origin for load in self._loads.values()]
@@ -175,9 +175,6 @@ class StreamReader(DatabaseReader):
             self, self._loads.get(table) or _Load(table, topic), f"{self.database.identity}/{table}", mapping
         )
 
-    def _append_in_thread(self, lakes: Lakes, load: _Load) -> None:
-        self._append(load, lakes.start_spark().spark)
-
     def _append(self, load: _Load, spark: SparkSession) -> None:
         """Append a topic's part of the current chunk. An error ends that topic's load, but not the others."""
         lake = self.lakes.start_spark()
@@ -253,9 +250,6 @@ class TableOfStream(DatabaseSource):
         """Return the settings of the stream and of the table."""
         assert self.reader.database.stream is not None
         return {**self.reader.database.stream.describe_settings(), "name": self.name, "where": self.mapping.where}
-
-    def check(self, topic: Topic) -> None:
-        """Do nothing, because the stream has already been read."""
 
     def find_backlog(self, topic: Topic) -> Backlog | None:
         """Return an empty backlog if the stream has nothing for this table."""

@@ -255,9 +255,9 @@ class Slot:
     def __init__(self, spark: SparkSession, connection: JdbcConnection, name: str) -> None:
         self._spark, self._connection, self.name = spark, connection, name
 
-    def read_server(self) -> Server:
-        """Describe the server, the slot and the publication."""
-        return Server(**self._select(SERVER_QUERY.format(name=self.name))[0])
+    def read_server(self, after: str = "") -> Server:
+        """Describe the server, the slot and the publication, after running some statements."""
+        return Server(**self._select(SERVER_QUERY.format(name=self.name), after)[0])
 
     def read_catalog(self, after: str = "") -> Catalog:
         """Run a statement that changes the publication, and describe the server and all tables, in one Spark job."""
@@ -335,8 +335,7 @@ class Slot:
         """Give up the transactions that committed before a position, and describe the server afterwards."""
         move = f"SELECT pg_replication_slot_advance('{self.name}', '{format_position(position)}')"
         # The first call frees the log only up to about the previous position.
-        ((server,),) = self._select_all([SERVER_QUERY.format(name=self.name)], f"{move}; {move}")
-        return Server(**server)
+        return self.read_server(after=f"{move}; {move}")
 
     def take_checkpoint(self) -> Checkpoint:
         """Note the end of the log, and wait briefly until the transactions that are open at that moment have ended."""
@@ -348,10 +347,10 @@ class Slot:
             time.sleep(0.2)
         return Checkpoint(mark["position"], None)
 
-    def _select(self, query: str) -> list[dict[str, Any]]:
-        return self._select_all([query])[0]
+    def _select(self, query: str, setup: str = "") -> list[dict[str, Any]]:
+        return self._select_all([query], setup)[0]
 
-    def _select_all(self, queries: Sequence[str], setup: str = "") -> list[list[dict[str, Any]]]:
+    def _select_all(self, queries: Sequence[str], setup: str) -> list[list[dict[str, Any]]]:
         """Return the rows of each query. Spark only runs queries, so other statements go in as the session's setup."""
         # Without a fetch size, the connection commits the setup.
         connection = self._connection.with_setup(setup, fetchsize="0")
