@@ -7,7 +7,15 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from lakelog.cli.console import output, rows, status
-from lakelog.cli.console.context import CommandContext, Engine, FormatOption, Limit, TopicArgument, register_command
+from lakelog.cli.console.context import (
+    CommandContext,
+    Engine,
+    FormatOption,
+    Limit,
+    TopicArgument,
+    TopicsOrAll,
+    register_command,
+)
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.columns import list_names
 from lakelog.model.names import quote_identifier
@@ -46,7 +54,6 @@ def read(
     """
     from lakelog.storage.tables import translate_errors
 
-    output.validate_format(format)
     if (follow or since is not None) and (partition is not None or offset is not None):
         raise InvalidRequest("--since and --follow read all partitions. Remove --partition and --offset.")
     if (follow or since is not None) and limit == 0:
@@ -133,7 +140,6 @@ def changes(
     limit: Limit = None,
 ) -> None:
     """Show the change feed of the latest table."""
-    output.validate_format(format)
     source = call.lake([topic]).topic(topic)
     with source.reading(since, until):
         feed, key = source.changes(since, until), map(quote_identifier, list_names("key", source.types.key))
@@ -180,9 +186,7 @@ def _print_committed(result: Committed) -> None:
 @register_command(commands, example="lakelog lag orders")
 def lag(
     call: CommandContext,
-    topic: Annotated[
-        list[str] | None, typer.Argument(metavar="TOPIC", help="Topic names. Default: all topics.")
-    ] = None,
+    topic: TopicsOrAll = None,
     cleaning: Annotated[
         bool, typer.Option("--cleaning", help="Also show the cleaner's pending work (slower).")
     ] = False,
@@ -196,9 +200,7 @@ def lag(
     if topic and failures:
         raise failures[0].error
     if call.json:
-        output.print_json(
-            {"root": lake.root, "topics": [*(item.to_dict() for item in lags), *(item.to_dict() for item in failures)]}
-        )
+        output.print_json({"root": lake.root, "topics": [item.to_dict() for item in lags + failures]})
     else:
         columns = ["topic", "group", "position", "behind", "records", "waiting", "state", "expires in"]
         output.print_table(columns, [row for item in lags for row in _build_lag_rows(item, lake.clock())])

@@ -9,7 +9,7 @@ import typer
 
 from lakelog.cli.apply import print_applied
 from lakelog.cli.console import output
-from lakelog.cli.console.context import CommandContext, register_command
+from lakelog.cli.console.context import CommandContext, OptionalTopic, register_command
 from lakelog.cli.console.progress import show_progress
 from lakelog.cli.running import report_run
 from lakelog.errors import InvalidRequest
@@ -101,7 +101,7 @@ def replicate(
 @register_command(commands, example="lakelog compare --all --repair")
 def compare(
     call: CommandContext,
-    topic: Annotated[str | None, typer.Argument(metavar="TOPIC", help="Topic name.")] = None,
+    topic: OptionalTopic = None,
     all: Annotated[bool, typer.Option("--all", help="Compare every topic that has a table in lakelog.toml.")] = False,
     *,
     flags: CompareFlags,
@@ -120,7 +120,7 @@ def compare(
         [topic] if topic else (), writing=flags.repair or not flags.no_load, sources=settings.list_all_sources()
     )
     with show_progress(f"{topic or 'all topics'}: comparing", lake.spark):
-        outcomes = compare_topics(lake, settings, topic, flags.to_options(), output.print_message)
+        outcomes = compare_topics(lake, settings, topic, flags, output.print_message)
     if topic is not None and not outcomes.results:
         raise outcomes.errors[topic]
     if call.json:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from lakelog.cli.console import output
-from lakelog.cli.console.context import CommandContext, InputOptions, Inputs, TopicArgument, register_command
+from lakelog.cli.console.context import CommandContext, Inputs, TopicArgument, register_command
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.model.names import TableRef, check_topic_name
@@ -64,7 +64,7 @@ def init(
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the section, and write nothing.")] = False,
     *,
-    inputs: Annotated[Inputs, InputOptions("decode", "where", *FILE_OPTIONS)],
+    inputs: Annotated[Inputs, ("decode", "where", *FILE_OPTIONS)],
 ) -> None:
     """Set up a table that follows a directory of files or a Kafka topic.
 
@@ -109,15 +109,16 @@ def init(
     if isinstance(sample, sampling.Sample):
         choices = _complete(call, topic, source, sample, choices, dry_run=dry_run)
         needs_spark |= setup.has_unknown_names(sample, choices.delete_when, table.get("where"))
-    section = setup.build_section(open_lake().spark if needs_spark else None, sample, choices, table, settings.defaults)
-    for warning in section.warnings:
+    spark = open_lake().spark if needs_spark else None
+    section, warnings = setup.build_section(spark, sample, choices, table, settings.defaults)
+    for warning in warnings:
         output.print_message(f"Warning: {warning}")
 
     existing = draft.content.get("topics", {}).get(topic)
-    is_same = existing is not None and setup.is_same_topic(existing, section.content, compare_value=bool(types))
+    is_same = existing is not None and setup.is_same_topic(existing, section, compare_value=bool(types))
     is_repeated = is_same and not start_over
     if not is_repeated:
-        draft.put("topics", topic, section.content, setup.COMMENTS)
+        draft.put("topics", topic, section, setup.COMMENTS)
     published = None
     if not dry_run:
         lake = open_lake()
@@ -128,7 +129,7 @@ def init(
         draft.write()
         apply_declarations(lake, draft.settings.select_topics(topic), dry_run=False)
         published = target.locate(lake.topic(topic).log)
-    _print_outcome(call, published, draft, topic, existing if is_repeated else section.content, dry_run=dry_run)
+    _print_outcome(call, published, draft, topic, existing if is_repeated else section, dry_run=dry_run)
 
 
 def _complete(

@@ -156,7 +156,7 @@ def shell(
     session = shell_module.Shell(
         main, options, commands, settings.open_native if native else None, engine or ("duckdb" if native else "spark")
     )
-    code = shell_module.run_interactive(session) if shell_module.is_terminal() else session.run_script(open_stdin())
+    code = shell_module.run_interactive(session) if sys.stdin.isatty() else session.run_script(open_stdin())
     if code:
         raise typer.Exit(code)
 

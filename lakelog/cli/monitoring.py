@@ -12,6 +12,7 @@ from lakelog.cli.console import output, reports
 from lakelog.cli.console.context import (
     CommandContext,
     Engine,
+    TopicsOrAll,
     register_command,
 )
 from lakelog.cli.console.status import TopicFailure, describe_state, print_status, read_each_topic
@@ -32,9 +33,7 @@ commands = typer.Typer()
 @register_command(commands, example="lakelog status")
 def status(
     call: CommandContext,
-    topic: Annotated[
-        list[str] | None, typer.Argument(metavar="TOPIC", help="Topic names. Default: all topics.")
-    ] = None,
+    topic: TopicsOrAll = None,
     html: Annotated[
         Path | None,
         typer.Option("--html", metavar="FILE", help="Write an HTML page with growth, lag, runs, snapshots and checks."),

@@ -66,7 +66,6 @@ def list_quarantine(
     from lakelog.quality.selection import build_sort_order
     from lakelog.storage.tables import translate_errors
 
-    output.validate_format(format)
     target = call.lake([topic]).topic(topic)
     times = {
         name: None if text is None else parse_timestamp(text, what=f"--{name}")
@@ -149,8 +148,9 @@ def drop(
         "partition": partition,
         "first": first,
         "end": end,
+        "source": source,
+        "token": token,
     }
-    filters |= {"source": source, "token": token}
     result = target.drop(reason, **filters, dry_run=True)
     if not dry_run:
         call.confirm(f"Drop {format_count(result.records, 'quarantined record')} from {topic}")

@@ -19,9 +19,8 @@ from lakelog.cli.console.context import (
     TopicArgument,
     register_command,
 )
-from lakelog.cli.console.input import open_stdin, parse_key, parse_settings
+from lakelog.cli.console.input import open_stdin, parse_key, parse_settings, require_choice
 from lakelog.errors import IncompleteHistoryWarning, InvalidRequest, NotFound
-from lakelog.model.config import did_you_mean
 from lakelog.model.point_in_time import is_snapshot_reference, parse_version_or_time
 from lakelog.model.queries import classify_statement
 
@@ -60,16 +59,12 @@ def sql(
     orders_fresh (live rows including unmerged records) and orders_history (every value of each key). --at does not
     apply to orders_log, and cannot be used with the last two.
     """
-    output.validate_format(format)
     _check_at(at)
     if query == "-":
         call.require_stdin_available([query])
         query = open_stdin().read().removeprefix("\ufeff")
     _, keyword = classify_statement(query)
-    if engine not in ("spark", "duckdb"):
-        raise InvalidRequest(
-            f"--engine {engine}: must be one of spark, duckdb.{did_you_mean(engine, ('spark', 'duckdb'))}"
-        )
+    require_choice("--engine", engine, ("spark", "duckdb"))
     lake = call.lake() if engine == "spark" else call.open_for_reading(engine="native")
     if at is not None and at.isdecimal() and len(lake.topics()) > 1:
         raise InvalidRequest(
@@ -102,7 +97,6 @@ def latest(
     engine: Engine = "auto",
 ) -> None:
     """Show the latest row for each key, in offset order."""
-    output.validate_format(format)
     _check_at(at)
     source = call.open_for_reading([topic], engine).topic(topic)
     with source.reading(at):
@@ -126,7 +120,6 @@ def get(
 
     Keys that are deleted or unknown have no row. If none has a row, the exit code is 5.
     """
-    output.validate_format(format)
     _check_at(at)
     source = call.open_for_reading([topic], engine).topic(topic)
     with source.reading(at):
@@ -155,7 +148,6 @@ def history(
 
     The history (SCD type 2) follows the topic's ordering rule. Set history.keep=true to keep it from the cleaner.
     """
-    output.validate_format(format)
     source = call.open_for_reading([topic], engine).topic(topic)
     with _print_history_warnings(), source.reading():
         result = source.history(parse_key(key, source), fresh=fresh, ordered=True)

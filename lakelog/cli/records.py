@@ -13,7 +13,7 @@ import typer
 
 from lakelog.cli import running
 from lakelog.cli.console import output
-from lakelog.cli.console.context import CommandContext, InputOptions, Inputs, TopicArgument, register_command
+from lakelog.cli.console.context import CommandContext, Inputs, TopicArgument, register_command
 from lakelog.cli.console.input import STDIN, require_files, resolve_files, write_problems
 from lakelog.cli.console.progress import show_progress
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
@@ -40,7 +40,7 @@ def append(
         typer.Option("--from", metavar="SOURCE", help="Append what is new in a directory or kafka://HOST:PORT/TOPIC."),
     ] = None,
     *,
-    inputs: Annotated[Inputs, InputOptions(*INPUT_OPTIONS)],
+    inputs: Annotated[Inputs, tuple(INPUT_OPTIONS)],
     expected_offset: Annotated[
         list[str] | None,
         typer.Option(metavar="PARTITION:OFFSET", help="Fail unless the partition ends at this offset. Repeatable."),
@@ -120,7 +120,7 @@ def sync(
         bool, typer.Option("--confirm", help="Accept a dump that is empty or exceeds sync.max.delete.ratio.")
     ] = False,
     *,
-    inputs: Annotated[Inputs, InputOptions("select", "where", "delete_when", *FILE_OPTIONS)],
+    inputs: Annotated[Inputs, ("select", "where", "delete_when", *FILE_OPTIONS)],
 ) -> None:
     """Apply a full dump of the table.
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from lakelog.cli.console import output, reports
-from lakelog.cli.console.context import CommandContext, Inputs, register_command
+from lakelog.cli.console.context import CommandContext, Inputs, OptionalTopic, register_command
 from lakelog.cli.console.progress import show_progress
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import RunFlags
@@ -49,7 +49,7 @@ def append_from(call: CommandContext, topic: str, locations: Sequence[str], inpu
 @register_command(commands, example="lakelog run orders")
 def run(
     call: CommandContext,
-    topic: Annotated[str | None, typer.Argument(metavar="TOPIC", help="Topic name.")] = None,
+    topic: OptionalTopic = None,
     all_topics: Annotated[
         bool, typer.Option("--all", help="Run every topic and database in lakelog.toml, continuing after one fails.")
     ] = False,

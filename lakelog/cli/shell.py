@@ -11,7 +11,6 @@ import contextlib
 import re
 import shlex
 import signal
-import sys
 import textwrap
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -196,10 +195,7 @@ class Shell:
             ]
             columns = [name for topic in mentioned or topics[:20] for name in self._list_columns(topic)]
             choices = [*views, *columns, *SQL_KEYWORDS]
-        return sorted(
-            {choice for choice in choices if choice.lower().startswith(typed.lower())},
-            key=lambda choice: (choices.index(choice), choice),
-        )
+        return [choice for choice in dict.fromkeys(choices) if choice.lower().startswith(typed.lower())]
 
     def _topics(self) -> list[str]:
         if self.lake is None:
@@ -273,8 +269,3 @@ def run_interactive(shell: Shell) -> int:
 def get_history_file() -> Path:
     """Return the path of the shell history file."""
     return get_cache_dir() / "shell_history"
-
-
-def is_terminal() -> bool:
-    """Return whether stdin is a terminal."""
-    return sys.stdin.isatty()

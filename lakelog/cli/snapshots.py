@@ -7,7 +7,15 @@ from typing import Annotated, Any
 import typer
 
 from lakelog.cli.console import output, reports, rows
-from lakelog.cli.console.context import CommandContext, Engine, FormatOption, Limit, TopicArgument, register_command
+from lakelog.cli.console.context import (
+    CommandContext,
+    Engine,
+    FormatOption,
+    Limit,
+    OptionalTopic,
+    TopicArgument,
+    register_command,
+)
 from lakelog.cli.console.republish import announce_publish, publish_and_report
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import RestoreFlags, SnapshotFlags
@@ -20,7 +28,6 @@ commands = typer.Typer()
 snapshots = typer.Typer(
     help="Create, inspect, export, import and delete snapshots.", no_args_is_help=True, rich_markup_mode=None
 )
-OptionalTopic = Annotated[str | None, typer.Argument(metavar="TOPIC", help="Topic name.")]
 SnapshotArgument = Annotated[
     str, typer.Argument(metavar="NAME", help="The snapshot's name or id, or latest or earliest.")
 ]
@@ -104,7 +111,6 @@ def diff(
     limit: Limit = None,
 ) -> None:
     """Show the keys added, changed or removed between two points."""
-    output.validate_format(format)
     source = call.lake([topic]).topic(topic)
     with source.reading(before, after):
         rows.print_frame(

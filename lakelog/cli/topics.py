@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from lakelog.cli.console import output
-from lakelog.cli.console.context import CommandContext, Engine, InputOptions, Inputs, TopicArgument, register_command
+from lakelog.cli.console.context import CommandContext, Engine, Inputs, TopicArgument, register_command
 from lakelog.cli.console.input import parse_settings, require_files, resolve_files
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.options import FILE_OPTIONS
@@ -69,7 +69,7 @@ def create(
         bool, typer.Option("--dry-run", help="With --like: show the types, and create nothing.")
     ] = False,
     *,
-    inputs: Annotated[Inputs, InputOptions("decode", *FILE_OPTIONS)],
+    inputs: Annotated[Inputs, ("decode", *FILE_OPTIONS)],
 ) -> None:
     """Create a topic, and the lake if it does not exist.
 

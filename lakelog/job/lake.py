@@ -137,4 +137,5 @@ class Lake(BaseLake):
         self._context.require_session("compare")
         from lakelog.job import notebook
 
-        return notebook.compare(self, config, topic, notebook.CompareOptions(repair, confirm, load, settle))
+        flags = notebook.CompareFlags(repair=repair, confirm=confirm, no_load=not load, settle=settle)
+        return notebook.compare(self, config, topic, flags)

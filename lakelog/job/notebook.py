@@ -10,8 +10,8 @@ from datetime import timedelta
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.errors import InvalidConfig, LakelogError, extend_message
-from lakelog.job.commands.compare import CompareOptions as CompareOptions
 from lakelog.job.commands.compare import compare_topics
+from lakelog.job.commands.flags import CompareFlags as CompareFlags
 from lakelog.job.config.settings import Settings, load
 from lakelog.job.reporting.cycles import Cycle
 from lakelog.job.running.databases import apply_settings
@@ -82,7 +82,7 @@ def apply(lake: BaseLake, config: str | os.PathLike[str] | None, *, dry_run: boo
 
 
 def compare(
-    lake: BaseLake, config: str | os.PathLike[str] | None, topic: str | None, options: CompareOptions
+    lake: BaseLake, config: str | os.PathLike[str] | None, topic: str | None, options: CompareFlags
 ) -> list[Compared]:
     """Compare one topic or all, and return the results or raise the first error other than a difference."""
     _reject_topic_as_config(lake, config)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import re
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -13,9 +13,9 @@ import typer
 from typer.core import TyperCommand
 
 from lakelog.cli.console import output
+from lakelog.cli.console.input import require_choice
 from lakelog.errors import UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
-from lakelog.ingest.options import INPUT_OPTIONS
-from lakelog.job.commands.flags import Flag, Flags
+from lakelog.job.commands.flags import INPUT_FLAGS, Flag, Flags
 from lakelog.job.config.source_options import parse_inputs
 from lakelog.job.interrupt import Signals
 from lakelog.job.placeholders import fill_topic_in_error
@@ -47,6 +47,8 @@ Engine = Annotated[
     typer.Option(metavar="auto|native|spark", help="Read engine. native needs no Java; auto uses it when possible."),
 ]
 TopicArgument = Annotated[str, typer.Argument(metavar="TOPIC", help="Topic name.")]
+OptionalTopic = Annotated[str | None, typer.Argument(metavar="TOPIC", help="Topic name.")]
+TopicsOrAll = Annotated[list[str] | None, typer.Argument(metavar="TOPIC", help="Topic names. Default: all topics.")]
 Limit = Annotated[int | None, typer.Option("--limit", "-n", min=0, help="Maximum number of rows.")]
 FormatOption = Annotated[
     str,
@@ -54,6 +56,7 @@ FormatOption = Annotated[
         "--format",
         metavar="table|json|csv|excel-csv",
         help="Output format. json prints one object per line; excel-csv is for spreadsheets.",
+        callback=lambda form: require_choice("--format", form, output.FORMATS),
     ),
 ]
 # The input options that the user gave, as keywords of `Topic.append`.
@@ -61,28 +64,6 @@ Inputs = dict[str, Any]
 COMMON_OPTIONS: dict[str, Any] = {"root": Root, "config": Config, "json": Json, "yes": Yes, "debug": Debug}
 # Matches a leading SQL comment, but not an option (--name or --name=value) or a bare --.
 LEADING_SQL_COMMENT = re.compile(r"--(?![A-Za-z][\w-]*(?:=|\Z)|\Z)")
-DEFAULTS: dict[str, Any] = {"root": None, "config": None, "json": False, "yes": False, "debug": False}
-
-
-class InputOptions:
-    """Names from `INPUT_OPTIONS`. ``inputs: Annotated[Inputs, InputOptions(...)]`` gives a command these options."""
-
-    def __init__(self, *names: str) -> None:
-        self.names = names
-
-    def build_parameters(self) -> Iterator[inspect.Parameter]:
-        """Build one Typer parameter for each option."""
-        for name in self.names:
-            option = INPUT_OPTIONS[name]
-            kind = {bool: bool, int: int | None, str: str | None, list: list[str] | None}[option.kind]
-            minimum = 0 if option.kind is int else None
-            declaration = typer.Option(option.flag, metavar=option.metavar, help=option.help, min=minimum)
-            yield inspect.Parameter(
-                name,
-                inspect.Parameter.KEYWORD_ONLY,
-                default=False if option.kind is bool else None,
-                annotation=Annotated[kind, declaration],
-            )
 
 
 def _build_flag_parameter(flag: Flag) -> inspect.Parameter:
@@ -90,7 +71,8 @@ def _build_flag_parameter(flag: Flag) -> inspect.Parameter:
     spelling = f"{flag.spelling}/--no-{flag.spelling[2:]}" if flag.negatable else flag.spelling
     metavar = "|".join(flag.choices) or flag.metavar
     declaration = typer.Option(spelling, metavar=metavar, help=flag.help, min=flag.minimum)
-    kind: Any = flag.kind | None if flag.default is None else flag.kind
+    kind: Any = list[str] if flag.kind is list else flag.kind
+    kind = kind | None if flag.default is None else kind
     return inspect.Parameter(
         flag.name, inspect.Parameter.KEYWORD_ONLY, default=flag.default, annotation=Annotated[kind, declaration]
     )
@@ -221,7 +203,8 @@ def register_command(
 
     The function takes a `CommandContext`, followed by the command's own parameters. The common options are added for
     it. If the command has its own ``--config NAME=VALUE``, then ``--config FILE`` must precede the command name.
-    A parameter ``flags`` stands for the options of its `Flags` class.
+    A parameter ``flags`` stands for the options of its `Flags` class, and ``inputs: Annotated[Inputs, NAMES]`` for
+    those of `INPUT_OPTIONS` that it names.
 
     ``example`` appears in the help. A test runs it against the topic ``orders`` and the file ``orders.ndjson``.
     """
@@ -236,19 +219,19 @@ def register_command(
         }
         keyword = inspect.Parameter.KEYWORD_ONLY
         parameters: list[inspect.Parameter] = []
-        inputs = InputOptions()
+        inputs: Sequence[str] = ()
         flags: type[Flags] | None = None
         for parameter in own:
             if parameter.name == "inputs":
                 (inputs,) = parameter.annotation.__metadata__
-                parameters += inputs.build_parameters()
+                parameters += [_build_flag_parameter(INPUT_FLAGS[name]) for name in inputs]
             elif parameter.name == "flags":
                 flags = parameter.annotation
                 parameters += map(_build_flag_parameter, parameter.annotation.declare())
             else:
                 parameters.append(parameter.replace(kind=keyword))
         parameters += [
-            inspect.Parameter(option, keyword, default=DEFAULTS[option], annotation=kind)
+            inspect.Parameter(option, keyword, default=getattr(CommandContext, option), annotation=kind)
             for option, kind in common.items()
         ]
         parameters.append(inspect.Parameter("context", keyword, annotation=typer.Context))
@@ -259,8 +242,8 @@ def register_command(
             options = {option: after.get(option) or getattr(before, option) for option in COMMON_OPTIONS}
             call = CommandContext(**options, signals=before.signals)
             try:
-                if inputs.names:
-                    arguments["inputs"] = parse_inputs({option: arguments.pop(option) for option in inputs.names})
+                if inputs:
+                    arguments["inputs"] = parse_inputs({option: arguments.pop(option) for option in inputs})
                 if flags is not None:
                     arguments["flags"] = flags.of({flag.name: arguments.pop(flag.name) for flag in flags.declare()})
                 try:

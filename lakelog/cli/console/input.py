@@ -27,10 +27,18 @@ from lakelog.errors import (
 )
 from lakelog.ingest.identity import expand_glob
 from lakelog.job.placeholders import fill_topic
+from lakelog.model.config import did_you_mean
 
 STDIN = "standard input"
 # The number of invalid records that an error lists.
 MAX_LISTED = 20
+
+
+def require_choice(option: str, value: str, choices: Sequence[str]) -> str:
+    """Return an option's value, or raise `InvalidRequest` if it is not one of the choices."""
+    if value not in choices:
+        raise InvalidRequest(f"{option} {value}: must be one of {', '.join(choices)}.{did_you_mean(value, choices)}")
+    return value
 
 
 def require_files(files: Sequence[str], form: str | None, *, messages: bool = False) -> None:

@@ -14,8 +14,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import Any
 
-from lakelog.errors import InvalidRequest, LakelogError
-from lakelog.model.config import did_you_mean
+from lakelog.errors import LakelogError
 from lakelog.model.results import (
     Appended,
     Loaded,
@@ -36,12 +35,6 @@ TEXT_WIDTH, MAX_WIDTH = 100, 4000
 # The minimum column width in a table of limited width.
 MIN_COLUMN_WIDTH = 10
 COLUMN_GAP = 3
-
-
-def validate_format(form: str) -> None:
-    """Raise `InvalidRequest` if the output format is unknown."""
-    if form not in FORMATS:
-        raise InvalidRequest(f"--format {form}: must be one of {', '.join(FORMATS)}.{did_you_mean(form, FORMATS)}")
 
 
 def print_message(text: str) -> None:
@@ -313,10 +306,9 @@ def print_repaired(result: Repaired) -> None:
 def print_upgraded(result: Upgraded) -> None:
     """Print each step of an upgrade."""
     if not result.done:
-        return print_line(f"{result.root}: already at format {result.format}")
+        print_line(f"{result.root}: already at format {result.format}")
     for action in result.done:
         print_line(action)
-    return None
 
 
 def print_merged(result: Merged) -> None:

@@ -61,11 +61,8 @@ def print_snapshot_created(result: Snapshot) -> None:
         else "took no snapshot: the log starts after"
     )
     name = f"{result.name} ({result.id})" if result.name else result.id
-    print_line(f"{result.topic}: {action} {name}, table version {result.version}{_format_retention_suffix(result)}")
-
-
-def _format_retention_suffix(result: Snapshot) -> str:
-    return "" if result.name is None else f", kept {describe_retention(result)}"
+    kept = "" if result.name is None else f", kept {describe_retention(result)}"
+    print_line(f"{result.topic}: {action} {name}, table version {result.version}{kept}")
 
 
 def describe_retention(result: Snapshot) -> str:

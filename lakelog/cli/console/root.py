@@ -9,6 +9,7 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from lakelog.cli.console.input import require_choice
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, NotFound, NotReady, TopicNotFound
 from lakelog.job.config.settings import Settings
 from lakelog.model.config import did_you_mean
@@ -204,12 +205,6 @@ def _check_catalog_persistence(root: str, settings: Settings) -> LakelogError | 
     )
 
 
-def validate_engine(engine: str) -> None:
-    """Raise `InvalidRequest` if the engine is unknown."""
-    if engine not in ENGINES:
-        raise InvalidRequest(f"--engine {engine}: must be one of {', '.join(ENGINES)}.{did_you_mean(engine, ENGINES)}")
-
-
 def choose_engine(settings: Settings, engine: str) -> str:
     """Resolve ``--engine`` to ``native`` or ``spark``.
 
@@ -220,7 +215,7 @@ def choose_engine(settings: Settings, engine: str) -> str:
         InvalidRequest: The engine or the root is invalid.
         NotReady: ``native`` was requested but cannot read this root.
     """
-    validate_engine(engine)
+    require_choice("--engine", engine, ENGINES)
     check_root(settings.lake_root())
     if engine == "spark":
         return engine
@@ -243,7 +238,7 @@ def explain_spark_required(settings: Settings) -> str:
 
 def require_spark_engine(engine: str, feature: str) -> str:
     """Return the engine for a feature that requires Spark. Raises `NotReady` if ``native`` was requested."""
-    validate_engine(engine)
+    require_choice("--engine", engine, ENGINES)
     if engine == "native":
         raise NotReady(f"Spark is required for {feature}. Use --engine spark.")
     return "spark"

@@ -85,14 +85,12 @@ class TerminalCaller(Caller):
         if self._progress is not None:
             return replace(self._progress.watch(engines, topic), waits=output.print_message)
 
-        @contextlib.contextmanager
-        def during(step: str) -> Iterator[ProgressCallback]:
-            with show_progress(
+        def during(step: str) -> contextlib.AbstractContextManager[ProgressCallback]:
+            return show_progress(
                 f"{topic}: {STEP_LABELS.get(step, step)}",
                 lambda: None if engines.started is None else engines.started.spark,
                 of="files" if step == "append" else "records",
-            ) as report_progress:
-                yield report_progress
+            )
 
         return Watcher(during, partial(self._print_step, topic), output.print_message)
 

@@ -168,8 +168,7 @@ def _compare(work: JobContext) -> Outcome:
     from lakelog.job.commands.compare import compare_topics
 
     args = work.given
-    options = CompareFlags.of(vars(args)).to_options()
-    outcomes = compare_topics(work.lake, work.settings, args.topic, options)
+    outcomes = compare_topics(work.lake, work.settings, args.topic, CompareFlags.of(vars(args)))
     if args.all:
         return _report_outcomes(outcomes, "compared")
     report = outcomes.results[0].to_json() if outcomes.results else None
@@ -180,13 +179,11 @@ def _run_on_topics(
     work: JobContext, key: str, operate: Callable[[Topic], Result], select: Callable[[Topic], bool] | None = None
 ) -> Outcome:
     """Run an operation on the topic, or with ``--all`` on the selected topics, listing results under ``key``."""
-    if not work.given.all:
-        result = operate(work.topic)
-        failure = find_failure(result)
-        return (
-            Outcome(result.to_json()) if failure is None else build_failure(failure, work.given.topic, result.to_json())
-        )
-    return _report_outcomes(apply_to_topics(work.lake, list_topics(work.lake, select), operate), key)
+    if work.given.all:
+        return _report_outcomes(apply_to_topics(work.lake, list_topics(work.lake, select), operate), key)
+    result = operate(work.topic)
+    failure = find_failure(result)
+    return Outcome(result.to_json()) if failure is None else build_failure(failure, work.given.topic, result.to_json())
 
 
 def _report_outcomes(outcomes: TopicOutcomes, key: str) -> Outcome:

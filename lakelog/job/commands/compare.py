@@ -5,16 +5,16 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable, Collection, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError
 from lakelog.job.commands.each_topic import TopicOutcomes
+from lakelog.job.commands.flags import CompareFlags
 from lakelog.job.config.settings import Settings
 from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.job.running.databases import prepare_databases
 from lakelog.job.running.engines import Engines
-from lakelog.model.databases import Compared
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.append import append_from
 from lakelog.sources.jdbc.comparison import Comparison
@@ -24,28 +24,11 @@ from lakelog.sources.jdbc.source import JdbcSource
 MAX_WAITS = 10
 
 
-@dataclass(frozen=True)
-class CompareOptions:
-    """How to compare.
-
-    Attributes:
-        repair: Append the differences.
-        confirm: Allow a repair to delete more than ``sync.max.delete.ratio`` of the rows.
-        load: Append the sources' pending changes first, so that they do not count as differences.
-        settle: The seconds that a change stream gets to deliver a change.
-    """
-
-    repair: bool = False
-    confirm: bool = False
-    load: bool = True
-    settle: float = 10.0
-
-
 def compare_topics(
     lake: BaseLake,
     settings: Settings,
     topic: str | None,
-    options: CompareOptions,
+    options: CompareFlags,
     say: Callable[[str], None] = lambda text: None,
 ) -> TopicOutcomes:
     """Compare one topic, or every topic that has a table to compare with. One that fails does not stop the others."""
@@ -57,7 +40,7 @@ def compare_topics(
 
 
 class _Comparer:
-    def __init__(self, lake: BaseLake, settings: Settings, options: CompareOptions, say: Callable[[str], None]) -> None:
+    def __init__(self, lake: BaseLake, settings: Settings, options: CompareFlags, say: Callable[[str], None]) -> None:
         self._lake, self._settings, self._options, self._say = lake, settings, options, say
         self._outcomes = TopicOutcomes()
         self._warnings: dict[str, list[str]] = {}
@@ -87,7 +70,7 @@ class _Comparer:
         engines, own = Engines.of(self._lake), self._settings
         comparable = {name: database for name, database in own.databases.items() if database.connection is not None}
         self._settings = replace(own, databases=comparable)
-        settings, plans = prepare_databases(self._settings, engines, names, writes=self._options.load)
+        settings, plans = prepare_databases(self._settings, engines, names, writes=not self._options.no_load)
         tables: dict[str, JdbcSource] = {}
         for plan in plans:
             tables |= {topic: plan.database.build_jdbc_source(table) for table, topic in plan.topics.items()}
@@ -109,7 +92,7 @@ class _Comparer:
 
     def _load(self, settings: Settings, names: Collection[str]) -> None:
         """Append the pending changes. A source that fails is often the reason for comparing, so it only warns."""
-        for name in names if self._options.load else ():
+        for name in () if self._options.no_load else names:
             try:
                 if sources := settings.sources.get(name):
                     if count := sum(taken.records for taken in append_from(self._lake.topic(name), sources)):
@@ -128,7 +111,7 @@ class _Comparer:
             if any(name not in direct for name in waiting):
                 self._say(f"waiting {self._options.settle:g} s for changes in flight")
                 time.sleep(self._options.settle)
-            if self._options.load:
+            if not self._options.no_load:
                 self._load(prepare_databases(self._settings, Engines.of(self._lake), waiting)[0], waiting)
             arrived = []
             for name in waiting:
@@ -146,10 +129,7 @@ class _Comparer:
             if self._options.repair:
                 result = comparison.repair(result, confirm=self._options.confirm)
         finally:
-            self._outcomes.results.append(_add_warnings(result, self._warnings.get(name, [])))
+            warnings = [*self._warnings.get(name, []), *result.warnings]
+            self._outcomes.results.append(replace(result, warnings=warnings))
         if result.failure is not None:
             raise result.failure
-
-
-def _add_warnings(result: Compared, warnings: list[str]) -> Compared:
-    return replace(result, warnings=[*warnings, *result.warnings])

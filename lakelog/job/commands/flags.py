@@ -7,11 +7,11 @@ from dataclasses import dataclass, field, fields, replace
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, get_args, get_type_hints
 
 from lakelog.errors import InvalidRequest
+from lakelog.ingest.options import INPUT_OPTIONS
 from lakelog.job.placeholders import fill_topic
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
-    from lakelog.job.commands.compare import CompareOptions
     from lakelog.job.running.preparation import RunOptions
     from lakelog.model.results import Cleaned, Merged, Repaired, Verified
 
@@ -23,7 +23,7 @@ class Flag(NamedTuple):
     """One option of a command and its job.
 
     Attributes:
-        kind: ``bool``, ``int``, ``float`` or ``str``.
+        kind: ``bool``, ``int``, ``float``, ``str``, or ``list`` for text that can be repeated.
         metavar: The placeholder for its value in the help.
         minimum: The lowest value of a number.
         choices: The only values that it takes, if there are few.
@@ -47,6 +47,22 @@ class Flag(NamedTuple):
     def spelling(self) -> str:
         """The option's name on a command line."""
         return f"--{self.name.replace('_', '-')}"
+
+
+INPUT_FLAGS = {
+    name: Flag(
+        name,
+        option.kind,
+        default=False if option.kind is bool else None,
+        help=option.help,
+        metavar=option.metavar,
+        minimum=0 if option.kind is int else None,
+        choices=option.choices,
+        # An empty --decode would mean no decoding. Other empty values are meant, or rejected later.
+        may_be_empty=name != "decode",
+    )
+    for name, option in INPUT_OPTIONS.items()
+}
 
 
 def flag(default: Any, help: str, **attributes: Any) -> Any:
@@ -134,15 +150,8 @@ class MergeFlags(Flags):
             raise InvalidRequest("--accept requires exactly one topic and a --reason.")
 
     def merge(self, topic: Topic) -> Merged:
-        """Merge a topic."""
-        return topic.merge(
-            max_records=self.max_records,
-            rebuild=self.rebuild,
-            expected_version=self.expected_version,
-            if_due=self.if_due,
-            accept=self.accept,
-            reason=self.reason,
-        )
+        """Merge a topic. The options are the keywords of `Topic.merge`."""
+        return topic.merge(**vars(self))
 
 
 @dataclass(frozen=True)
@@ -249,12 +258,6 @@ class CompareFlags(Flags):
     confirm: bool = flag(False, "Let the repair delete more than sync.max.delete.ratio of the rows.")
     no_load: bool = flag(False, "Do not load pending changes first. They then count as differences.")
     settle: float = flag(10.0, "How long a change may take to reach Kafka or the directory.", metavar="SECONDS")
-
-    def to_options(self) -> CompareOptions:
-        """Build the options of a comparison."""
-        from lakelog.job.commands.compare import CompareOptions
-
-        return CompareOptions(repair=self.repair, confirm=self.confirm, load=not self.no_load, settle=self.settle)
 
 
 JOB_FLAGS: Mapping[str, type[Flags]] = {

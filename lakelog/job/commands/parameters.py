@@ -7,8 +7,7 @@ from collections.abc import Sequence
 from typing import NoReturn
 
 from lakelog.errors import InvalidRequest
-from lakelog.ingest.options import INPUT_OPTIONS, InputOption
-from lakelog.job.commands.flags import JOB_FLAGS, Flag, Flags
+from lakelog.job.commands.flags import INPUT_FLAGS, JOB_FLAGS, Flag, Flags
 
 COMMANDS = (
     "run",
@@ -124,9 +123,11 @@ def _add_flag(command: Parser, flag: Flag) -> None:
     if flag.kind is bool:
         command.add_argument(flag.spelling, action="store_true", help=flag.help)
         return
+    kind = str if flag.kind is list else flag.kind
     command.add_argument(
         flag.spelling,
-        type=_require_nonempty if flag.kind is str and not flag.may_be_empty else flag.kind,
+        action="append" if flag.kind is list else "store",
+        type=_require_nonempty if kind is str and not flag.may_be_empty else kind,
         default=flag.default,
         choices=flag.choices or None,
         required=flag.required,
@@ -145,8 +146,8 @@ def _add_append_options(append: Parser) -> None:
         metavar="SOURCE",
         help="a directory or kafka://HOST:PORT/TOPIC (default: the sources in lakelog.toml)",
     )
-    for option in INPUT_OPTIONS.values():
-        _add_input_option(append, option)
+    for flag in INPUT_FLAGS.values():
+        _add_flag(append, flag)
     append.add_argument("--token", help="the batch's name (default: derived from file names, sizes and contents)")
     append.add_argument(
         "files",
@@ -154,21 +155,6 @@ def _add_append_options(append: Parser) -> None:
         type=_require_nonempty,
         metavar="FILE",
         help="files to append as one batch, instead of the sources",
-    )
-
-
-def _add_input_option(command: Parser, option: InputOption) -> None:
-    if option.kind is bool:
-        command.add_argument(option.flag, action="store_true", help=option.help)
-        return
-    command.add_argument(
-        option.flag,
-        action="append" if option.kind is list else "store",
-        # An empty --decode would mean no decoding. Other empty values are meant, or rejected later.
-        type=int if option.kind is int else _require_nonempty if option.name == "decode" else str,
-        choices=option.choices or None,
-        metavar=option.metavar,
-        help=option.help,
     )
 
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.errors import UNSUPPORTED_FEATURE, ExpectedOffsetMismatch, LakelogError, NotFound, NotReady
+from lakelog.job.config.init import drop_published
 from lakelog.job.config.settings import Settings
 from lakelog.job.interrupt import Interrupted
 from lakelog.job.running.preparation import RunOptions
@@ -31,7 +32,7 @@ from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.storage import frames, scratch, table_properties, tables
 from lakelog.storage.deltars.stores import PACKAGES as NATIVE_PACKAGES
 from lakelog.storage.errors import summarize_error
-from lakelog.storage.filesystem import open_filesystem, remove
+from lakelog.storage.filesystem import open_filesystem
 from lakelog.storage.location import resolve_local_path
 from lakelog.storage.session import get_conf
 
@@ -410,10 +411,8 @@ class SelfTest:
                 with contextlib.suppress(NotFound):
                     self.lake.delete_topic(name)
             # Deleting a topic leaves its published table.
-            if self.published is not None and self.published.path is not None:
-                remove(self.spark, self.published.path)
-            elif self.published is not None:
-                tables.drop(self.spark, self.published)
+            if self.published is not None:
+                drop_published(self.lake, self.published)
             self.lake.delete_topic(self.name)
         except Exception as error:
             if self.topic_uuid is None and isinstance(error, NotFound):

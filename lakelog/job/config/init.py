@@ -145,22 +145,14 @@ def _list_types(sample: Sample) -> dict[str, str]:
     return {column.name: column.dataType.simpleString() for column in sample.schema}
 
 
-@dataclass(frozen=True)
-class Section:
-    """A topic's section of lakelog.toml, and warnings about it."""
-
-    content: dict[str, Any]
-    warnings: Sequence[str]
-
-
 def build_section(
     spark: SparkSession | None,
     sample: Sample | DerivedTopic,
     choices: Choices,
     source: Mapping[str, Any],
     defaults: Collection[str],
-) -> Section:
-    """Build the section for a source's table from `describe_source`, leaving out the lake's ``defaults``.
+) -> tuple[dict[str, Any], list[str]]:
+    """Return the section for a source's table from `describe_source`, without the lake's ``defaults``, and warnings.
 
     Without a session, the conditions are not checked.
 
@@ -193,7 +185,7 @@ def build_section(
         if "kafka" in source:
             source |= _describe_messages(sample, keys, source)
     content = {**types, "order_by": order[0] if len(order) == 1 else order, "settings": settings, "sources": [source]}
-    return Section({name: value for name, value in content.items() if value}, warnings)
+    return {name: value for name, value in content.items() if value}, warnings
 
 
 def _find_columns(sample: Sample, names: Sequence[str], option: str) -> list[str]:
@@ -303,7 +295,7 @@ def find_published(lake: BaseLake, topic: str) -> TableRef | None:
 
 
 def drop_published(lake: BaseLake, table: TableRef) -> None:
-    """Delete a table from `find_published`, with its files."""
+    """Delete a published table with its files."""
     if table.path is None:
         tables.drop(lake.spark, table)
     else:

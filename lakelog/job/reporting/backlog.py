@@ -28,25 +28,22 @@ def measure_backlog(topic: Topic, sources: Sequence[Source]) -> list[dict[str, A
     entries = []
     for source in sources:
         try:
-            entries += _measure_source(topic, source)
+            if entry := _measure_source(topic, source):
+                entries.append(entry)
         except Exception as error:
             logging.getLogger("lakelog").debug("%s: cannot measure the backlog of %s: %s", topic.name, source, error)
     return entries
 
 
-def _measure_source(topic: Topic, source: Source) -> list[dict[str, Any]]:
+def _measure_source(topic: Topic, source: Source) -> dict[str, Any] | None:
     if isinstance(source, WatchedKafkaSource):
         position = {} if source.is_down() else kafka_watch.read_position(topic, source)
         ends = source.fetch_end_offsets() if position else None
-        return (
-            []
-            if ends is None
-            else [_build_entry(str(source), {"kind": "range"}, kafka_watch.count_unread(position, ends))]
-        )
+        if ends is None:
+            return None
+        return _build_entry(str(source), {"kind": "range"}, kafka_watch.count_unread(position, ends))
     backlog = source.find_backlog(topic)
-    if backlog is None:
-        return []
-    return [_build_entry(str(source), backlog.report.to_dict(), backlog.items)]
+    return None if backlog is None else _build_entry(str(source), backlog.report.to_dict(), backlog.items)
 
 
 def find_backlog_after_run(topic: Topic, sources: Sequence[Source], steps: Sequence[Step]) -> list[dict[str, Any]]:
