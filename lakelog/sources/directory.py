@@ -461,7 +461,7 @@ def _append(
 
 
 def _group_files(
-    topic: Topic, source: DirectorySource, files: list[File], corrected: Collection[str]
+    topic: Topic, source: DirectorySource, files: list[File], corrected: Collection[str] = ()
 ) -> Iterator[dict[str, tuple[File, Fingerprint]]]:
     """Group consecutive files into batches, fingerprinting each file as its batch is built."""
     alone = source.sync or topic.config.text("quality.on.failure") == "quarantine"

@@ -31,7 +31,7 @@ def test_file_is_appended_once(stored, tmp_path):
     assert topic.loads(limit=1)[0].files == [str(tmp_path / "in" / "a.parquet")]
     # Another process listed the directory before the append.
     batch = {file.name: (file, directory.fingerprint_file(file)) for file in stale.new}
-    assert directory._append(topic, source, batch, stale.epoch) is None
+    assert directory._append(topic, source, batch, stale) is None
     assert sum(topic.ends().values()) == 11
 
 
