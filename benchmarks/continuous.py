@@ -1,7 +1,7 @@
 """Measure ``lakelog run --every`` on a real Kafka broker: ``python -m benchmarks continuous``.
 
-The topic has a published table, and all tables have deletion vectors. The peer is `benchmarks.stream`. Each contender
-is a process of its own, and its table is checked against the messages at the end.
+The topic has a published table. Unless it is small, all tables have deletion vectors. The peer is `benchmarks.stream`.
+Each contender is a process of its own, and its table is checked against the messages at the end.
 """
 
 from __future__ import annotations
@@ -44,6 +44,8 @@ WINDOW = 40
 # No figure should grow beyond this ratio to its value at a tenth of the way: at cycle 200 of 2,000.
 MAX_GROWTH = 1.2
 IDLE_SECONDS, TIMEOUT_SECONDS = 60, 600
+# A smaller table keeps the default, and has its file rewritten.
+MIN_ROWS_FOR_DELETION_VECTORS = 100_000
 
 
 @dataclass(frozen=True)
@@ -140,8 +142,12 @@ class Contender:
         return [parent, *parent.children(recursive=True)]
 
     def read_cpu_seconds(self) -> float:
-        """Return the CPU time that the processes have used."""
-        return sum(sum(process.cpu_times()[:4]) for process in self.list_processes())
+        """Return the CPU time that the processes have used. That of a child that has ended counts for its parent."""
+        seconds = 0.0
+        for process in self.list_processes():
+            with contextlib.suppress(psutil.NoSuchProcess):
+                seconds += sum(process.cpu_times()[:4])
+        return seconds
 
     def read_resources(self) -> tuple[float, int, int]:
         """Return the megabytes of memory, the threads and the file descriptors of the processes."""
@@ -211,10 +217,11 @@ def start_lakelog(folder: Path, every: str) -> Iterator[Contender]:
 def prepare(folder: Path, servers: str, plan: Plan) -> None:
     """Load the same rows into a topic, and into a table that the stream and the cold script each get a copy of."""
     key, value = SCHEMA.split(", ", 1)
+    has_vectors = json.dumps(plan.rows >= MIN_ROWS_FOR_DELETION_VECTORS)
     stream = f'{{kafka = "orders", bootstrap_servers = "{servers}", decode = {{key = "json", value = "json"}}}}'
     (folder / "lakelog.toml").write_text(
         f'root = "./lake"\n[topics.orders]\nkey = "{key}"\nvalue = "{value}"\nsources = ["./in", {stream}]\n'
-        'settings = {"publish.table" = true, "deletion.vectors" = true, "unknown.columns" = "ignore"}\n'
+        f'settings = {{"publish.table" = true, "deletion.vectors" = {has_vectors}, "unknown.columns" = "ignore"}}\n'
     )
     (base,) = scheduled.Comparison(folder, plan.rows).list_inputs("parquet")
     (folder / "in").mkdir()
@@ -228,7 +235,7 @@ def prepare(folder: Path, servers: str, plan: Plan) -> None:
         upsert_with_spark(spark, str(base), str(folder / "script-parquet"))
         tables.append(shutil.copytree(folder / "script-parquet", folder / "peer"))
     for table in tables:
-        spark.sql(f"ALTER TABLE delta.`{table}` SET TBLPROPERTIES (delta.enableDeletionVectors = true)")
+        spark.sql(f"ALTER TABLE delta.`{table}` SET TBLPROPERTIES (delta.enableDeletionVectors = {has_vectors})")
 
 
 def measure_latency(contender: Contender, feed: Feed, seconds: int) -> float:
