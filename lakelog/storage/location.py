@@ -6,8 +6,11 @@ Spark Connect server's disk usually belongs to another machine.
 
 from __future__ import annotations
 
+import contextlib
+import math
 import os
 import re
+import time
 import uuid
 import weakref
 from typing import TYPE_CHECKING
@@ -21,7 +24,10 @@ if TYPE_CHECKING:
 
 # Cached URI prefix of each session's default file system.
 _default_filesystems: weakref.WeakKeyDictionary[SparkSession, str] = weakref.WeakKeyDictionary()
-_schema_locations: dict[str, str] = {}
+# A schema can be moved or created again, and its writers must then agree on the new place of their locks.
+SCHEMA_LOCATION_SECONDS = 60.0
+# The location of each schema, by its full name, and when it was looked up.
+_schema_locations: dict[str, tuple[str, float]] = {}
 
 
 def resolve_local_path(spark: SparkSession | None, location: str) -> str | None:
@@ -42,14 +48,15 @@ def resolve_local_path(spark: SparkSession | None, location: str) -> str | None:
 def locate_schema(spark: SparkSession, table: TableRef) -> str:
     """Return where a catalog table's schema stores its tables, or an empty string if the catalog does not show it."""
     schema = ".".join(table.name[:-1]) or spark.catalog.currentDatabase()
-    if schema not in _schema_locations:
-        try:
+    full_name = schema if "." in schema else f"{spark.catalog.currentCatalog()}.{schema}"
+    location, found_at = _schema_locations.get(full_name, ("", -math.inf))
+    if time.monotonic() - found_at > SCHEMA_LOCATION_SECONDS:
+        # The write that follows creates a missing schema, or reports an inaccessible one.
+        with contextlib.suppress(Exception):
             rows = spark.sql(f"DESCRIBE SCHEMA {quote_schema(schema)}").collect()
-        except Exception:
-            # The write that follows creates a missing schema, or reports an inaccessible one.
-            return ""
-        _schema_locations[schema] = next((unquote(row[1] or "") for row in rows if row[0] == "Location"), "")
-    return _schema_locations[schema]
+            location = next((unquote(row[1] or "") for row in rows if row[0] == "Location"), "")
+            _schema_locations[full_name] = (location, time.monotonic())
+    return location
 
 
 def is_connect_session(spark: SparkSession) -> bool:

@@ -85,6 +85,10 @@ def test_catalog_table_on_a_local_disk_is_locked(
     assert file == f"{tmp_path}/our tables/_lakelog/locks/orders_bronze"
     with start_lock_holder(file), pytest.raises(Conflict, match="Another writer has held"):
         tables.create(spark.range(1), table, properties={})
+    monkeypatch.setattr("lakelog.storage.location.SCHEMA_LOCATION_SECONDS", 0)
+    spark.sql("DROP SCHEMA guarded")
+    spark.sql(f"CREATE SCHEMA guarded LOCATION '{tmp_path}/moved'")
+    assert get_lock_path(spark, table) == f"{tmp_path}/moved/_lakelog/locks/orders_bronze"
     spark.sql("DROP SCHEMA guarded")
 
 

@@ -56,6 +56,6 @@ def test_unsafe_s3_bucket_warns_once(spark: SparkSession, monkeypatch: pytest.Mo
 @pytest.mark.classic("Spark Connect does not show the settings at startup")
 def test_catalog_on_s3_warns_despite_a_late_log_store(spark, monkeypatch):
     monkeypatch.setattr(object_store, "_warned", set())
-    monkeypatch.setattr("lakelog.storage.location._schema_locations", {"glue.sales": "s3a://bucket/sales.db"})
+    monkeypatch.setattr(object_store, "locate_schema", lambda spark, table: "s3a://bucket/sales.db")
     with override_conf(spark, {STORE: "io.delta.storage.S3DynamoDBLogStore"}), pytest.warns(match="default LogStore"):
         warn_if_single_writer(spark, TableRef.of("glue.sales", "orders", "bronze"))
