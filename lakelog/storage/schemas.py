@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import logging
 from typing import TYPE_CHECKING
 
 from lakelog.errors import NotFound
-from lakelog.model.names import quote_schema
+from lakelog.model.names import TableRef, quote_schema
 from lakelog.storage.errors import translate_errors
 from lakelog.storage.filesystem import has_in_memory_catalog
+from lakelog.storage.location import locate_schema
 from lakelog.storage.session import get_conf
 
 if TYPE_CHECKING:
@@ -42,6 +44,20 @@ def create_schema(spark: SparkSession, schema: str, *, error_name: str | None = 
             # Catalogs check and create in two steps, so the slower of two creators can still fail.
             if not spark.catalog.databaseExists(quoted):
                 raise
+    _warn_if_private(spark, schema)
+
+
+def _warn_if_private(spark: SparkSession, schema: str) -> None:
+    """Warn if a metastore service, which other machines use too, has put a new schema on this machine's disk."""
+    if any(get_conf(spark, f"{prefix}hive.metastore.uris") for prefix in ("", "spark.hadoop.")):
+        location = locate_schema(spark, TableRef.of(schema, "any", "bronze"))
+        if location.startswith("file:"):
+            logging.getLogger("lakelog").warning(
+                "The new schema %s is stored in %s. If other machines cannot reach that directory, drop the schema, set"
+                " spark.sql.warehouse.dir to shared storage, and start again.",
+                schema,
+                location,
+            )
 
 
 def _require_no_other_spelling(spark: SparkSession, catalog: str, name: str, error_name: str | None) -> None:

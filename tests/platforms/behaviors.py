@@ -1,7 +1,7 @@
 """What every catalog must support. A catalog is chosen when Spark starts, so this runs in a process of its own.
 
-After each behavior, a Thrift server reads the tables and views by name. A behavior needs only `Behaviors.load` before
-it, and starts from whatever rows the earlier ones left.
+After each behavior, a Thrift server reads the tables and views by name. Derby admits one process, so there another
+session does. A behavior needs only `Behaviors.load` before it, and starts from whatever rows the earlier ones left.
 """
 
 from __future__ import annotations
@@ -69,6 +69,17 @@ def write(topic, statuses, revision=1):
     return appended
 
 
+class OtherSession:
+    """Answers queries as a `Connection` does, without the temporary views and settings of lakelog's session."""
+
+    def __init__(self, spark) -> None:
+        self._spark = spark.newSession()
+
+    def query(self, statement: str):
+        rows = self._spark.sql(statement).collect()
+        return sorted((tuple(None if value is None else str(value) for value in row) for row in rows), key=str)
+
+
 def to_texts(rows):
     """Return statuses by key as the Thrift server does."""
     return sorted(((str(key), status) for key, status in rows.items()), key=str)
@@ -80,11 +91,11 @@ class Behaviors:
     A ``restricted`` catalog forbids views, OPTIMIZE and VACUUM, and distinguishes case.
     """
 
-    def __init__(self, url: str, restricted: bool) -> None:
+    def __init__(self, url: str | None, restricted: bool) -> None:
         self.url, self.restricted = url, restricted
         self.lake = open_lake()
         self.root = self.lake.root
-        self.connection = Connection(self.lake.spark, url)
+        self.connection = Connection(self.lake.spark, url) if url else OtherSession(self.lake.spark)
         self.last_read = None
         self.rows: dict[int, str] = {}
         self.published: dict[int, str] = {}
@@ -169,7 +180,8 @@ class Behaviors:
         added = [row[:2] for row in feed if row[2] in ("insert", "update_postimage")]
         assert removed == to_texts(dict(before.items() - self.rows.items()))
         assert added == to_texts(dict(self.rows.items() - before.items()))
-        assert run_beeline(self.url, f"SELECT status FROM {table} WHERE id = 2") == [["packed"]]
+        if self.url:
+            assert run_beeline(self.url, f"SELECT status FROM {table} WHERE id = 2") == [["packed"]]
 
     def snapshot(self) -> None:
         version = self.topic.snapshot("paid").version
@@ -295,7 +307,7 @@ class Behaviors:
 _behaviors: Behaviors
 
 
-def start(folder: Path, environment: dict[str, str], url: str, restricted: bool) -> None:
+def start(folder: Path, environment: dict[str, str], url: str | None, restricted: bool) -> None:
     """Open the lake of the lakelog.toml in ``folder``, for all later calls of `check` in this process."""
     global _behaviors
     os.chdir(folder)
@@ -315,6 +327,20 @@ def check(name: str) -> str:
             _behaviors.accept_tables()
         return failure
     return ""
+
+
+def list_rows():
+    """Return the live and the published rows that the behaviors have left."""
+    return to_texts(_behaviors.rows), to_texts(_behaviors.published)
+
+
+def stop() -> None:
+    """End Java, and wait until it has released a local metastore."""
+    spark = _behaviors.lake.spark
+    java = spark.sparkContext._gateway.proc
+    spark.stop()
+    java.stdin.close()
+    java.wait(60)
 
 
 def write_as_second_process() -> None:

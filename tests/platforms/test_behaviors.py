@@ -13,11 +13,12 @@ from tests.cluster.servers import fetch_jars
 from tests.databases.servers import PostgreSQL
 from tests.platforms import behaviors
 from tests.platforms.test_metastore import HIVE, write_config
-from tests.platforms.thrift_server import run_thrift_server
+from tests.platforms.thrift_server import run_spark_sql, run_thrift_server
 from tests.platforms.unity_catalog import CATALOG, run_unity_catalog
 from tests.races.processes import build_environment
 
-pytestmark = pytest.mark.long
+ADD_COLUMNS = '[defaults.settings]\n"unknown.columns" = "add"\n'
+ON_DERBY = ("add_column", "merge", "publish", "snapshot", "revert", "restore_version", "adopt", "maintain", "erase")
 
 
 @contextlib.contextmanager
@@ -52,7 +53,7 @@ def writer(request, tmp_path_factory):
     ):
         settings = {**catalog, "spark.jars": ",".join(filter(None, [catalog.get("spark.jars"), str(uniform)]))}
         root = f"{CATALOG}.Sales" if is_unity else "Sales"
-        write_config(folder, root, settings, '[defaults.settings]\n"unknown.columns" = "add"\n')
+        write_config(folder, root, settings, ADD_COLUMNS)
         process.submit(behaviors.start, folder, build_environment(), url, is_unity).result()
         require_behavior(process, "load")
         yield process
@@ -63,8 +64,24 @@ def require_behavior(process, name):
         pytest.fail(failure, pytrace=False)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", behaviors.BEHAVIORS)
 def test_behavior(writer, name, request):
     if name == "publish_for_iceberg" and request.node.callspec.params["writer"] != "unity":
         pytest.skip("Only Unity Catalog serves Iceberg readers.")
     require_behavior(writer, name)
+
+
+@pytest.mark.java
+def test_behaviors_on_derby(tmp_path):
+    write_config(tmp_path, "Sales", HIVE, ADD_COLUMNS)
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
+        process.submit(behaviors.start, tmp_path, build_environment(), None, False).result()
+        for name in ("load", *ON_DERBY):
+            require_behavior(process, name)
+        live, published = process.submit(behaviors.list_rows).result()
+        process.submit(behaviors.stop).result()
+
+    query = "SELECT 'live', id, status FROM orders UNION ALL SELECT 'published', id, status FROM orders_published"
+    expected = [("live", *row) for row in live] + [("published", *row) for row in published]
+    assert live and run_spark_sql(tmp_path, HIVE, f"USE sales; {query}") == expected

@@ -39,7 +39,7 @@ def run_python(folder, *arguments):
     return subprocess.run(command, cwd=folder, env=build_environment(), capture_output=True, text=True, check=False)
 
 
-@pytest.mark.java
+@pytest.mark.long
 def test_first_commands_in_a_local_metastore(tmp_path):
     project = tmp_path / "our project"
     for name in ("in", "notes"):
@@ -99,6 +99,16 @@ def test_schema_that_another_process_created_is_accepted():
     create_schema(spark, "main.sales")
     with pytest.raises(RuntimeError, match="duplicate key"):
         create_schema(spark, "main.sales")
+
+
+@pytest.mark.parametrize("location", ["file:/project/spark-warehouse/shared.db", "s3a://bucket/shared.db"])
+def test_metastore_service_with_a_schema_on_this_disk_warns(location, caplog, monkeypatch):
+    monkeypatch.setattr("lakelog.storage.location._schema_locations", {})
+    spark = Mock(conf={"spark.hadoop.hive.metastore.uris": "thrift://127.0.0.1:9083"})
+    spark.catalog.databaseExists.return_value = False
+    spark.sql.return_value.collect.return_value = [("Location", location)]
+    create_schema(spark, "spark_catalog.shared")
+    assert (f"stored in {location}. If other machines" in caplog.text) == location.startswith("file:")
 
 
 def test_no_schema_is_created_in_memory_or_in_an_unknown_catalog(spark):

@@ -22,9 +22,8 @@ HOME = Path(pyspark.__file__).parent
 SERVER_CLASS = "org.apache.spark.sql.hive.thriftserver.HiveThriftServer2"
 
 
-@contextlib.contextmanager
-def run_thrift_server(folder: Path, catalog: dict[str, str]) -> Iterator[str]:
-    """Run a server in ``folder`` with a catalog's Spark settings, as the querying guide does. Yield its JDBC URL."""
+def configure_plain_spark(folder: Path, catalog: dict[str, str]) -> dict[str, str]:
+    """Write ``thrift.conf`` with Delta's and a catalog's settings, and return the environment for Spark's scripts."""
     # The server opens a session without the jars of spark.jars.
     class_path = [f"{fetch_delta_jars(print)[0].parent}/*", *catalog.get("spark.jars", "").split(",")]
     settings = {**DELTA_CONF, **LOOPBACK, **QUICK_SPARK, **catalog}
@@ -32,17 +31,38 @@ def run_thrift_server(folder: Path, catalog: dict[str, str]) -> Iterator[str]:
     settings |= {"spark.ui.enabled": "false", "spark.databricks.delta.snapshotPartitions": "1"}
     folder.mkdir(exist_ok=True)
     (folder / "thrift.conf").write_text("".join(f"{name} {value}\n" for name, value in settings.items()))
-    port = find_free_port()
-    environment = build_environment(
+    return build_environment(
         SPARK_HOME=str(HOME),
         SPARK_DIST_CLASSPATH=os.pathsep.join(filter(None, class_path)),
         SPARK_LOCAL_IP="127.0.0.1",
-        HIVE_SERVER2_THRIFT_BIND_HOST="127.0.0.1",
-        HIVE_SERVER2_THRIFT_PORT=str(port),
     )
+
+
+@contextlib.contextmanager
+def run_thrift_server(folder: Path, catalog: dict[str, str]) -> Iterator[str]:
+    """Run a server in ``folder`` with a catalog's Spark settings, as the querying guide does. Yield its JDBC URL."""
+    port = find_free_port()
+    environment = configure_plain_spark(folder, catalog)
+    environment |= {"HIVE_SERVER2_THRIFT_BIND_HOST": "127.0.0.1", "HIVE_SERVER2_THRIFT_PORT": str(port)}
     command = [str(HOME / "bin" / "spark-submit"), "--properties-file", "thrift.conf", "--class", SERVER_CLASS]
     with run_server([*command, "spark-internal"], port, folder / "thrift.log", environment):
         yield f"jdbc:hive2://127.0.0.1:{port}"
+
+
+def run_spark_sql(folder: Path, catalog: dict[str, str], statements: str) -> list[tuple[str, ...]]:
+    """Run Spark's SQL shell in ``folder``, and return the rows of its queries as sorted tuples of texts."""
+    result = subprocess.run(
+        [HOME / "bin" / "spark-sql", "--properties-file", "thrift.conf", "--silent", "-e", statements],
+        cwd=folder,
+        env=configure_plain_spark(folder, catalog),
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=300,
+        check=False,
+    )
+    assert result.returncode == 0, result.stderr[-3000:]
+    return sorted((tuple(line.split("\t")) for line in result.stdout.splitlines() if "\t" in line), key=str)
 
 
 class Connection:
