@@ -115,7 +115,7 @@ class SparkReader:
         return history.read_commits(self.spark, self.ref)
 
     def size(self) -> int:
-        return tables.read_size(self.spark, self.ref)
+        return int(tables.read_detail(self.spark, self.ref)["sizeInBytes"])
 
     def files(self) -> list[str]:
         with tables.translate_errors(self.ref), small_statement(self.spark):

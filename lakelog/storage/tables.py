@@ -174,28 +174,20 @@ def replace(
         return resolve_commit_version(spark, table, tag)
 
 
-def read_size(spark: SparkSession, table: TableRef) -> int:
-    """Return the size of the table's live files in bytes. Cost: at most one small Spark job."""
+def read_detail(spark: SparkSession, table: TableRef) -> Row:
+    """Return the row of DESCRIBE DETAIL. Cost: at most one small Spark job."""
     with translate_errors(table), small_statement(spark):
-        return int(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["sizeInBytes"])
-
-
-def count_files(spark: SparkSession, table: TableRef) -> int:
-    """Return the number of the table's live files. Cost: at most one small Spark job."""
-    with translate_errors(table), small_statement(spark):
-        return int(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["numFiles"])
+        return spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]
 
 
 def read_partition_columns(spark: SparkSession, table: TableRef) -> tuple[str, ...]:
-    """Return the table's partition columns. Cost: at most one small Spark job."""
-    with translate_errors(table), small_statement(spark):
-        return tuple(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["partitionColumns"])
+    """Return the table's partition columns."""
+    return tuple(read_detail(spark, table)["partitionColumns"])
 
 
 def read_table_id(spark: SparkSession, table: TableRef) -> str:
-    """Return Delta's table ID, which changes if the table is recreated. Cost: at most one small Spark job."""
-    with translate_errors(table), small_statement(spark):
-        return str(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["id"])
+    """Return Delta's table ID, which changes if the table is recreated."""
+    return str(read_detail(spark, table)["id"])
 
 
 def read(spark: SparkSession, table: TableRef, at: int | datetime.datetime | None = None) -> DataFrame:

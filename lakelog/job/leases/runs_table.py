@@ -153,8 +153,8 @@ def compact_if_due(spark: SparkSession | None, table: TableRef, find_expiry: Cal
 
 
 def _has_many_small_files(spark: SparkSession, table: TableRef) -> bool:
-    surplus = tables.count_files(spark, table) - COMPACTION_INTERVAL
-    return surplus > 0 and surplus > tables.read_size(spark, table) // SPARK_SMALL_FILE_BYTES
+    detail = tables.read_detail(spark, table)
+    return bool(detail["numFiles"] > COMPACTION_INTERVAL + detail["sizeInBytes"] // SPARK_SMALL_FILE_BYTES)
 
 
 def _compact_with_spark(spark: SparkSession, table: TableRef, expiry: Expiry) -> None:
