@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from lakelog.errors import InvalidConfig, NotReady
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, NotReady
 from lakelog.job.config.settings import CONFIG_FILE, Settings, find_config_file, get_root_override, load
 
 if sys.version_info >= (3, 11):
@@ -77,8 +77,9 @@ class ConfigDraft:
         del expected[kind][name]
         if {kind: {}} | (_parse(text) or {}) != expected:
             raise InvalidConfig(
-                f"{kind}.{name} cannot be replaced, because it has no section of its own in {self.file}. Nothing was"
-                " written. Remove it from the file, and repeat the command.",
+                f"{kind}.{name} cannot be replaced, because it has no section of its own in {self.file}.",
+                effect=NOTHING_WRITTEN,
+                fix="Remove it from the file, and repeat the command.",
                 setting=f"{kind}.{name}",
             )
         return text

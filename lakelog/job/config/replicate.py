@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 from urllib.parse import unquote
 
-from lakelog.errors import InvalidConfig
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.job.config.draft import ConfigDraft
 from lakelog.sources.jdbc.connection import JdbcConnection
 
@@ -54,7 +54,8 @@ class Draft(ConfigDraft):
             self.put("databases", name, section)
         elif any(existing.get(setting) != value for setting, value in section.items()):
             raise InvalidConfig(
-                f"{self.file} already has [databases.{name}] with other settings. Nothing was written. Edit that"
-                " section and run `lakelog run --all`, or add another database with --name.",
+                f"{self.file} already has [databases.{name}] with other settings.",
+                effect=NOTHING_WRITTEN,
+                fix="Edit that section and run `lakelog run --all`, or add another database with --name.",
                 setting=f"databases.{name}",
             )

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api import lifecycle
 from lakelog.api.declarations import apply_declarations
 from lakelog.errors import (
+    NOTHING_WRITTEN,
     Invalid,
     InvalidConfig,
     InvalidRequest,
@@ -161,8 +162,9 @@ class DatabasePlan:
             self._warn_of_leftovers()
             if not self.topics and self.database.stream is None and self.error is None:
                 self.error = InvalidConfig(
-                    f"{self.database.name}: no table of {self.database.connection} can be replicated. Follow the"
-                    " warnings, or check the URL, the user's privileges, include and exclude. Then run again."
+                    f"{self.database.name}: no table of {self.database.connection} can be replicated.",
+                    fix="Follow the warnings, or check the URL, the user's privileges, include and exclude. Then run"
+                    " again.",
                 )
         sources = {name: self._reader.open_source(table, name) for table, name in self.topics.items()}
         errors: dict[str, LakelogError | None] = {} if only is None else dict(self._unreadable)
@@ -188,9 +190,10 @@ class DatabasePlan:
             ] = None
             return None
         return InvalidConfig(
-            f"{name}: its key ({', '.join(actual)}) cannot change to key_columns ({', '.join(wanted)}). Nothing was"
-            f' written. To load the table into a new topic, set topic = "NEW_NAME" under'
-            f" {self.database.format_section(table)}."
+            f"{name}: its key ({', '.join(actual)}) cannot change to key_columns ({', '.join(wanted)}).",
+            effect=NOTHING_WRITTEN,
+            fix='To load the table into a new topic, set topic = "NEW_NAME" under'
+            f" {self.database.format_section(table)}.",
         )
 
     def build_report(self) -> DatabaseReport:
@@ -248,18 +251,21 @@ class DatabasePlan:
         try:
             check_topic_name(name)
         except InvalidRequest:
-            raise InvalidConfig(f"Its name gives no valid topic name. {remedy}.") from None
+            raise InvalidConfig("Its name gives no valid topic name.", fix=f"{remedy}.") from None
         if name in self._declared:
-            raise InvalidConfig(f"lakelog.toml also declares [topics.{name}]. {remedy}, or remove that section.")
+            raise InvalidConfig(
+                f"lakelog.toml also declares [topics.{name}].", fix=f"{remedy}, or remove that section."
+            )
         if not owner and rebuild.is_in_progress(name, self._owners):
-            raise InvalidConfig(f"Its topic {name} is being rebuilt. The next run loads it.")
+            raise InvalidConfig(f"Its topic {name} is being rebuilt.", fix="The next run loads it.")
         if owner is None and rivals:
-            raise InvalidConfig(f"It would share the topic {name} with {rivals[0]}. {remedy}.")
+            raise InvalidConfig(f"It would share the topic {name} with {rivals[0]}.", fix=f"{remedy}.")
         if owner is not None and owner != label:
             takeover = configure_hint(name, REPLICA_OF, label)
             raise InvalidConfig(
-                f"The topic {name} already exists{f' for {owner}' if owner else ''}. {remedy}, or give the database a"
-                f" prefix. If that topic is meant to hold this table, run {takeover}."
+                f"The topic {name} already exists{f' for {owner}' if owner else ''}.",
+                fix=f"{remedy}, or give the database a prefix. If that topic is meant to hold this table, run"
+                f" {takeover}.",
             )
 
     def _build_settings(self, table: TableName) -> dict[str, Any]:
@@ -290,8 +296,8 @@ class DatabasePlan:
             sides[side] = ", ".join(fields) if data_type.typeName() == "struct" else overrides.get(side, types[side])
         if unknown := [column for column in overrides if column not in columns]:
             raise InvalidConfig(
-                f"It has no column {unknown[0]}, which types names.{did_you_mean(unknown[0], columns)} Correct"
-                f" {self.database.format_section(table)}."
+                f"It has no column {unknown[0]}, which types names.{did_you_mean(unknown[0], columns)}",
+                fix=f"Correct {self.database.format_section(table)}.",
             )
         settings = combine_settings(derived, parse(self._build_settings(table)))
         declaration = TopicDeclaration(sides["key"], sides["value"], options.get("partitions"), settings)

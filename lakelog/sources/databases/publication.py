@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 
-from lakelog.errors import InvalidConfig
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.sources.jdbc.slot import GENERATED_COLUMNS_VERSION, PUBLISH_GENERATED, LoggedTable, Server, Slot
 
 
@@ -14,8 +14,9 @@ def require_publication(slot: Slot, server: Server, wanted: Sequence[LoggedTable
     if server.publication is None and not (server.may_create and all(table.is_owned for table in wanted)):
         raise InvalidConfig(
             f"The slot {slot.name} needs a publication, and {server.user} may not create it, or does not own all its"
-            f" tables. Nothing was written. Have an administrator run this, and try again:"
-            f" {slot.format_creation(server, wanted)}",
+            " tables.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Have an administrator run this, and try again: {slot.format_creation(server, wanted)}",
             setting="slot",
         )
 

@@ -253,7 +253,9 @@ class SlotReader(PostgreSQLReader):
         return server
 
     def _build_conflict(self) -> Conflict:
-        return Conflict(f"{self.database.name}: another process is reading the slot {self._slot.name}. Retry later.")
+        return Conflict(
+            f"{self.database.name}: another process is reading the slot {self._slot.name}.", fix="Retry later."
+        )
 
     def _update_entries(self, server: Server) -> None:
         """Give a table a new generation if its fingerprint or one of its partitions has changed."""
@@ -479,7 +481,9 @@ class SlotReader(PostgreSQLReader):
                 load.position = None
                 return
             if result is None:
-                raise Conflict(f"{load.topic}: another process loaded or restored the topic meanwhile. Retry later.")
+                raise Conflict(
+                    f"{load.topic}: another process loaded or restored the topic meanwhile.", fix="Retry later."
+                )
             load.batches.append(build_batch([label], result))
             load.position = chunk.end
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.sources.jdbc.catalog import SourceTable, build_table_sql
 from lakelog.sources.jdbc.failures import ROW_SECURITY_ADVICE
 
@@ -20,17 +20,21 @@ def require_access(source: JdbcSettings, table: SourceTable) -> None:
     grant = f"GRANT SELECT ON {build_table_sql(source.connection, table.table)}"
     if len(denied) == len(table.columns):
         raise InvalidRequest(
-            f"The user may not read {table.table}. Nothing was written. Allow it with {grant}, and with USAGE on its"
-            f" schema in PostgreSQL{'' if source.replica is None else ', or list the table in exclude'}."
+            f"The user may not read {table.table}.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Allow it with {grant}, and with USAGE on its schema in"
+            f" PostgreSQL{'' if source.replica is None else ', or list the table in exclude'}.",
         )
     if needed := [name for name in denied if name not in source.exclude_columns]:
         excluded = json.dumps([*source.exclude_columns, *needed], ensure_ascii=False)
         raise InvalidRequest(
-            f"The user may not read the column {', '.join(needed)} of {table.table}. Nothing was written. Allow it with"
-            f" {grant}, or set exclude_columns = {excluded}.{section}"
+            f"The user may not read the column {', '.join(needed)} of {table.table}.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Allow it with {grant}, or set exclude_columns = {excluded}.{section}",
         )
     if table.has_row_security and not source.allow_row_security:
         raise InvalidRequest(
-            f"Row-level security can hide rows of {table.table} from the user. Nothing was written."
-            f" {ROW_SECURITY_ADVICE}{section}"
+            f"Row-level security can hide rows of {table.table} from the user.",
+            effect=NOTHING_WRITTEN,
+            fix=f"{ROW_SECURITY_ADVICE}{section}",
         )

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import NotFound
+from lakelog.errors import NOTHING_WRITTEN, NotFound
 from lakelog.ingest.messages.events import TableName
 from lakelog.model.records import ATOMIC, format_ddl
 from lakelog.sources.jdbc.catalog_queries import ColumnRow, KeyRow
@@ -138,12 +138,13 @@ def find_table(spark: SparkSession, connection: JdbcConnection, name: str) -> So
     best = [item for item in exact if item.is_default] or exact
     if not best:
         raise NotFound(
-            f"{connection} has no table {name} that this user can see. Nothing was written. Correct its name."
+            f"{connection} has no table {name} that this user can see.", effect=NOTHING_WRITTEN, fix="Correct its name."
         )
     if len(best) > 1:
         raise NotFound(
-            f"{connection} has several tables named {name}. Nothing was written. Choose one:"
-            f" {', '.join(str(item.table) for item in best)}."
+            f"{connection} has several tables named {name}.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Choose one: {', '.join(str(item.table) for item in best)}.",
         )
     return best[0]
 

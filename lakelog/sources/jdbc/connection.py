@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidConfig, LakelogError, NotReady
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, LakelogError, NotReady
 from lakelog.ingest.messages.credentials import REFERENCE, require_references
 from lakelog.model.toml_tables import NonEmpty, SettingType, flatten_table
 from lakelog.sources import secrets
@@ -179,16 +179,18 @@ class JdbcConnection:
         if failures.MISSING_DRIVER.search(text) and (not reasons or "No suitable driver" in text):
             driver, package = self.driver or self.dialect.DRIVER, self.dialect.PACKAGE or "GROUP:ARTIFACT:VERSION"
             return NotReady(
-                f"{self}: Spark has no JDBC driver {driver or 'for this URL'}. Nothing was written. Add its jar to the"
-                f' cluster, or set "spark.jars.packages" = "{package}" under [session.config]'
-                f"{'' if driver else ', and name its class with the setting driver'}."
+                f"{self}: Spark has no JDBC driver {driver or 'for this URL'}.",
+                effect=NOTHING_WRITTEN,
+                fix=f'Add its jar to the cluster, or set "spark.jars.packages" = "{package}" under'
+                f" [session.config]{'' if driver else ', and name its class with the setting driver'}.",
             )
         if reasons:
             return failures.translate_reason(str(self), self._redact(reasons[-1]))
         if refusal := failures.PLATFORM_ERROR.search(text):
             return NotReady(
-                f"{self}: the platform does not allow this JDBC read: {self._redact(refusal[0])}. Nothing was written."
-                " On Databricks, run it on dedicated compute."
+                f"{self}: the platform does not allow this JDBC read: {self._redact(refusal[0])}.",
+                effect=NOTHING_WRITTEN,
+                fix="On Databricks, run it on dedicated compute.",
             )
         return None
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from lakelog.errors import Conflict, InvalidConfig, InvalidRequest, LakelogError
+from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidConfig, InvalidRequest, LakelogError
 
 DATABASE_ERROR = re.compile(r"\b\w*(?:SQL\w*|Communications|Sql\w*)Exception\)?:? ([^\n]{1,300})")
 MISSING_DRIVER = re.compile(r"ClassNotFoundException|No suitable driver")
@@ -82,13 +82,16 @@ def translate_reason(database: str, reason: str) -> LakelogError:
     """Return the error for a message of the database or its driver, from which secrets have been removed."""
     for pattern, problem, advice in LASTING_FAILURES:
         if re.search(pattern, reason, re.IGNORECASE):
-            return InvalidConfig(f"{database}: {problem}: {reason}. Nothing was written. {advice}")
+            return InvalidConfig(f"{database}: {problem}: {reason}.", effect=NOTHING_WRITTEN, fix=advice)
     for pattern, problem, advice in TRANSIENT_FAILURES:
         if re.search(pattern, reason, re.IGNORECASE):
-            return Conflict(f"{database}: {problem}: {reason}. Nothing was written. {advice}", name="NETWORK_EXCEPTION")
+            return Conflict(
+                f"{database}: {problem}: {reason}.", effect=NOTHING_WRITTEN, fix=advice, name="NETWORK_EXCEPTION"
+            )
     return InvalidRequest(
-        f"{database}: the database rejected the query: {reason}. Nothing was written. Check the names in the source's"
-        " settings, and that its user may read the table."
+        f"{database}: the database rejected the query: {reason}.",
+        effect=NOTHING_WRITTEN,
+        fix="Check the names in the source's settings, and that its user may read the table.",
     )
 
 

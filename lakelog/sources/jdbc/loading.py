@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api import sync
 from lakelog.api.topic import Topic
-from lakelog.errors import Conflict, FencedEpoch, Invalid, InvalidRequest, extend_message
+from lakelog.errors import NOTHING_WRITTEN, Conflict, FencedEpoch, Invalid, InvalidRequest, extend_message
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.tabular import CORRUPT, flatten_type, flatten_types
 from lakelog.ingest.staging.hazards import apply_policy
@@ -277,14 +277,11 @@ def _require_key_columns(topic: Topic, reader: JdbcTableReader, key: Sequence[st
     if missing := [name for name in key if fold_name(name) not in present]:
         replica = reader.source.replica
         rename = json.dumps(next((name for name in reader.table.key if name not in key), "NEW_NAME"))
+        place = "on the source" if replica is None else f'under {replica.section}. Otherwise set topic = "NEW" there'
         raise InvalidRequest(
-            f"{topic.name}: {reader.table.table} has no column {missing[0]}, which is in the topic's key. Nothing was"
-            f" written. If it was renamed, set rename_columns = {{{rename} = {json.dumps(missing[0])}}}"
-            + (
-                " on the source."
-                if replica is None
-                else f' under {replica.section}. Otherwise set topic = "NEW" there.'
-            )
+            f"{topic.name}: {reader.table.table} has no column {missing[0]}, which is in the topic's key.",
+            effect=NOTHING_WRITTEN,
+            fix=f"If it was renamed, set rename_columns = {{{rename} = {json.dumps(missing[0])}}} {place}.",
         )
 
 

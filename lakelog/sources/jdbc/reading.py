@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidConfig, InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest
 from lakelog.ingest.columns import clean_name, fold_name
 from lakelog.ingest.inputs.tabular import CORRUPT, INTERNAL
 from lakelog.ingest.values.texts import is_number
@@ -120,8 +120,8 @@ class JdbcTableReader:
         columns = {column.name: column for column in self.table.columns}
         if name not in columns:
             raise InvalidConfig(
-                f"{self.table.table} has no column {name}, which {setting} names.{did_you_mean(name, columns)}"
-                f" Correct {setting}. Columns: {', '.join(columns)}.",
+                f"{self.table.table} has no column {name}, which {setting} names.{did_you_mean(name, columns)}",
+                fix=f"Correct {setting}. Columns: {', '.join(columns)}.",
                 setting=setting,
             )
         return columns[name]
@@ -135,13 +135,15 @@ class JdbcTableReader:
             exclude, rename = f"exclude_columns = [{quoted}]", f'rename_columns = {{{quoted} = "NEW_NAME"}}'
             subject = f"The column {column.name} of {self.table.table}"
             if column.type is None:
-                raise InvalidRequest(f"{subject} has the unsupported type {column.declared}. Set {exclude}.")
+                raise InvalidRequest(f"{subject} has the unsupported type {column.declared}.", fix=f"Set {exclude}.")
             if not name or name.lower() in RESERVED_NAMES or name.startswith(INTERNAL):
-                raise InvalidRequest(f"{subject} has a name that a topic cannot use. Set {rename}, or {exclude}.")
+                raise InvalidRequest(
+                    f"{subject} has a name that a topic cannot use.", fix=f"Set {rename}, or {exclude}."
+                )
             if other := chosen.get(fold_name(name)):
                 raise InvalidRequest(
-                    f"{subject} would have the same name in Delta as its column {other.source}. Set {rename}, or"
-                    f" {exclude}."
+                    f"{subject} would have the same name in Delta as its column {other.source}.",
+                    fix=f"Set {rename}, or {exclude}.",
                 )
             chosen[fold_name(name)] = JdbcColumn(column.name, name, column.type, column)
         return list(chosen.values())
@@ -150,8 +152,8 @@ class JdbcTableReader:
         column = self.find_column(name, "cursor")
         if column.type is None or not (column.type.ddl in (*TIMES, *INTEGERS) or _is_whole(column.type.ddl)):
             raise InvalidConfig(
-                f"The cursor {name} of {self.table.table} is {column.declared}. Choose a timestamp, date or integer"
-                " column, or set cursor = false.",
+                f"The cursor {name} of {self.table.table} is {column.declared}.",
+                fix="Choose a timestamp, date or integer column, or set cursor = false.",
                 setting="cursor",
             )
         overlap, is_time = self.source.overlap, column.type.ddl in TIMES
@@ -159,7 +161,8 @@ class JdbcTableReader:
             example = _quote(DEFAULT_TIME_OVERLAP) if is_time else DEFAULT_INTEGER_OVERLAP
             raise InvalidConfig(
                 f"The cursor {name} of {self.table.table} is {column.declared}, so overlap = {overlap!r} does not"
-                f" apply to it. Write it like overlap = {example}.",
+                " apply to it.",
+                fix=f"Write it like overlap = {example}.",
                 setting="overlap",
             )
         return next((item for item in self.columns if item.source == name), JdbcColumn(name, "", column.type, column))
@@ -203,8 +206,9 @@ class JdbcTableReader:
             advice += f" For that, set key_columns and topic under {self.source.replica.section}."
         raise InvalidRequest(
             f"{topic}: its key ({', '.join(key)}) is not unique in {self.table.table}, where"
-            f" {format_count(count, 'value')} of it occur{'s' * (count == 1)} more than once. Nothing was written."
-            f" {advice}",
+            f" {format_count(count, 'value')} of it occur{'s' * (count == 1)} more than once.",
+            effect=NOTHING_WRITTEN,
+            fix=advice,
             name="INVALID_KEYS",
         )
 

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api import copying
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
-from lakelog.errors import Conflict, Invalid, InvalidRequest, LakelogError, NotFound, extend_message
+from lakelog.errors import NOTHING_WRITTEN, Conflict, Invalid, InvalidRequest, LakelogError, NotFound, extend_message
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.ingest.values.texts import is_number
 from lakelog.maintenance.delete import read_topic_uuid
@@ -68,9 +68,10 @@ def rebuild_topic(
         select.append(f"{converted} AS {quote_identifier(renamed.get(name, name))}")
     if named := [snapshot.name for snapshot in lake.snapshots() if snapshot.topic == topic.name and snapshot.name]:
         raise InvalidRequest(
-            f"{topic.name}: {reason}. A rebuild of the topic would lose its snapshot {named[0]}. Nothing was written."
-            f" To keep both, run {copy_hint(topic.name, select=', '.join(select), take_published=True)}, and set"
-            f' topic = "NEW" under {section}.'
+            f"{topic.name}: {reason}. A rebuild of the topic would lose its snapshot {named[0]}.",
+            effect=NOTHING_WRITTEN,
+            fix=f"To keep both, run {copy_hint(topic.name, select=', '.join(select), take_published=True)}, and set"
+            f' topic = "NEW" under {section}.',
         )
     types = {side: _format_side(side, topic, renamed, retyped) for side in ("key", "value")}
     temporary = _build_prefix(topic.name) + topic.uuid.replace("-", "")[:12]
@@ -80,8 +81,9 @@ def rebuild_topic(
         copy = _copy(lake, topic.name, temporary, select=select, config=SUSPENDED, **types)
     except Invalid as error:
         raise InvalidRequest(
-            f"{topic.name}: {reason}, but its log cannot be converted. Nothing was written. To load the table into a"
-            f' new topic, set topic = "NEW" under {section}. The cause is: {error}'
+            f"{topic.name}: {reason}, but its log cannot be converted.",
+            effect=NOTHING_WRITTEN,
+            fix=f'To load the table into a new topic, set topic = "NEW" under {section}. The cause is: {error}',
         ) from error
     table_properties.change(topic.spark, copy.bronze, {PLAN: json.dumps(_build_plan(topic, renamed))})
     # Another run may be at work on it too, and finish first.
@@ -107,8 +109,8 @@ def finish_interrupted(lake: BaseLake, list_running: Callable[[Collection[str]],
     failures: dict[str, LakelogError] = {}
     for temporary in list_interrupted(lake):
         if lake.is_lake() and (running := list_running([temporary.rpartition("_rebuild_")[0]])):
-            message = f"{running[0]}: another run is rebuilding the topic. Retry later."
-            failures[temporary] = Conflict(message, name="RUN_IN_PROGRESS")
+            message = f"{running[0]}: another run is rebuilding the topic."
+            failures[temporary] = Conflict(message, fix="Retry later.", name="RUN_IN_PROGRESS")
             continue
         try:
             with contextlib.suppress(NotFound):

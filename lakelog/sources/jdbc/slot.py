@@ -8,7 +8,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from lakelog.errors import Conflict, InvalidConfig
+from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidConfig
 from lakelog.sources.jdbc import catalog
 from lakelog.sources.jdbc.catalog_queries import build_postgresql_queries
 from lakelog.sources.jdbc.connection import JdbcConnection
@@ -289,7 +289,9 @@ class Slot:
         }
         if found := [problem for problem, applies in problems.items() if applies]:
             raise InvalidConfig(
-                f"{self._connection}: the slot {self.name} cannot be used. Nothing was written. {' '.join(found)}",
+                f"{self._connection}: the slot {self.name} cannot be used.",
+                effect=NOTHING_WRITTEN,
+                fix=" ".join(found),
                 setting="slot",
             )
 
@@ -319,8 +321,9 @@ class Slot:
                 raise
             raise Conflict(
                 f"{self._connection}: the slot {self.name} cannot be created until all open transactions on the server"
-                f" have ended, and the wait timed out. The oldest is the transaction {oldest[0]['name']}. Nothing was"
-                " written. End it, or retry later.",
+                f" have ended, and the wait timed out. The oldest is the transaction {oldest[0]['name']}.",
+                effect=NOTHING_WRITTEN,
+                fix="End it, or retry later.",
                 name=error.name,
             ) from None
 
