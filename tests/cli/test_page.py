@@ -12,7 +12,6 @@ import pytest
 
 from lakelog import Lake
 from lakelog.cli.html import charts, growth, page
-from lakelog.cli.html.growth import CommitMetrics
 from lakelog.cli.html.overview import ConsumerGroup, Overview, SnapshotLifetime, TopicView
 from lakelog.errors import Damaged, InvalidRequest
 from lakelog.model.results import CleaningStatus, Finding, PartitionStatus, TopicStatus, Verdict
@@ -235,10 +234,12 @@ def test_run_series() -> None:
 
 
 def test_sizes_are_computed_backwards() -> None:
-    def commit(version: int, operation: str, **metrics: int) -> CommitMetrics:
-        return CommitMetrics(
-            version, 1000 * version, operation, {name: str(number) for name, number in metrics.items()}
-        )
+    def commit(version: int, operation: str, **metrics: int) -> dict[str, Any]:
+        return {
+            "timestamp": datetime.datetime.fromtimestamp(version, datetime.timezone.utc),
+            "operation": operation,
+            "operationMetrics": {name: str(number) for name, number in metrics.items()},
+        }
 
     commits = [
         commit(6, "OPTIMIZE", numAddedBytes=50, numRemovedBytes=90),

@@ -7,10 +7,10 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from lakelog.cli.html.growth import get_commit_time
 from lakelog.metadata.commit_metadata import get_metadata, preserves_data
 from lakelog.metadata.progress import parse_commit_progress
 from lakelog.model.loads import SHORT_ID_LENGTH, Load
-from lakelog.model.records import as_datetime
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage.reader import select_if_exists
@@ -37,9 +37,8 @@ def list_corrections(commits: Sequence[Any], loads: Iterable[Load]) -> list[Corr
         if progress is not None and progress.restore not in seen:
             seen.add(progress.restore)
             if not follows_revert:
-                time = as_datetime(round(1000 * commit["timestamp"].timestamp()))
                 description = f"to {progress.snapshot_id.text}, as version {commit['version']}"
-                restores.append(Correction(time, "restore", description))
+                restores.append(Correction(get_commit_time(commit), "restore", description))
         if kind not in ("maintain", "clean") and not preserves_data(commit):
             follows_revert = kind == "revert"
     reverts = [Correction(load.reverted_at, "revert", _describe_revert(load)) for load in loads if load.reverted_at]

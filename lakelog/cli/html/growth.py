@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 from lakelog.model.records import as_datetime
@@ -16,45 +15,38 @@ ADDED_METRICS = ("numOutputBytes", "numTargetBytesAdded", "numAddedBytes", "rest
 REMOVED_METRICS = ("numTargetBytesRemoved", "numRemovedBytes", "removedFilesSize")
 
 
-@dataclass(frozen=True)
-class CommitMetrics:
-    """A Delta commit with its time in epoch milliseconds (``at``) and its operation metrics."""
-
-    version: int
-    at: int
-    operation: str
-    metrics: dict[str, str]
-
-
-def build_size_series(commits: Sequence[CommitMetrics], current_size: int) -> Series:
+def build_size_series(commits: Sequence[Any], current_size: int) -> Series:
     """Compute a table's size after each commit, working backwards until a commit does not report its size change.
 
     Args:
-        commits: The table's commits, newest first.
+        commits: The rows of the table's history, newest first.
         current_size: The table's size in bytes after the newest commit.
     """
     points: Series = []
     size = current_size
     for commit in commits:
-        points.append((as_datetime(commit.at), float(size)))
-        change = _get_size_change(commit)
+        points.append((get_commit_time(commit), float(size)))
+        change = _get_size_change(commit["operation"], dict(commit["operationMetrics"] or {}))
         if change is None or size - change < 0:
             break
         size -= change
     return points[::-1]
 
 
-def _get_size_change(commit: CommitMetrics) -> int | None:
+def get_commit_time(commit: Any) -> datetime.datetime:
+    """Return the time of a row of a table's history, in UTC."""
+    return as_datetime(round(1000 * commit["timestamp"].timestamp()))
+
+
+def _get_size_change(operation: str, metrics: Mapping[str, str]) -> int | None:
     """Return the change in bytes that a commit made, or None if it is unknown."""
-    added = next((int(commit.metrics[name]) for name in ADDED_METRICS if _is_number(commit.metrics.get(name))), None)
-    removed = next(
-        (int(commit.metrics[name]) for name in REMOVED_METRICS if _is_number(commit.metrics.get(name))), None
-    )
+    added = next((int(metrics[name]) for name in ADDED_METRICS if _is_number(metrics.get(name))), None)
+    removed = next((int(metrics[name]) for name in REMOVED_METRICS if _is_number(metrics.get(name))), None)
     if added is None and removed is None:
         # Metadata changes and VACUUM leave the live files unchanged.
         metadata_operations = ("SET ", "UNSET ", "VACUUM", "CHANGE ", "ADD ", "UPGRADE", "CREATE TABLE", "COMPUTE ")
-        return 0 if commit.operation.upper().startswith(metadata_operations) else None
-    copied, written = (commit.metrics.get(name, "") for name in ("numCopiedRows", "numOutputRows"))
+        return 0 if operation.upper().startswith(metadata_operations) else None
+    copied, written = (metrics.get(name, "") for name in ("numCopiedRows", "numOutputRows"))
     if added and not removed and _is_number(copied) and _is_number(written) and int(written):
         # An overwrite counts a file that only got a deletion vector as written again. Estimate the new rows' share.
         return added * (int(written) - int(copied)) // int(written)

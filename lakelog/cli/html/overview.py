@@ -131,7 +131,7 @@ def _read_topic(lake: BaseLake, name: str, status: TopicStatus | LakelogError, n
     view.quarantined = try_read("the quarantine", lambda: activity.count_quarantined(topic.log), [])
     for label, table in (("log", topic.bronze), ("latest table", topic.silver)):
         commits, size = try_read(f"the history of the {label}", partial(_read_history, lake, table), (list[Any](), 0))
-        view.growth[label] = _build_sizes(commits, size)
+        view.growth[label] = growth.build_size_series(commits, size)
         if table is topic.silver:
             view.corrections = activity.list_corrections(commits, view.loads)
     return view
@@ -219,19 +219,6 @@ def _read_history(lake: BaseLake, table: TableRef) -> tuple[list[Any], int]:
         return opened.history(MAX_COMMITS), opened.size()
     except NotFound:
         return [], 0
-
-
-def _build_sizes(history: list[Any], size: int) -> Series:
-    commits = [
-        growth.CommitMetrics(
-            row["version"],
-            round(1000 * row["timestamp"].timestamp()),
-            row["operation"],
-            dict(row["operationMetrics"] or {}),
-        )
-        for row in history
-    ]
-    return growth.build_size_series(commits, size)
 
 
 def _select(lake: BaseLake, table: TableRef, columns: str, predicate: str, suffix: str) -> list[dict[str, Any]]:
