@@ -74,9 +74,8 @@ class BaseLake:
 
     def _repr_html_(self) -> str:
         columns = ["topic", "key", "value", "partitions", "rule"]
-        descriptions = [
-            topic.describe() for topic in (self._context.open_all(self._context.open_topic) if self.is_lake() else [])
-        ]
+        topics = self._context.open_all(self._context.open_topic) if self.is_lake() else []
+        descriptions = [topic.describe() for topic in topics]
         return render_html_table(
             columns, [[info.topic, info.key, info.value, str(info.partitions), info.rule] for info in descriptions]
         )

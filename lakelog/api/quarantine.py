@@ -73,11 +73,10 @@ def drop_records(context: TopicContext, selection: Selection, reason: str, *, dr
         context.prepare_write()
     log = context.log
     select_rows = partial(_select_rows, log, selection)
-    count = (
-        select_rows().count()
-        if dry_run
-        else requeue.drop(log, select_rows, reason.strip(), partial(append_requeued, context), now=context.clock)
-    )
+    if dry_run:
+        count = select_rows().count()
+    else:
+        count = requeue.drop(log, select_rows, reason.strip(), partial(append_requeued, context), now=context.clock)
     if not count:
         _check_rule_spelling(context, selection.rule)
     elif not dry_run:

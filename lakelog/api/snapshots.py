@@ -58,7 +58,6 @@ def take_snapshot(
                 )
         if version is not None and state.uuid == context.log.uuid:
             break
-    earlier = at is not None
     result = take.take_snapshot(
         context.log,
         state,
@@ -68,7 +67,7 @@ def take_snapshot(
         keep=lifetime_ms,
         note=note,
         now=context.clock(),
-        earlier=earlier,
+        earlier=at is not None,
         entries=entries,
     )
     maintain.exclude_erased_keys(context.log, name)
@@ -88,11 +87,10 @@ def find_latest_snapshot(context: TopicContext) -> Snapshot | None:
 def delete_snapshot(context: TopicContext, name: str | Snapshot, *, dry_run: bool) -> SnapshotDeleted:
     """Delete a snapshot. Its version of the latest table stays readable for as long as Delta retains it."""
     context.refresh()
-    entry = (
-        time_travel.find_exact_snapshot(context.log, name)
-        if isinstance(name, Snapshot)
-        else time_travel.find_snapshot(context.log, name)
-    )
+    if isinstance(name, Snapshot):
+        entry = time_travel.find_exact_snapshot(context.log, name)
+    else:
+        entry = time_travel.find_snapshot(context.log, name)
     end = read_log_end(context.log)
     # Finish a pending restore first, since it may need this snapshot. Do not finish a pending erasure: it may be
     # blocked by the unreadable snapshot that is being deleted.

@@ -95,7 +95,6 @@ def replicate(
     )
     if skipped:
         output.print_message(f"Not replicated, see the warnings above: {', '.join(skipped)}.")
-    return None
 
 
 @register_command(commands, example="lakelog compare --all --repair")

@@ -196,13 +196,8 @@ def check_kafka() -> Iterator[Check]:
         cached = prerequisites.list_cached_jars(prerequisites.get_kafka_jar_dir())
         missing = "no fastavro (run `pip install '.[avro]'` in a lakelog checkout)"
         avro = "fastavro" if importlib.util.find_spec("fastavro") else missing
-        yield Check(
-            "kafka",
-            "ok",
-            f"{format_count(len(cached), 'jar')}, {avro}"
-            if cached
-            else f"no jars yet (downloaded on first use); {avro}",
-        )
+        jars = f"{format_count(len(cached), 'jar')}," if cached else "no jars yet (downloaded on first use);"
+        yield Check("kafka", "ok", f"{jars} {avro}")
 
 
 def check_lake(settings: Settings) -> Iterator[Check]:

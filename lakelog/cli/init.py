@@ -227,4 +227,3 @@ def _print_outcome(
         destination = f" and publish it to {table}" if table else ""
         output.print_line(f"Next, run `{command}` to load the source{destination}.")
         output.print_line("If a choice was wrong, repeat this command with --replace.")
-    return None

@@ -104,7 +104,6 @@ def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.pr
             f"Warning: later partial updates or dumps relied on the load for {format_count(result.derived, 'key')},"
             f" whose rows may still be wrong: {keys}. Use --json for the list, and load those rows or the dump again."
         )
-    return None
 
 
 def _format_load(load: Load) -> list[object]:

@@ -195,12 +195,8 @@ def main(argv: Sequence[str] | None = None, signals: Signals | None = None) -> i
     try:
         with _ignore_broken_pipe(), warnings.catch_warnings(), signals.handle_signals(), translate_crashes():
             _show_only_commit_warnings()
-            code = int(
-                typer.main.get_command(app).main(
-                    args=arguments, prog_name="lakelog", standalone_mode=False, obj=signals
-                )
-                or 0
-            )
+            command = typer.main.get_command(app)
+            code = int(command.main(args=arguments, prog_name="lakelog", standalone_mode=False, obj=signals) or 0)
     except (KeyboardInterrupt, Exception) as error:
         caught = error
     # `lakelog run` reports its own failure or interruption.

@@ -40,6 +40,7 @@ LIST_COLUMNS = (
     "load",
     "file",
 )
+CLOSED_COLUMNS = (*LIST_COLUMNS[:6], "source", "token", "time", "outcome", "closed_at", "note", "load", "file")
 
 
 @register_command(quarantine, "list", example="lakelog quarantine list orders")
@@ -71,11 +72,7 @@ def list_quarantine(
         name: None if text is None else parse_timestamp(text, what=f"--{name}")
         for name, text in (("since", since), ("until", until))
     }
-    columns = (
-        [*LIST_COLUMNS[:6], *LIST_COLUMNS[10:13], "outcome", "closed_at", "note", *LIST_COLUMNS[-2:]]
-        if closed
-        else list(LIST_COLUMNS)
-    )
+    columns = CLOSED_COLUMNS if closed else LIST_COLUMNS
     with translate_errors(topic):
         records: Any = target.quarantined(
             rule=rule, key=parse_key(key, target), source=source, token=token, closed=closed, **times

@@ -74,7 +74,8 @@ def sql(
     with _print_history_warnings(), output.show_spinner("querying"), _translate_query_errors(engine), lake.reading(at):
         result = lake.sql(query, at=at, engine=engine)
         if keyword == "EXPLAIN" and format == "table" and not call.json:
-            return rows.print_plan(result)
+            # The plan is multi-line text in the last column.
+            return output.print_line("\n".join(str(row[-1]).rstrip() for row in result.collect()))
         rows.print_frame(
             result,
             format,
@@ -82,7 +83,6 @@ def sql(
             whole=call.json,
             more="" if call.signals.ends_session else rows.QUERY_LIMIT_HINT,
         )
-    return None
 
 
 @register_command(commands, example="lakelog latest orders --at 1")

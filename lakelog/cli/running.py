@@ -43,7 +43,6 @@ def append_from(call: CommandContext, topic: str, locations: Sequence[str], inpu
         return output.print_json({"topic": topic, "sources": [one.to_dict() for one in done]})
     for one in done:
         reports.print_source_result(one)
-    return None
 
 
 @register_command(commands, example="lakelog run orders")

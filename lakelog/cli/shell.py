@@ -208,8 +208,7 @@ class Shell:
     def _list_columns(self, topic: str) -> list[str]:
         if self.lake is not None and topic not in self._columns:
             with contextlib.suppress(LakelogError):
-                opened: Any = self.lake().topic(topic)
-                self._columns[topic] = opened.columns
+                self._columns[topic] = self.lake().topic(topic).columns
         return self._columns.get(topic, [])
 
 

@@ -75,7 +75,6 @@ def create(
         )
     for result in results:
         reports.print_snapshot_created(result)
-    return None
 
 
 def _print_skipped(skipped: dict[str, str]) -> None:
@@ -222,11 +221,8 @@ def restore(
     if flags.dry_run or not call.yes:
         planned = run(point, dry=True)
         if flags.dry_run and call.json:
-            return output.print_json(
-                {"restored": [result.to_dict() for result in planned], "skipped": skipped}
-                if all
-                else planned[0].to_dict()
-            )
+            previews = [result.to_dict() for result in planned]
+            return output.print_json({"restored": previews, "skipped": skipped} if all else previews[0])
         for result in planned:
             reports.print_restored(result, line=output.print_line if flags.dry_run else output.print_message)
         announce_publish(lake, [result.topic for result in planned if not result.repeated], no_publish=flags.no_publish)

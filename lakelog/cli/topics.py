@@ -115,7 +115,6 @@ def list_topics(call: CommandContext, engine: Engine = "auto") -> None:
         return output.print_json({"topics": names})
     for name in names:
         output.print_line(name)
-    return None
 
 
 @register_command(topics, example="lakelog topic describe orders")

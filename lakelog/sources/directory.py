@@ -225,7 +225,6 @@ def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] 
         Refused: An appended file now has different content (SOURCE_FILE_CHANGED), or the directory has moved.
     """
     end = read_log_end(topic.log)
-    epoch = end.epoch
     entries = ledger.read_entries(topic.log, *source.identities)
     new, loaded, skipped = [], [], []
     for file in list_files(source.directory, recursive=source.recursive) if files is None else files:
@@ -238,7 +237,7 @@ def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] 
         else:
             new.append(file)
     if not new:
-        return Listing(new, len(loaded), skipped, epoch)
+        return Listing(new, len(loaded), skipped, end.epoch)
     if not entries:
         by_name = {file.name: file for file in new}
         require_unmoved(
@@ -260,7 +259,7 @@ def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] 
         new=new,
         known=len(loaded),
         passed_over=skipped,
-        epoch=epoch,
+        epoch=end.epoch,
         has_changes=not all(map(source.mapping.is_full_load, entries)),
         late=late,
         is_emptied=bool(entries) and not loaded and not corrected,
@@ -326,13 +325,9 @@ def _find_order_warnings(
 
 def _find_dump_warning(topic: Topic, source: DirectorySource, listing: Listing) -> dict[str, int]:
     """Return a warning if a young source has files that look like full dumps, and no other way to delete rows."""
-    is_plain = source.sync is None and not (source.decode or source.mapping.delete_when or source.mapping.preset)
-    if (
-        listing.loaded is None
-        or not is_plain
-        or source.mapping.partial
-        or topic.config.text("input.hazards") == "ignore"
-    ):
+    mapping = source.mapping
+    is_plain = source.sync is None and not (source.decode or mapping.delete_when or mapping.preset or mapping.partial)
+    if listing.loaded is None or not is_plain or topic.config.text("input.hazards") == "ignore":
         return {}
     options = FileOptions.of(**source.files)
     if listing.is_emptied:

@@ -96,12 +96,8 @@ def find_position(topic: Topic, source: KafkaSettings) -> KafkaPosition:
     at = _prepare_mirror(topic, source, connection, ends) if source.mirror else offsets.find_consumed_offsets(entries)
     unknown = [index for index in ends if index not in at]
     # After a restore to before the first message, resume at the original start offsets, not at Kafka's current ones.
-    original_starts = (
-        offsets.find_original_starts(withdrawn.read_resume_states(topic.log, source.identity))
-        if unknown and epoch
-        else {}
-    )
-    starts = offsets.choose_start_offsets(unknown, at, original_starts)
+    resumed = withdrawn.read_resume_states(topic.log, source.identity) if unknown and epoch else ()
+    starts = offsets.choose_start_offsets(unknown, at, offsets.find_original_starts(resumed))
     if offsets.find_past_end({**at, **starts}, ends):
         # Another process may have consumed messages that arrived after the end offsets were fetched.
         ends = kafka.fetch_end_offsets(topic.spark, connection)

@@ -161,7 +161,6 @@ def find_position(topic: Topic, source: TableSource) -> TablePosition:
             position (SOURCE_EXPIRED).
     """
     end = read_log_end(topic.log)
-    epoch = end.epoch
     identity = tables.read_table_id(topic.spark, source.ref)
     last = _read_last_entry(topic, source)
     if last is None:
@@ -179,7 +178,7 @@ def find_position(topic: Topic, source: TableSource) -> TablePosition:
     newest = tables.read_latest_version(topic.spark, source.ref)
     consumed = _find_consumed_version(source, last)
     if consumed is None:
-        return TablePosition(identity, None, [newest], epoch, {})
+        return TablePosition(identity, None, [newest], end.epoch, {})
     if consumed > newest:
         raise Refused(
             f"{topic.name}: {source} is at version {newest}, but the next version to read is {consumed + 1}. Nothing"
@@ -206,7 +205,7 @@ def find_position(topic: Topic, source: TableSource) -> TablePosition:
     versions = [version for version in wanted if _changes_rows(commits[version])]
     rewrites = {version: describe_commit(commits[version]) for version in versions if not _is_append(commits[version])}
     unlabeled = [version for version in rewrites if _is_unlabeled(commits[version])]
-    return TablePosition(identity, consumed, versions, epoch, rewrites, unlabeled)
+    return TablePosition(identity, consumed, versions, end.epoch, rewrites, unlabeled)
 
 
 def _read_last_entry(topic: Topic, source: TableSource) -> LedgerEntry | None:
@@ -303,11 +302,9 @@ def _read_next(topic: Topic, source: TableSource, position: TablePosition, versi
             except NotFound:
                 return _select_newer_files(current, source, version), version
         with change_feed.translate_missing_files(source.ref):
-            if (
-                version in position.unlabeled
-                and (added := _find_appended(read(version), read(version - 1))) is not None
-            ):
-                return added, version
+            if version in position.unlabeled:
+                if (added := _find_appended(read(version), read(version - 1))) is not None:
+                    return added, version
             changes = change_feed.read_changes(topic.spark, source.ref, version)
             if changes is None and source.reload_without_feed:
                 changes = change_feed.Changes(removed=read(version - 1), added=read(position.versions[-1]))

@@ -134,8 +134,7 @@ class CommandContext:
         from lakelog.cli.console import root
 
         settings = self.settings()
-        native = root.choose_engine(settings, engine) == "native"
-        if not native:
+        if root.choose_engine(settings, engine) != "native":
             return self.lake(topics)
         root.validate_lake(settings, topics, spark=False)
         return settings.open_native()

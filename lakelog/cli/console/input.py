@@ -124,11 +124,8 @@ def write_problems(file: Path | None, topic: str | None = None) -> Iterator[int]
             stream.writelines(
                 f"{format_location(problem)}: {fill_topic(problem['reason'], topic)}\n" for problem in problems
             )
-        first_problems = {
-            "records": [problem["record"] for problem in problems[:MAX_LISTED]],
-            "problems": problems[:MAX_LISTED],
-        }
-        error.details = {**error.details, **first_problems}
+        first = problems[:MAX_LISTED]
+        error.details = {**error.details, "records": [problem["record"] for problem in first], "problems": first}
         extend_message(error, after=f"All of them are listed in {file}.")
         raise
 
@@ -164,12 +161,9 @@ def parse_key(text: str | None, topic: Any) -> Any:
     fields = getattr(key_type, "fields", [])
     inner = fields[0].dataType if len(fields) == 1 and not text.lstrip().startswith("{") else key_type
     name = inner.simpleString()
+    is_literal = name == "string" or (name == "binary" and not text.startswith('{"hex"'))
     try:
-        value = (
-            text
-            if name == "string" or (name == "binary" and not text.startswith('{"hex"'))
-            else json.loads(text, parse_float=Decimal)
-        )
+        value = text if is_literal else json.loads(text, parse_float=Decimal)
     except ValueError as error:
         if name.startswith(("struct<", "array<", "binary")):
             raise InvalidRequest(

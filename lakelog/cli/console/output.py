@@ -132,7 +132,6 @@ def print_rows(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:
         print_line(f"-- row {number}")
         for label, value in zip(labels, row, strict=True):
             print_line(label + " " * (width - cell_len(label)) + format_cell(value))
-    return None
 
 
 def fits_terminal(widths: Collection[int]) -> bool:
@@ -158,15 +157,12 @@ def print_table(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, width:
     spare_width = console.width - MIN_COLUMN_WIDTH * len(columns) if width < MAX_WIDTH else 0
     for index, name in enumerate(columns):
         # When the width is limited, the last columns wrap first. No value is truncated.
-        needed = (
-            max(cell_len(format_cell(entry)) for entry in (name, *(row[index] for row in values)))
-            + 2
-            - MIN_COLUMN_WIDTH
-            if spare_width > 0
-            else 0
-        )
-        no_wrap = index < len(columns) - 1 and 0 < spare_width >= needed
-        spare_width -= needed if no_wrap else 0
+        no_wrap = False
+        if spare_width > 0 and index < len(columns) - 1:
+            widest = max(cell_len(format_cell(entry)) for entry in (name, *(row[index] for row in values)))
+            needed = widest + 2 - MIN_COLUMN_WIDTH
+            no_wrap = needed <= spare_width
+            spare_width -= needed if no_wrap else 0
         numeric = bool(values) and all(isinstance(row[index], (int, float, Decimal, type(None))) for row in values)
         grid.add_column(Text(name), justify="right" if numeric else "left", overflow="fold", no_wrap=no_wrap)
     for row in values:
@@ -342,7 +338,6 @@ def print_merged(result: Merged) -> None:
         print_message(f"Hint: {result.advice}")
     if result.snapshot_error is not None:
         print_message(f"Warning: the automatic snapshot failed: {result.snapshot_error['message']}")
-    return None
 
 
 def print_topic_created(result: TopicDescription, action: str = "created topic") -> None:

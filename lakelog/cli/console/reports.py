@@ -53,13 +53,9 @@ TOMBSTONE_COUNTERS = {
 
 def print_snapshot_created(result: Snapshot) -> None:
     """Print the snapshot that was created or already existed."""
-    action = (
-        "took snapshot"
-        if result.created
-        else "already has snapshot"
-        if result.created_at
-        else "took no snapshot: the log starts after"
-    )
+    action = "took snapshot"
+    if not result.created:
+        action = "already has snapshot" if result.created_at else "took no snapshot: the log starts after"
     name = f"{result.name} ({result.id})" if result.name else result.id
     kept = "" if result.name is None else f", kept {describe_retention(result)}"
     print_line(f"{result.topic}: {action} {name}, table version {result.version}{kept}")
@@ -148,7 +144,6 @@ def print_restored(result: Restored, *, line: Callable[[str], None] = print_line
         line(f"  consumer groups that have read past the restore point: {', '.join(result.readers)}")
     if result.later:
         line(f"  later snapshots, which are kept: {', '.join(result.later)}")
-    return None
 
 
 def print_imported(result: Imported) -> None:
@@ -256,11 +251,8 @@ def print_cleaned(result: Cleaned) -> None:
     size = f"log {format_size(result.octets_before)} -> {format_size(result.octets_after)}"
     print_line(f"{result.topic}: {'would clean' if result.dry_run else 'cleaned'}: {', '.join(parts)}; {size}")
     for partition in result.partitions:
-        start = (
-            f", log start {partition.from_start} -> {partition.to_start}"
-            if partition.to_start > partition.from_start
-            else ""
-        )
+        has_moved = partition.to_start > partition.from_start
+        start = f", log start {partition.from_start} -> {partition.to_start}" if has_moved else ""
         reason = "cleanup.policy or history.keep" if partition.reason == NO_COMPACTION else partition.reason
         decision = f"cleaned ({reason})" if partition.selected else f"not cleaned ({reason})"
         total = partition.clean_octets + partition.cleanable_octets
@@ -312,14 +304,11 @@ def print_records_deleted(result: RecordsDeleted, *, line: Callable[[str], None]
 
 def print_erased(result: Erased, *, line: Callable[[str], None] = print_line) -> None:
     """Print an erasure receipt: what was removed, or would be, and where the key remains until when."""
-    tables = [f"{format_count(rows, 'row')} of {name}" for name, rows in result.removed.items() if rows]
-    snapshot_summary = (
-        [f"{format_count(len(result.snapshots), 'snapshot')} ({', '.join(result.snapshots)})"]
-        if result.snapshots
-        else []
-    )
+    places = [f"{format_count(rows, 'row')} of {name}" for name, rows in result.removed.items() if rows]
+    if result.snapshots:
+        places.append(f"{format_count(len(result.snapshots), 'snapshot')} ({', '.join(result.snapshots)})")
     action = "would erase" if result.dry_run else "erased"
-    removed = ", ".join([*tables, *snapshot_summary]) or "nothing: no such key"
+    removed = ", ".join(places) or "nothing: no such key"
     line(f"{result.topic}: {action} {removed}; key digest {result.digest[:16]}")
     if result.erased_at is not None and not result.dry_run:
         line(
@@ -371,11 +360,8 @@ def print_explained(result: Explained) -> None:
     if not result.partitions:
         print_line(f"{result.topic}, key {format_cell(result.key)} ({rule}): not found in the log or the latest table")
     for partition in result.partitions:
-        latest = (
-            "no row in the latest table"
-            if partition.latest_offset is None
-            else f"the latest table has offset {partition.latest_offset}"
-        )
+        offset = partition.latest_offset
+        latest = "no row in the latest table" if offset is None else f"the latest table has offset {offset}"
         print_line(
             f"{result.topic}, key {format_cell(result.key)}, partition {partition.partition} ({rule}): {latest},"
             f" merged up to {partition.merged_to}"

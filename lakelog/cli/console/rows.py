@@ -61,12 +61,6 @@ def print_frame(rows: DataFrame, form: str, *, limit: int | None = None, whole: 
         )
         if len(shown) < len(collected):
             output.print_message(f"Showing the first {TABLE_ROWS} rows. {more or COMMAND_LIMIT_HINT}.")
-    return None
-
-
-def print_plan(rows: DataFrame) -> None:
-    """Print the result of EXPLAIN, which is multi-line text in the last column."""
-    output.print_line("\n".join(str(row[-1]).rstrip() for row in rows.collect()))
 
 
 def _print_csv(names: list[str], types: list[Any], rows: Iterator[Any], *, excel: bool) -> None:

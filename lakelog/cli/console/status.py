@@ -129,13 +129,10 @@ def print_status(
             output.print_line(
                 f"{topic.topic}: last quality check: {verdict['outcome']} at stage {verdict['door']}{version}; {audit}."
             )
-        if topic.cleaning is not None and (
-            topic.cleaning.dirty_ratio
-            or topic.cleaning.tombstones_due
-            or topic.cleaning.past_retention_bytes
-            or topic.cleaning.cleaned_age_ms is not None
-        ):
-            output.print_line(f"{topic.topic}: {describe_cleaning(topic.cleaning)}.")
+        if (state := topic.cleaning) is not None:
+            has_work = state.dirty_ratio or state.tombstones_due or state.past_retention_bytes
+            if has_work or state.cleaned_age_ms is not None:
+                output.print_line(f"{topic.topic}: {describe_cleaning(state)}.")
 
 
 def describe_freshness(topic: str, freshness: Freshness | None) -> list[str]:

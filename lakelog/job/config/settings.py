@@ -175,12 +175,10 @@ class Settings:
             return Lookup(
                 None, f"No {CONFIG_FILE} was found in {Path.cwd()} or above. Run from its directory, or pass --config."
             )
-        problem = (
-            None
-            if topic in self.sources
-            else f"{self.file} has no [topics.{topic}] section.{did_you_mean(topic, self.sources)}"
-        )
-        return Lookup(str(self.file), problem)
+        if topic in self.sources:
+            return Lookup(str(self.file))
+        hint = did_you_mean(topic, self.sources)
+        return Lookup(str(self.file), f"{self.file} has no [topics.{topic}] section.{hint}")
 
     def select_topics(self, name: str | None = None) -> Mapping[str, TopicDeclaration]:
         """Return the declaration of one topic, or of all. Raises `InvalidConfig` if there is none."""

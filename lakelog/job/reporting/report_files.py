@@ -53,12 +53,9 @@ def require_writable(option: str, file: str | os.PathLike[str] | None) -> None:
     """Raise `InvalidRequest` if an output file cannot be written. ``option`` names the argument in the error."""
     if file is None:
         return
-    folder = Path(file).absolute().parent
-    if (
-        not folder.is_dir()
-        or not os.access(folder, os.W_OK | os.X_OK)
-        or (Path(file).exists() and not Path(file).is_file())
-    ):
+    path = Path(file).absolute()
+    is_writable = path.parent.is_dir() and os.access(path.parent, os.W_OK | os.X_OK)
+    if not is_writable or (path.exists() and not path.is_file()):
         raise InvalidRequest(f"{option} {file} cannot be written. Specify a file in an existing, writable directory.")
 
 
