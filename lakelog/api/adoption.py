@@ -131,12 +131,7 @@ def _validate_topic(
 
 
 def _open_resumable(context: LakeContext, name: str, table: TableRef, types: Types, rule: OrderingRule) -> Topic | None:
-    """Return the topic if an earlier call with the same arguments created it, or None if it does not exist.
-
-    Raises:
-        InvalidRequest: The name belongs to another topic.
-        Refused: Another topic of the lake publishes to the table.
-    """
+    """Return the topic if an earlier call with the same arguments created it, or None if it does not exist."""
     topics = context.open_all(context.open_topic) if context.is_lake() else []
     for other in topics:
         if other.name != name and target.is_same(table, target.locate(other.log)):

@@ -36,10 +36,6 @@ def query_topics(topics: Sequence[str], opened: Callable[[str], Topic], query: s
 
     SHOW and DESCRIBE see the views of all topics and read no rows. They skip unreadable views they do not name. See
     `Lake.sql` for the other arguments and the errors.
-
-    Args:
-        topics: The names of all topics in the lake.
-        opened: Opens a topic by name.
     """
     return views.retry_with_computed_views(
         lambda computed_views: _register_and_query(topics, opened, query, at, computed_views)
@@ -148,9 +144,6 @@ def _validate_read_only(db: duckdb.DuckDBPyConnection, query: str) -> str:
 
     The statement inside an EXPLAIN is checked too, because EXPLAIN (ANALYZE) runs it. DuckDB allows a writing
     common table expression only at the top level, so planning the query as a subquery detects one.
-
-    Raises:
-        InvalidRequest: The text is not exactly one read-only query.
     """
     import duckdb
 

@@ -120,7 +120,6 @@ def sync_rows(
 
     Args:
         rows: One row per key.
-        mapping: How the rows become records.
         confirm: Turn off the guard against mass deletes.
         advice: What to do if the guard against mass deletes stops the sync.
         narrow: Restricts the comparison to some keys, such as `restrict_to_listed_keys`. The guard is then off.
@@ -212,7 +211,6 @@ def _advise_on_source_file(topic: str, path: str, files: FileOptions, mapping: R
 
 
 def _describe_risk(log: TopicLog, difference: Difference) -> str | None:
-    """Return the reason to suspect that a dump is incomplete, if any."""
     deleted, limit = difference.counts["deleted"], log.config.share(MAX_DELETE_RATIO)
     effect = f"would delete {deleted:,} of {format_count(difference.live, 'row')}"
     if deleted and deleted == sum(difference.counts.values()):

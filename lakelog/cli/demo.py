@@ -84,10 +84,6 @@ def run(main: Callable[[Sequence[str]], int], *, folder: Path | None = None) -> 
     Args:
         main: Runs a command line and returns its exit code.
         folder: A new or empty working directory. None creates a temporary one, which is kept.
-
-    Raises:
-        InvalidRequest: The directory is not empty.
-        LakelogError: A step failed. The step has already printed its own error.
     """
     directory = Path(folder or tempfile.mkdtemp(prefix="lakelog-demo-")).absolute()
     directory.mkdir(parents=True, exist_ok=True)

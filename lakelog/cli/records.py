@@ -149,7 +149,6 @@ def merge(
 
 
 def _parse_offsets(arguments: Sequence[str]) -> dict[int, int]:
-    """Parse PARTITION:OFFSET arguments."""
     offsets: dict[int, int] = {}
     for text in arguments:
         if not re.fullmatch(r"\d+:-?\d+", text):

@@ -213,11 +213,7 @@ class Shell:
 
 
 def run_interactive(shell: Shell) -> int:
-    """Read and run statements from the terminal until Ctrl-D or ``exit``.
-
-    Raises:
-        NotReady: prompt_toolkit is not installed.
-    """
+    """Read and run statements from the terminal until Ctrl-D or ``exit``."""
     try:
         from prompt_toolkit import PromptSession
         from prompt_toolkit.completion import Completer, Completion

@@ -98,7 +98,6 @@ def split_statements(lines: Iterable[str], verbs: Commands, engine: Callable[[],
     """Yield each statement of a script with the number of its first line. The last one needs no semicolon.
 
     Args:
-        lines: The script.
         verbs: The CLI commands.
         engine: Returns the current SQL engine. It is called before each statement, because a script can change it.
     """

@@ -21,13 +21,6 @@ def append_from(
 
     All sources are checked before any record is written. The check may record a Kafka topic's starting offsets.
 
-    Args:
-        sources: Directories, Delta tables, Kafka topics and database tables.
-        on_progress: Called with (files done, total files of the source) after each append.
-
-    Returns:
-        One result per source.
-
     Raises:
         InvalidRequest: There are no sources.
         LakelogError: A source failed. Earlier batches stay in the log; ``details["sources"]`` lists finished sources.

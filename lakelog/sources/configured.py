@@ -46,12 +46,8 @@ def parse_sources(entries: Any, *, where: str, folder: Any) -> tuple[Source, ...
     """Parse a topic's ``sources`` list. Each entry is a directory path or a table of settings.
 
     Args:
-        entries: The list.
         where: The setting's name, for errors.
         folder: The base for relative paths.
-
-    Raises:
-        InvalidConfig: An entry is invalid.
     """
     if not isinstance(entries, list):
         raise InvalidConfig(

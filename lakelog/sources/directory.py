@@ -372,10 +372,6 @@ def append_new_files(
     Each new file is read twice: for its digest, and by Spark, which caches it. Files of one format share an append.
     A file goes alone if it is Parquet, CSV with a different header or corrected, or if records can be quarantined.
 
-    Args:
-        source: The directory.
-        on_progress: Called with (files done, total files) after each append.
-
     Raises:
         LakelogError: As `find_new_files` and `Topic.append`. Earlier files stay in the log; ``details["taken"]`` lists
             them.

@@ -38,11 +38,7 @@ class FileRows(NamedTuple):
 
 
 def read_rows(file: File, options: FileOptions, keys: Sequence[str], limit: int | None) -> FileRows:
-    """Read up to ``limit`` rows of a file. The key columns help to find the header of a CSV file.
-
-    Raises:
-        InvalidRequest: The file or one of those rows is unreadable.
-    """
+    """Read up to ``limit`` rows of a file. The key columns help to find the header of a CSV file."""
     form, (system, path) = detect_format([file.path], options.form), open_filesystem(file.path)
     require_options_apply(form, options)
     try:

@@ -172,10 +172,6 @@ def _start_mirror(topic: Topic, source: KafkaSettings, end: LogEnd, firsts: Mapp
 def ingest(topic: Topic, source: KafkaSettings, *, on_progress: ProgressCallback = ignore_progress) -> Taken:
     """Append the new messages of a Kafka topic, up to its current end offsets.
 
-    Args:
-        source: The Kafka topic.
-        on_progress: Called with (offsets done, total offsets) after each append.
-
     Raises:
         Refused: Kafka deleted unread messages or tombstones (SOURCE_TRUNCATED), or the topic was recreated
             (SOURCE_REPLACED).

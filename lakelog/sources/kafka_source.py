@@ -51,11 +51,7 @@ class KafkaSource(KafkaSettings):
 
 
 def parse_uri(text: str) -> KafkaSource:
-    """Parse ``kafka://HOST:PORT,HOST:PORT/TOPIC``.
-
-    Raises:
-        InvalidConfig: The URI is malformed.
-    """
+    """Parse ``kafka://HOST:PORT,HOST:PORT/TOPIC``."""
     match = URI.fullmatch(text)
     if match is None:
         raise InvalidConfig(

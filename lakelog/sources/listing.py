@@ -69,7 +69,6 @@ def list_files(directory: str, *, recursive: bool) -> list[File]:
 
 
 def _list_remote_files(directory: str, recursive: bool) -> list[File]:
-    """List the files of a directory in an object store."""
     from pyarrow import fs
 
     system, path = open_filesystem(directory)
@@ -109,7 +108,6 @@ def _has_bucket(system: fs.FileSystem, path: str) -> bool:
 
 
 def _list_local_files(directory: str, path: str, recursive: bool) -> list[File]:
-    """List the files of a local directory."""
     try:
         is_directory = stat.S_ISDIR(os.stat(path).st_mode)
     except ValueError:
@@ -177,12 +175,7 @@ def _build_delta_table_error(directory: str) -> InvalidRequest:
 
 
 def fingerprint_file(file: File) -> Fingerprint:
-    """Fingerprint a file in one streaming read.
-
-    Raises:
-        NotFound: The file no longer exists.
-        NotReady: The file cannot be read.
-    """
+    """Fingerprint a file in one streaming read."""
     system, path = open_filesystem(file.path)
     digest, head = hashlib.sha256(), b""
     try:

@@ -26,11 +26,7 @@ def require_unmoved(
     Args:
         source: A source that has no ledger entry yet.
         declared: The ledger keys of the topic's sources in lakelog.toml. Empty if ``source`` is not among them.
-        end: The end of the topic's log.
         has_entry: Whether the source has the input that an entry of another source describes.
-
-    Raises:
-        Refused: It has (SOURCE_REPLACED).
     """
     if source.name or not declared or not any(tail.end for tail in end.tails.values()):
         return

@@ -39,11 +39,7 @@ class OffsetBatch:
 
 
 def require_same_partitions(topic: str, source: KafkaSettings, partitions: int, ends: Offsets) -> None:
-    """Require a mirror to have the same partitions as its source.
-
-    Raises:
-        InvalidRequest: MIRROR_PARTITIONS.
-    """
+    """Require a mirror to have the same partitions as its source."""
     if sorted(ends) != list(range(partitions)):
         raise InvalidRequest(
             f"{topic}: {source} has {format_count(len(ends), 'partition')}, the topic has {partitions}. A mirror needs"
@@ -61,11 +57,7 @@ def find_past_end(at: Offsets, ends: Offsets) -> dict[int, int]:
 
 
 def require_not_replaced(topic: str, source: KafkaSettings, at: Offsets, ends: Offsets) -> None:
-    """Reject a source that ends before the read position, because it was recreated or lost its newest messages.
-
-    Raises:
-        Refused: SOURCE_REPLACED.
-    """
+    """Reject a source that ends before the read position, because it was recreated or lost its newest messages."""
     shorter = find_past_end(at, ends)
     if shorter:
         where = ", ".join(
@@ -84,11 +76,7 @@ def require_not_replaced(topic: str, source: KafkaSettings, at: Offsets, ends: O
 
 
 def require_same_messages(topic: str, source: KafkaSettings, expected: LastMessages, actual: LastMessages) -> None:
-    """Reject a source that now has a different message at an offset that was already consumed.
-
-    Raises:
-        Refused: SOURCE_REPLACED.
-    """
+    """Reject a source that now has a different message at an offset that was already consumed."""
     for index, (offset, timestamp) in sorted(actual.items()):
         if expected[index] != (offset, timestamp):
             raise Refused(
@@ -112,11 +100,7 @@ def _advise_reload(source: KafkaSettings) -> str:
 
 
 def validate_start_offsets(topic: str, source: KafkaSettings, starts: Offsets, ends: Offsets) -> None:
-    """Reject mirror start offsets past the source's end, because a log's origin cannot be changed later.
-
-    Raises:
-        InvalidConfig: The message names the partition.
-    """
+    """Reject mirror start offsets past the source's end, because a log's origin cannot be changed later."""
     for index, start in sorted(starts.items()):
         if start > ends[index]:
             raise InvalidConfig(

@@ -93,9 +93,6 @@ class BatchAppender:
 def require_not_rewound(topic: Topic, query: str, number: int) -> None:
     """Reject a batch while earlier batches are in the quarantine after a restore. The query will not resend them.
 
-    Raises:
-        Refused: STREAM_REWOUND.
-
     Cost: One metadata query. If a restore removed batches, a second one and at most one small Spark job.
     """
     withdrawn_entries = withdrawn.read_withdrawn_entries(topic.log, query)
@@ -163,11 +160,7 @@ def find_rewound_batches(
 
 
 def read_query_id(spark: SparkSession, checkpoint: str) -> str:
-    """Read the id of the streaming query that owns a checkpoint.
-
-    Raises:
-        InvalidRequest: The location is not a checkpoint.
-    """
+    """Read the id of the streaming query that owns a checkpoint."""
     from pyspark.errors import PySparkException
 
     try:

@@ -249,9 +249,6 @@ def _is_unlabeled(commit: Row) -> bool:
 def ingest(topic: Topic, source: TableSource, *, on_progress: ProgressCallback = ignore_progress) -> Taken:
     """Append the changes of a table since the last call, one append per version.
 
-    Args:
-        on_progress: Called with (versions done, total versions) after each append.
-
     Raises:
         Refused: A version changed rows and has no change data feed (SOURCE_REWRITTEN), or its files were vacuumed
             (SOURCE_EXPIRED).

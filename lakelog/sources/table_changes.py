@@ -28,7 +28,6 @@ def build_records(changes: Changes, table: DataFrame, types: Types, mapping: Row
     A tombstone carries the removed row, so under a versioned ordering rule it ties with that row and wins by offset.
 
     Args:
-        changes: The removed and added rows.
         table: The whole table after the change.
         mapping: The source's mapping. It is used to find keys; the append applies it to the result.
 

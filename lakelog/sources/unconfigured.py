@@ -15,11 +15,7 @@ SOURCE_PREFIXES = tuple(f"{kind} " for kind in SOURCE_TYPES)
 
 
 def require_configured(topic: Topic, lookup: Lookup) -> None:
-    """Reject an unconfigured topic that was loaded from sources. An explicit ``sources = []`` is accepted.
-
-    Raises:
-        InvalidConfig: The message names the earlier sources and the configuration file that was searched.
-    """
+    """Reject an unconfigured topic that was loaded from sources. An explicit ``sources = []`` is accepted."""
     if lookup.missing is None:
         return
     mirrored = {tail.state.mirror for tail in read_log_end(topic.log).tails.values() if tail.state.mirror is not None}

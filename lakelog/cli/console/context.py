@@ -157,11 +157,7 @@ class CommandContext:
         return not self.yes and sys.stdin.isatty()
 
     def confirm(self, action: str) -> None:
-        """Ask the user to confirm a destructive operation.
-
-        Raises:
-            InvalidRequest: The user declined, or stdin is not a terminal and ``--yes`` was not given.
-        """
+        """Ask the user to confirm a destructive operation."""
         if self.yes:
             return
         if not sys.stdin.isatty():

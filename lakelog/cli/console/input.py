@@ -42,12 +42,7 @@ def require_choice(option: str, value: str, choices: Sequence[str]) -> str:
 
 
 def require_files(files: Sequence[str], form: str | None, *, messages: bool = False) -> None:
-    """Check, without Spark, that the files exist and their format is known.
-
-    Raises:
-        InvalidRequest: The format is unknown, or standard input is combined with files.
-        NotFound: A file does not exist.
-    """
+    """Check, without Spark, that the files exist and their format is known."""
     from lakelog.ingest.inputs.opening import detect_format
 
     if "-" in files:
@@ -97,11 +92,7 @@ def open_stdin() -> TextIO:
 
 @contextlib.contextmanager
 def write_problems(file: Path | None, topic: str | None = None) -> Iterator[int]:
-    """Write every rejected record to a file, one per line. Yield the number of records that an error should list.
-
-    Raises:
-        InvalidRequest: The file cannot be written.
-    """
+    """Write every rejected record to a file, one per line. Yield the number of records that an error should list."""
     if file is None:
         try:
             yield MAX_LISTED
@@ -131,11 +122,7 @@ def write_problems(file: Path | None, topic: str | None = None) -> Iterator[int]
 
 
 def parse_settings(texts: Sequence[str] | None, option: str = "--config") -> dict[str, str | None]:
-    """Parse the NAME=VALUE arguments of an option.
-
-    Raises:
-        InvalidConfig: An argument has no ``=``.
-    """
+    """Parse the NAME=VALUE arguments of an option."""
     pairs: dict[str, str | None] = {}
     for text in texts or []:
         name, equals, value = text.partition("=")
@@ -151,9 +138,6 @@ def parse_key(text: str | None, topic: Any) -> Any:
 
     Strings are literal, bytes are text or ``{"hex": …}``, and other types are JSON, in which a single date or time
     needs no quotes. A key with one field may be given as that field's value.
-
-    Raises:
-        InvalidRequest: A key with several fields is not valid JSON.
     """
     if text is None:
         return None

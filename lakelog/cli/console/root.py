@@ -55,7 +55,6 @@ def validate_lake(
     """Fail early on problems that are visible in the local file system.
 
     Args:
-        settings: The settings that locate the lake.
         topics: Topics that must exist.
         creating: Whether the command may create the lake.
         writing: Whether the command changes tables.

@@ -59,7 +59,6 @@ def read_each_topic(
 
     Args:
         names: The topics to read. Empty means all topics.
-        read: The function to call.
         engine: The value of ``--engine``.
 
     Raises:

@@ -36,8 +36,6 @@ def run_on_topics(
     """Call ``operate`` on each topic and print the results. Among named topics, the first error ends the command.
 
     Args:
-        names: The named topics.
-        all: Whether ``--all`` was given.
         print_result: Prints one result as text.
         activity: The label of the progress bar, such as ``merging``.
         json_key: The JSON field that lists the results of several topics.

@@ -76,7 +76,6 @@ def draw_lines(
     """Draw time series as step lines.
 
     Args:
-        series: The series by name.
         alt_text: The description for screen readers.
         formatter: Formats the ticks of the y axis.
         y_max: The top of the y axis. By default it fits the values.

@@ -86,7 +86,6 @@ def _create_environment() -> jinja2.Environment:
 
 
 def _draw_charts(topic: TopicView) -> list[Chart]:
-    """Draw each chart that the topic has data for."""
     runs = topic.runs[::-1]
     drawn = []
 

@@ -137,7 +137,6 @@ def _add_flag(command: Parser, flag: Flag) -> None:
 
 
 def _add_append_options(append: Parser) -> None:
-    """Add the input, format and mapping options of ``append``."""
     append.add_argument(
         "--from",
         dest="sources",

@@ -41,11 +41,7 @@ def choose_name(section: Mapping[str, Any]) -> str:
 
 
 class Draft(ConfigDraft):
-    """lakelog.toml with one more database. There is no addition if the file has the database already.
-
-    Raises:
-        InvalidConfig: The section is invalid, or the file has another database of that name.
-    """
+    """lakelog.toml with one more database. There is no addition if the file has the database already."""
 
     def __init__(self, name: str, section: Mapping[str, Any], *, root: str | None, config: str | None) -> None:
         super().__init__(root=root, config=config)

@@ -69,11 +69,7 @@ class Sample:
 
 
 def choose_files(source: DirectorySource) -> list[File]:
-    """Return the first files of a directory, up to a limit, and the last, which has the newest columns.
-
-    Raises:
-        InvalidRequest: The directory has no file to load, or a file's format is unknown.
-    """
+    """Return the first files of a directory, up to a limit, and the last, which has the newest columns."""
     files = {file.name: file for file in source.list_finished()}
     if not files:
         raise InvalidRequest(
@@ -206,11 +202,7 @@ def _combine_types(first: DataType, second: DataType) -> DataType:
 
 
 def sample_kafka(spark: SparkSession, source: KafkaSource, keys: Sequence[str]) -> Sample | DerivedTopic:
-    """Sample the newest messages of a Kafka topic, or derive the topic of a change stream. The default format is JSON.
-
-    Raises:
-        InvalidRequest: The Kafka topic has no message with a value, or a value is not an object.
-    """
+    """Sample a Kafka topic's newest messages, or derive the topic of a change stream. The default format is JSON."""
     from pyspark.sql.types import BinaryType, StringType
 
     decode = {"value": "json", **source.decode}

@@ -35,11 +35,7 @@ def parse_inputs(given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def parse_decode_option(text: str, folder: Path) -> dict[str, str]:
-    """Parse ``--decode debezium`` or ``--decode key=json,value=avro:orders.avsc``.
-
-    Raises:
-        InvalidConfig: A format or option is invalid.
-    """
+    """Parse ``--decode debezium`` or ``--decode key=json,value=avro:orders.avsc``."""
     from lakelog.ingest.messages.decoding import SIDES, normalize_decode
 
     settings: dict[str, str] = {}
@@ -57,7 +53,6 @@ def select_sources(
     """Return the sources named by ``--from``, or else those in lakelog.toml.
 
     Args:
-        settings: The loaded lakelog.toml.
         locations: The values of ``--from``.
         inputs: The result of `parse_inputs`. An option overrides that setting in each source that has it.
         needed: Require at least one source.

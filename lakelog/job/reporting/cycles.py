@@ -17,11 +17,7 @@ SHOWN_STEPS = {"snapshot": "snapshot taken", "clean": "cleaned", "check": "audit
 
 
 def parse_interval_ms(every: object) -> int:
-    """Convert an interval such as ``10 seconds``, ``10s`` or a timedelta to milliseconds.
-
-    Raises:
-        InvalidRequest: It has no unit, is not above zero, or is ``forever``.
-    """
+    """Convert an interval such as ``10 seconds``, ``10s`` or a timedelta to milliseconds."""
     interval_ms = 0
     if isinstance(every, str | datetime.timedelta):
         with contextlib.suppress(InvalidRequest):

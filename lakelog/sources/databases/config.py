@@ -151,13 +151,9 @@ def parse_database(
     """Parse a section.
 
     Args:
-        section: Its table.
         file: The file to name in errors.
         folder: The base of relative paths.
         parse_settings: Returns the topic settings in a section, given the section and its dotted name.
-
-    Raises:
-        InvalidConfig: A setting is missing or invalid.
     """
     path = f"databases.{name}"
     where = f"{file}: {path}"
@@ -215,7 +211,6 @@ def _choose_kind(section: Any, where: str) -> str:
 
 
 def _validate(section: Any, types: Mapping[str, SettingType], kind: str, where: str) -> None:
-    """Check the section of a database or of a table."""
     others = {name for pair in KIND_TYPES.values() for names in pair for name in names}
     for name in section if isinstance(section, Mapping) else ():
         if name in others and name not in types:

@@ -96,7 +96,6 @@ class DatabasePlan:
     """The topics of one database.
 
     Args:
-        lakes: The lake.
         owners: The result of `read_owners`. New topics are added to it, so that other databases see them.
         declared: The topics that lakelog.toml declares by name.
         defaults: The topic settings of ``[defaults]``.

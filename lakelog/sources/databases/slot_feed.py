@@ -408,7 +408,6 @@ class SlotReader(PostgreSQLReader):
         return has_found
 
     def _read_chunk(self, end: int, confirmed: int) -> Chunk:
-        """Read and decode the next messages."""
         assert self.database.connection is not None
         layouts = {load.logged.oid: load.layout for load in self._loads.values()}
         spark = self.lakes.start_spark().spark

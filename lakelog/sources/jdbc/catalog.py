@@ -126,11 +126,7 @@ def _group_keys(rows: Iterable[KeyRow]) -> dict[TableName, list[tuple[str, ...]]
 
 
 def find_table(spark: SparkSession, connection: JdbcConnection, name: str) -> SourceTable:
-    """Describe ``TABLE`` or ``SCHEMA.TABLE``. The exact spelling and the default schema take precedence.
-
-    Raises:
-        NotFound: There is no such table, or several have this name.
-    """
+    """Describe ``TABLE`` or ``SCHEMA.TABLE``. The exact spelling and the default schema take precedence."""
     found = list_tables(spark, connection, name)
     if found is None:
         return _ask_spark(spark, connection, name)

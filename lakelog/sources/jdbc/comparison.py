@@ -49,7 +49,6 @@ class Comparison:
     """One topic's comparison. Creating it reads the table for the first time.
 
     Args:
-        topic: The topic.
         source: The table.
         is_direct: The topic is loaded from this source. Otherwise a change stream has spelled its values, and the
             columns for which that matters are left out.

@@ -47,11 +47,7 @@ class JdbcConnection:
 
     @classmethod
     def parse(cls, settings: Mapping[str, Any], where: str) -> JdbcConnection:
-        """Build a connection from the `CONNECTION_SETTINGS` in a table. Errors never show a secret.
-
-        Raises:
-            InvalidConfig: The URL or an option is invalid, or a secret is not a reference.
-        """
+        """Build a connection from the `CONNECTION_SETTINGS` in a table. Errors never show a secret."""
         url = settings["jdbc"]
         if INLINE_SECRET.search(url):
             raise InvalidConfig(
