@@ -7,10 +7,11 @@ import re
 import unicodedata
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest
 from lakelog.ingest.messages.decoding import Decoding
+from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.model.mapping import DMS, RowMapping
 from lakelog.model.names import RESERVED_SUFFIXES, check_topic_name
@@ -20,9 +21,6 @@ from lakelog.sources.jdbc.connection import CONNECTION_SETTINGS, JdbcConnection
 from lakelog.sources.jdbc.settings import READ_SETTINGS, Replica
 from lakelog.sources.jdbc.source import JdbcSource, parse_read_settings
 from lakelog.sources.kafka_source import KafkaSource
-
-if TYPE_CHECKING:
-    from lakelog.ingest.messages.events import TableName
 
 # The topic setting that ties a topic to its table.
 REPLICA_OF = "replica.of"

@@ -11,10 +11,12 @@ import threading
 from collections import deque
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from lakelog.api import lifecycle
+from lakelog.api.base_lake import BaseLake
 from lakelog.api.declarations import apply_declarations
+from lakelog.api.topic import Topic
 from lakelog.errors import (
     NOTHING_WRITTEN,
     Invalid,
@@ -44,10 +46,6 @@ from lakelog.sources.databases.streams import StreamReader
 from lakelog.sources.jdbc import rebuild
 from lakelog.sources.protocol import ProgressCallback, Source, ignore_progress
 from lakelog.storage import frames
-
-if TYPE_CHECKING:
-    from lakelog.api.base_lake import BaseLake
-    from lakelog.api.topic import Topic
 
 READERS: Mapping[str, Callable[[Database, Lakes], DatabaseReader]] = {
     "jdbc": open_jdbc_reader,

@@ -7,8 +7,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, ClassVar, Protocol, TypeVar
+from typing import Any, ClassVar, Protocol, TypeVar
 
+from lakelog.api.base_lake import BaseLake
+from lakelog.api.topic import Topic
 from lakelog.errors import InvalidConfig, InvalidRequest
 from lakelog.ingest.columns import clean_name, fold_name
 from lakelog.ingest.files.detection import DMS_OPERATION
@@ -30,10 +32,6 @@ from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.sources.jdbc.survey import Survey, SurveyedSource
 from lakelog.sources.protocol import Source
 from lakelog.storage import frames
-
-if TYPE_CHECKING:
-    from lakelog.api.base_lake import BaseLake
-    from lakelog.api.topic import Topic
 
 DEFAULT_SCHEMAS = (None, "public", "dbo")
 T = TypeVar("T")

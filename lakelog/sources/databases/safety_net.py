@@ -7,15 +7,13 @@ range as the period passes. Any other is checked as a whole at its turn. No chec
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from lakelog.api.topic import Topic
 from lakelog.model.databases import Compared
 from lakelog.sources.jdbc import digests
 from lakelog.sources.jdbc.comparison import Comparison
 from lakelog.sources.jdbc.reading import JdbcTableReader
-
-if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
 
 # A few seconds of work for the server. Smaller ranges would cost more in commits than in hashes.
 RANGE_ROWS = 2_500_000

@@ -18,8 +18,9 @@ import uuid
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
+from lakelog.api.topic import Topic
 from lakelog.errors import Conflict, Invalid, InvalidRecords, LakelogError
 from lakelog.ingest.columns import clean_name, list_names
 from lakelog.ingest.messages import pgoutput
@@ -44,9 +45,6 @@ from lakelog.sources.jdbc.state import ReadState, read_last_state
 from lakelog.sources.protocol import Backlog, ProgressCallback, Source, build_batch, build_result, ignore_progress
 from lakelog.storage import frames
 from lakelog.storage.statement import small_statement
-
-if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
 
 # The slot is read in chunks of whole transactions, each of which ends once it has this many messages.
 CHUNK_MESSAGES = 2_000_000
