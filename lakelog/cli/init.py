@@ -60,7 +60,7 @@ def init(
     recursive: Annotated[bool, typer.Option("--recursive", help="Also load the files in subdirectories.")] = False,
     start_over: Annotated[
         bool,
-        typer.Option("--replace", help="Delete the topic and its published table, so that all is loaded again."),
+        typer.Option("--replace", help="Delete the topic and its published rows, so that all is loaded again."),
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the section, and write nothing.")] = False,
     *,
@@ -81,6 +81,7 @@ def init(
     from lakelog.sources.configured import parse_source
     from lakelog.sources.directory import DirectorySource
     from lakelog.sources.kafka_source import KafkaSource
+    from lakelog.storage import table_properties
 
     check_topic_name(topic)
     draft = ConfigDraft(root=call.root, config=call.config)
@@ -122,12 +123,12 @@ def init(
     published = None
     if not dry_run:
         lake = open_lake()
-        if not is_repeated:
-            _make_room(call, lake, draft, topic, source, start_over=start_over)
+        succession = {} if is_repeated else _make_room(call, lake, draft, topic, source, start_over=start_over)
         # An invalid declaration must not end up in the file.
         apply_declarations(lake, draft.settings.select_topics(topic), dry_run=True)
         draft.write()
         apply_declarations(lake, draft.settings.select_topics(topic), dry_run=False)
+        table_properties.change(lake.spark, lake.topic(topic).bronze, succession)
         published = target.locate(lake.topic(topic).log)
     _print_outcome(call, published, draft, topic, existing if is_repeated else section, dry_run=dry_run)
 
@@ -181,20 +182,28 @@ def _complete(
 
 def _make_room(
     call: CommandContext, lake: BaseLake, draft: ConfigDraft, topic: str, source: Source, *, start_over: bool
-) -> None:
-    """Delete what an earlier attempt left, if the user asked for that, and otherwise refuse to touch it."""
+) -> dict[str, str | None]:
+    """Delete what an earlier attempt left, if the user asked for that, and otherwise refuse to touch it.
+
+    A published table that the user has named stays, with its grants and history. Return the properties with which the
+    new topic replaces its rows.
+    """
     from lakelog.job.config.init import drop_published, find_published, list_reverted_files
+    from lakelog.publishing import ownership, target
     from lakelog.sources.directory import DirectorySource
 
     exists = lake._context.is_lake() and topic in lake.topics()
-    published = find_published(lake, topic)
+    owned = ownership.find_owned(lake.topic(topic).log) if exists else None
+    published = owned if owned == TableRef.of(lake.root, topic, target.DEFAULT_NAME) else find_published(lake, topic)
+    named = None if owned == published else owned
     found = [
         *([f"[topics.{topic}] in {draft.file}"] if topic in draft.content.get("topics", {}) else []),
         *([f"the topic {topic} with all its records"] if exists else []),
         *([f"the published table {published}"] if published else []),
+        *([f"the rows of {named}"] if named else []),
     ]
     if not found:
-        return
+        return {}
     if not start_over:
         raise InvalidRequest(
             f"{topic} is set up differently already. Nothing was written. Choose another name, or add --replace to"
@@ -206,10 +215,12 @@ def _make_room(
             f"Warning: The next run would load what you reverted: {', '.join(names)}. Move that out of {source} first."
         )
     call.confirm(f"Delete {' and '.join(found)}. Only what the source still has will be loaded again. Continue")
+    succession = ownership.build_succession(lake.topic(topic).log, {}) if named else {}
     if exists:
         lake.delete_topic(topic)
     if published:
         drop_published(lake, published)
+    return succession
 
 
 def _print_outcome(

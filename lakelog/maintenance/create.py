@@ -26,6 +26,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import target
 from lakelog.snapshots import restore
 from lakelog.storage import history, table_properties, tables
+from lakelog.storage.errors import NOT_DELTA_CONDITIONS, get_condition
 from lakelog.storage.filesystem import contains_files
 from lakelog.storage.lock import table_lock
 from lakelog.storage.reader import open_table
@@ -189,7 +190,12 @@ def is_foreign(spark: SparkSession, table: TableRef, stored: Mapping[str, str] |
     """Return whether a table exists that has no topic UUID and whose last commit was not made by lakelog."""
     if stored is None or IDENTITY in stored:
         return False
-    return '"lakelog' not in (tables.read_history(spark, table, 1)[0]["userMetadata"] or "")
+    try:
+        return '"lakelog' not in (tables.read_history(spark, table, 1)[0]["userMetadata"] or "")
+    except Exception as error:
+        if get_condition(error).startswith(NOT_DELTA_CONDITIONS):
+            return True
+        raise
 
 
 def require_names_available(spark: SparkSession, root: str, name: str, published: TableRef | None = None) -> None:

@@ -15,6 +15,7 @@ from lakelog.publishing.target import SETTING, TIME_SETTING
 from lakelog.storage import tables
 from lakelog.storage.catalog import DELETION_VECTORS, requires_deletion_vectors
 from lakelog.storage.change_feed import FEED_COLUMNS
+from lakelog.storage.errors import get_condition, summarize_error
 from lakelog.storage.filesystem import list_directory
 from lakelog.storage.schemas import create_schema
 from lakelog.storage.statement import lock_for_commit
@@ -114,6 +115,13 @@ def create(log: TopicLog, table: TableRef) -> None:
         try:
             run(NEW_TABLE_PROPERTIES)
         except Exception as error:
+            if "NON_EMPTY_LOCATION" in get_condition(error):
+                raise Refused(
+                    f"{table} cannot be created, because its directory has files: {summarize_error(error)}",
+                    effect="Nothing was published.",
+                    fix=f"Move that directory away, or set {SETTING} to another table.",
+                    name="TABLE_NOT_MANAGED",
+                ) from error
             if not requires_deletion_vectors(error):
                 raise
             run({**NEW_TABLE_PROPERTIES, DELETION_VECTORS: "true"})

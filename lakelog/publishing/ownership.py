@@ -73,6 +73,20 @@ def find_predecessor(log: TopicLog, state: TableState | None) -> Predecessor | N
     return Predecessor(state.cursor.uuid, former, json.loads(stored.get(RENAMED_COLUMNS, "{}")))
 
 
+def build_succession(log: TopicLog, renamed: Mapping[str, str]) -> dict[str, str | None]:
+    """Return the properties with which a topic that replaces this one takes over its table."""
+    stored = table_properties.read(log.spark, log.table) or {}
+    # An earlier replacement may not have published yet.
+    former = {*Predecessor.of(log).columns, *json.loads(stored.get(FORMER_COLUMNS, "[]"))}
+    earlier = {old: renamed.get(new, new) for old, new in json.loads(stored.get(RENAMED_COLUMNS, "{}")).items()}
+    return {
+        OWNED_TABLE: stored.get(OWNED_TABLE),
+        PREDECESSORS: " ".join([log.uuid, *stored.get(PREDECESSORS, "").split()]),
+        FORMER_COLUMNS: json.dumps(sorted(former)),
+        RENAMED_COLUMNS: json.dumps({**earlier, **renamed}),
+    }
+
+
 def is_original(log: TopicLog, state: TableState) -> bool:
     """Return whether this topic is an import of the table's last publisher, which may still exist somewhere."""
     original = (table_properties.read(log.spark, log.table) or {}).get(ORIGINAL)

@@ -10,7 +10,7 @@ import hashlib
 import json
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, fields
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Damaged, InvalidRequest, NotFound, NotReady, build_needs_spark_error
 from lakelog.metadata import progress
@@ -24,13 +24,15 @@ from lakelog.publishing import target
 from lakelog.storage import commit_cache
 from lakelog.storage.commit_file import is_absent
 from lakelog.storage.commits import get_commit_tag
-from lakelog.storage.errors import get_condition
+from lakelog.storage.errors import NOT_DELTA_CONDITIONS, get_condition
 from lakelog.storage.reader import open_table
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
 
 OPERATION = "publish"
 # The history is read in pages of these sizes, until the last publish is found.
 HISTORY_PAGES = (1, 25, 500, FULL_HISTORY_LIMIT)
-NOT_DELTA_CONDITIONS = ("EXPECT_TABLE_NOT_VIEW", "DELTA_ONLY_OPERATION")
 
 
 @dataclass(frozen=True)
@@ -133,10 +135,15 @@ def read_state(log: TopicLog, table: TableRef) -> TableState | None:
     """
     if table.path is None and not log.spark:
         raise build_needs_spark_error(f"Reading {table}", log.root)
-    if is_absent(log.spark, table):
+    return read_history(log.spark, table)
+
+
+def read_history(spark: SparkSession | None, table: TableRef) -> TableState | None:
+    """Do what `read_state` does, for a table whose topic may not exist."""
+    if is_absent(spark, table):
         return None
     try:
-        reader = open_table(log.spark, table)
+        reader = open_table(spark, table)
         for limit in HISTORY_PAGES:
             commits = reader.history(limit)
             last = next((commit for commit in commits if Cursor.parse(commit)), None)

@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 import json
+import logging
 import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
 
 from lakelog.errors import NotReady
+from lakelog.model.names import resolve_folder
 
 DATABASE_DIRECTORY, WAREHOUSE_DIRECTORY = "metastore_db", "spark-warehouse"
+WAREHOUSE = ".warehouse.dir"
+SERVER_SETTINGS = ("hive.metastore.uris", "javax.jdo.option.ConnectionURL")
+# Hive would try for 20 seconds at each statement to open a database that another process holds.
+EMBEDDED_CONF = {
+    "spark.hadoop.hive.hmshandler.retry.attempts": "1",
+    "spark.hadoop.hive.hmshandler.retry.interval": "200ms",
+}
 JAVA_OPTIONS = "spark.driver.defaultJavaOptions"
 UNOPENED = re.compile(r"Unable to instantiate [\w.]+MetaStoreClient")
 # Derby's error code for a database that another process has open.
@@ -22,15 +31,29 @@ def place_metastore(config: Mapping[str, str], folder: Path) -> dict[str, str]:
 
     A metastore that exists only in the working directory stays in use, because it holds the lake's tables.
     """
-    is_elsewhere = Path(DATABASE_DIRECTORY).is_dir() and not (folder / DATABASE_DIRECTORY).is_dir()
-    if config.get("spark.sql.catalogImplementation") != "hive" or is_elsewhere:
+    if config.get("spark.sql.catalogImplementation") != "hive":
         return dict(config)
+    has_site_file = _has_site_file(config)
+    is_embedded = not has_site_file and not any(name.endswith(SERVER_SETTINGS) for name in config)
+    config = {**(EMBEDDED_CONF if is_embedded else {}), **config}
+    beside = folder / DATABASE_DIRECTORY
+    working = Path(DATABASE_DIRECTORY).absolute()
+    if is_embedded and working.is_dir() and working.resolve() != beside.resolve():
+        logging.getLogger("lakelog").warning(
+            "Using the metastore %s. Runs from other directories use %s, so move the lake's metastore there, and"
+            " remove the other one.",
+            beside if beside.is_dir() else working,
+            beside,
+        )
+    if working.is_dir() and not beside.is_dir():
+        return config
     # Unlike a connection URL, Derby's home directory cannot override a metastore that is configured elsewhere.
     home = json.dumps(f"-Dderby.system.home={folder}", ensure_ascii=False)
     placed = {**config, JAVA_OPTIONS: f"{home} {config.get(JAVA_OPTIONS, '')}".strip()}
-    if not any(name.endswith(".warehouse.dir") for name in config) and not _has_site_file(config):
-        placed["spark.sql.warehouse.dir"] = str(folder / WAREHOUSE_DIRECTORY)
-    return placed
+    warehouses = {name: resolve_folder(text, folder) for name, text in config.items() if name.endswith(WAREHOUSE)}
+    if not warehouses and not has_site_file:
+        warehouses = {f"spark.sql{WAREHOUSE}": str(folder / WAREHOUSE_DIRECTORY)}
+    return placed | warehouses
 
 
 def _has_site_file(config: Mapping[str, str]) -> bool:

@@ -15,6 +15,7 @@ from lakelog.storage.catalog import join_split_values, split_long_values
 from lakelog.storage.commit_file import is_absent
 from lakelog.storage.errors import translate_errors
 from lakelog.storage.local_tables import try_read
+from lakelog.storage.location import locate_schema
 from lakelog.storage.statement import lock_for_commit
 
 if TYPE_CHECKING:
@@ -145,12 +146,18 @@ def wait_for(spark: SparkSession, table: TableRef, name: str, value: str | None 
     Raises:
         Conflict: The wait timed out.
     """
-    if not poll_for_property(spark, table, name, value):
-        raise Conflict(
-            f"{table}: another process is creating this table, or was interrupted while creating it. Try again. If the"
-            " error persists and no other writer is running, the location has no lakelog table: check its contents,"
-            " delete them and try again."
+    if poll_for_property(spark, table, name, value):
+        return
+    remedy = "the location has no lakelog table: check its contents, delete them and try again."
+    if table.path is None and (schema := locate_schema(spark, table)):
+        remedy = (
+            f"the catalog disagrees with the directory {schema}/{table.name[-1].lower()}. If that was moved, move it"
+            " back. If it holds the table, register it with CREATE TABLE … USING delta LOCATION. Otherwise remove it."
         )
+    raise Conflict(
+        f"{table}: another process is creating this table, or was interrupted while creating it. Try again. If the"
+        f" error persists and no other writer is running, {remedy}"
+    )
 
 
 def change(spark: SparkSession, table: TableRef, changes: Mapping[str, str | None]) -> None:

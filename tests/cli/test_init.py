@@ -171,6 +171,26 @@ def test_later_spellings_are_reported_and_corrected_in_a_catalog(spark, cli):
 
 
 @pytest.mark.long
+def test_replace_keeps_named_and_unrelated_tables_in_a_catalog(spark, cli):
+    with create_schema(spark) as schema:
+        config = f'root = "{schema}"\n[session.config]\n"spark.sql.catalogImplementation" = "hive"\n'
+        Path("lakelog.toml").write_text(f'{config}[defaults.settings]\n"publish.table" = "{schema}.report"\n')
+        spark.sql(f"CREATE TABLE {schema}.products_published USING parquet AS SELECT 42 AS precious")
+        succeed(cli, INIT)
+        succeed(cli, "run --all")
+        identity = spark.sql(f"DESCRIBE DETAIL {schema}.report").first()["id"]
+
+        Path("in/1.csv").write_text("product_id,unit_price,updated_at,op\nA7,high,2026-05-07,I\n")
+        assert f"the rows of {schema}.report" in cli(INIT).err
+        succeed(cli, f"{INIT} --replace --yes")
+        succeed(cli, "run --all")
+
+        assert [tuple(row[:2]) for row in spark.table(f"{schema}.report").collect()] == [("A7", "high")]
+        assert spark.sql(f"DESCRIBE DETAIL {schema}.report").first()["id"] == identity
+        assert spark.table(f"{schema}.products_published").first()["precious"] == 42
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("option", ["", "--null NULL"])
 def test_export_that_quotes_every_field(spark, cli, option):
     """Both files have the same first line, but other columns."""

@@ -8,11 +8,13 @@ from unittest.mock import Mock
 
 import pytest
 
-from lakelog import Lake, NotFound, NotReady
+from lakelog import InvalidRequest, Lake, NotFound, NotReady
+from lakelog.maintenance import create
 from lakelog.storage.errors import translate_errors
-from lakelog.storage.metastore import JAVA_OPTIONS, place_metastore
+from lakelog.storage.metastore import EMBEDDED_CONF, JAVA_OPTIONS, place_metastore
 from lakelog.storage.schemas import create_schema
 from tests.conftest import QUICK_SPARK
+from tests.job import catalogs
 from tests.races.processes import build_environment
 
 HIVE = {"spark.sql.catalogImplementation": "hive"}
@@ -78,19 +80,24 @@ def test_own_settings_win(tmp_path):
     config = {**HIVE, JAVA_OPTIONS: "-Dderby.system.home=/own", "spark.hadoop.hive.metastore.warehouse.dir": "/tables"}
     placed = place_metastore(config, tmp_path)
     assert shlex.split(placed[JAVA_OPTIONS]) == [f"-Dderby.system.home={tmp_path}", "-Dderby.system.home=/own"]
-    assert placed.keys() == config.keys()
+    assert placed == {**EMBEDDED_CONF, **config, JAVA_OPTIONS: placed[JAVA_OPTIONS]}
+    served = {**HIVE, "spark.hadoop.hive.metastore.uris": "thrift://127.0.0.1:9083", "spark.sql.warehouse.dir": "own"}
+    assert place_metastore(served, tmp_path).keys() == {*served, JAVA_OPTIONS}
+    assert place_metastore(served, tmp_path)["spark.sql.warehouse.dir"] == str(tmp_path / "own")
     (tmp_path / "hive-site.xml").touch()
     with_site = {**HIVE, "spark.driver.extraClassPath": str(tmp_path)}
     assert "spark.sql.warehouse.dir" not in place_metastore(with_site, tmp_path)
     assert place_metastore({}, tmp_path) == {}
 
 
-def test_metastore_in_the_working_directory_stays_in_use(tmp_path, monkeypatch):
+def test_metastore_in_the_working_directory_stays_in_use(tmp_path, monkeypatch, caplog):
     (tmp_path / "jobs" / "metastore_db").mkdir(parents=True)
     monkeypatch.chdir(tmp_path / "jobs")
-    assert place_metastore(HIVE, tmp_path) == HIVE
+    assert place_metastore(HIVE, tmp_path) == {**EMBEDDED_CONF, **HIVE}
+    assert f"Using the metastore {tmp_path}/jobs/metastore_db." in caplog.text
     (tmp_path / "metastore_db").mkdir()
     assert place_metastore(HIVE, tmp_path)["spark.sql.warehouse.dir"] == str(tmp_path / "spark-warehouse")
+    assert f"Using the metastore {tmp_path}/metastore_db." in caplog.text
 
 
 def test_schema_that_another_process_created_is_accepted():
@@ -109,6 +116,15 @@ def test_metastore_service_with_a_schema_on_this_disk_warns(location, caplog, mo
     spark.sql.return_value.collect.return_value = [("Location", location)]
     create_schema(spark, "spark_catalog.shared")
     assert (f"stored in {location}. If other machines" in caplog.text) == location.startswith("file:")
+
+
+def test_table_or_view_that_is_not_delta_keeps_its_name(spark):
+    with catalogs.create_schema(spark) as schema:
+        spark.sql(f"CREATE TABLE {schema}.raw_bronze (id INT) USING parquet")
+        spark.sql(f"CREATE VIEW {schema}.shown_silver AS SELECT 1 AS id")
+        for name in ("raw", "shown"):
+            with pytest.raises(InvalidRequest, match="does not belong to lakelog"):
+                create.require_names_available(spark, schema, name)
 
 
 def test_no_schema_is_created_in_memory_or_in_an_unknown_catalog(spark):

@@ -26,7 +26,7 @@ from lakelog.model.names import quote_identifier
 from lakelog.model.records import format_ddl
 from lakelog.model.widening import build_struct
 from lakelog.publishing import target
-from lakelog.publishing.ownership import FORMER_COLUMNS, OWNED_TABLE, PREDECESSORS, RENAMED_COLUMNS, Predecessor
+from lakelog.publishing.ownership import build_succession
 from lakelog.storage import table_properties
 from lakelog.storage.table_properties import PREFIX
 
@@ -137,17 +137,12 @@ def _build_prefix(name: str) -> str:
 
 def _build_plan(topic: Topic, renamed: Mapping[str, str]) -> dict[str, Any]:
     stored = topic._context.properties
-    # An earlier rebuild may not have published yet.
-    predecessors = [topic.uuid, *stored.get(PREDECESSORS, "").split()]
-    columns = {*Predecessor.of(topic.log).columns, *json.loads(stored.get(FORMER_COLUMNS, "[]"))}
-    properties = {name: stored.get(name) for name in (OWNED_TABLE, *(PREFIX + setting for setting in SUSPENDED))}
-    earlier = {old: renamed.get(new, new) for old, new in json.loads(stored.get(RENAMED_COLUMNS, "{}")).items()}
-    properties[RENAMED_COLUMNS] = json.dumps({**earlier, **renamed})
+    suspended = {PREFIX + setting: stored.get(PREFIX + setting) for setting in SUSPENDED}
     return {
         "topic": topic.name,
         "uuid": topic.uuid,
         "published": topic.config.text(target.SETTING),
-        "properties": {**properties, PREDECESSORS: " ".join(predecessors), FORMER_COLUMNS: json.dumps(sorted(columns))},
+        "properties": {**suspended, **build_succession(topic.log, renamed)},
     }
 
 
