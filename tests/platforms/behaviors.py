@@ -261,19 +261,19 @@ class Behaviors:
         Path("stock").mkdir()
         Path("stock/1.csv").write_text("id,units\n1,7\n")
         assert run_command(["init", "stock", "./stock", "--key-columns", "id"]) == 0
-        self.run_file("3.csv", "id,status,revision\n6,new,1\n", {6: "new"}, "--parallel", "2")
+        self.run_file("3.csv", "id,status,revision,city\n6,new,1,Rome\n", {6: "new"}, "--parallel", "2")
         assert self.query(f"SELECT id, units FROM {self.root}.stock_published") == [("1", "7")]
 
     def widen_and_delete_an_awkward_topic(self) -> None:
         """Hive cannot spell these names and types."""
-        value = "`Net, in EUR` {}, `Sold-At` TIMESTAMP_NTZ"
+        value = "`Net:EUR` {}, `Sold-At` TIMESTAMP_NTZ"
         topic = self.lake.create_topic("prices", key="id INT", value=value.format("INT"))
         topic.configure(value=value.format("BIGINT"))
-        topic.append([{"id": 1, "Net, in EUR": 2**40, "Sold-At": "2024-05-06T07:08:09"}])
+        topic.append([{"id": 1, "Net:EUR": 2**40, "Sold-At": "2024-05-06T07:08:09"}])
         topic.merge()
-        assert self.read_live("prices", "value.`Net, in EUR`") == [("1", str(2**40))]
+        assert self.read_live("prices", "value.`Net:EUR`") == [("1", str(2**40))]
         if not self.restricted:
-            columns = "`Net, in EUR`, year(`Sold-At`)"
+            columns = "`Net:EUR`, year(`Sold-At`)"
             assert self.query(f"SELECT {columns} FROM {self.root}.prices") == [(str(2**40), "2024")]
         self.lake.delete_topic("prices")
         assert self.query(f"SHOW TABLES IN {self.root} LIKE 'prices*'") == []

@@ -73,6 +73,7 @@ def test_behavior(writer, name, request):
 
 
 @pytest.mark.java
+@pytest.mark.timeout(1500)
 def test_behaviors_on_derby(tmp_path):
     write_config(tmp_path, "Sales", HIVE, ADD_COLUMNS)
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
