@@ -476,6 +476,13 @@ def set_active_session(spark: SparkSession) -> None:
         SparkSession._activeSession = spark
 
 
+def collect_java_garbage(spark: SparkSession) -> None:
+    """Run a full garbage collection in a classic session's JVM, after which Spark deletes unused shuffle files."""
+    with contextlib.suppress(Exception):
+        jvm: Any = spark._jvm
+        jvm.java.lang.System.gc()
+
+
 def count_cores(spark: SparkSession | None) -> int:
     """Return the cores of a session, or of the local one that would start. Spark Connect does not tell, and has 1."""
     if spark is None:

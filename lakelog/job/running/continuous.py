@@ -32,7 +32,7 @@ from lakelog.model.results import DONE, INTERRUPTED, Run
 from lakelog.model.waiting import wait_in_steps
 from lakelog.sources.directory_watch import watch_directory
 from lakelog.storage.crashes import hide_py4j_logs
-from lakelog.storage.session import LASTING_SESSION, has_launcher
+from lakelog.storage.session import LASTING_SESSION, collect_java_garbage, has_launcher
 
 # The pause after a failure doubles up to this many seconds.
 MAX_BACKOFF_SECONDS = 120.0
@@ -40,6 +40,9 @@ MAX_BACKOFF_SECONDS = 120.0
 AUDIT_INTERVAL_SECONDS = 3600.0
 # Delta lists a local log for each commit. With this many files, about a week of cycles, that takes seconds per cycle.
 MAX_LOG_FILES, LOG_CHECK_SECONDS = 250_000, 86_400.0
+
+# Java's garbage is collected after this many cycles with work. Otherwise its heap would grow as the cycles get faster.
+COLLECTION_CYCLES = 8
 
 
 @dataclass
@@ -79,6 +82,7 @@ class ContinuousRun:
         self._connectors: set[str] = set()
         self._engines: Engines | None = None
         self._topics: dict[str, _TopicState] = {}
+        self._busy_cycles = 0
         self._warnings: set[str] = set()
         self._earlier_warnings: set[str] = set()
         # The retries of a cycle that cannot start.
@@ -129,9 +133,18 @@ class ContinuousRun:
         crash = None if summary.error is None else self._check_spark()
         self._report(summary, started)
         if not all(report.is_idle for report in summary.runs):
-            # Python rarely looks for reference cycles, and those of Py4J keep Spark's plans and shuffle files alive.
-            gc.collect()
+            self._collect_garbage()
         return crash or self._check_failures(summary)
+
+    def _collect_garbage(self) -> None:
+        # Python rarely looks for reference cycles, and those of Py4J keep Spark's plans and shuffle files alive.
+        gc.collect()
+        self._busy_cycles += 1
+        started = None if self._engines is None else self._engines.started
+        # A JVM that someone else has started may be large, and shared with other jobs.
+        is_own = self._lake is None and not has_launcher()
+        if started is not None and is_own and self._busy_cycles % COLLECTION_CYCLES == 0:
+            collect_java_garbage(started.spark)
 
     def _prepare(self) -> PreparedRun:
         settings = self._reload()
