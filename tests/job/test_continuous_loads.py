@@ -15,14 +15,17 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Lake
+from lakelog.job.config.settings import load
 from lakelog.job.leases.runs_table import get_runs_table
 from lakelog.job.reporting.freshness import read_freshness
-from lakelog.job.running import steps
+from lakelog.job.running import continuous, steps
+from lakelog.job.running.preparation import Caller, RunOptions
 from lakelog.maintenance import maintain, small_files
 from lakelog.model.durations import parse_delta_interval_ms
 from lakelog.sources import directory_watch, kafka_reader
 from lakelog.sources.kafka_watch import WatchedKafkaSource
 from lakelog.storage import tables
+from lakelog.storage.session import collect_java_garbage
 from tests.api.kafka import topics
 from tests.api.kafka.broker import running
 from tests.api.sources.inputs import write
@@ -112,6 +115,41 @@ def test_cycles_load_audit_and_compact_only_when_needed(spark, tmp_path, monkeyp
     assert runs_table.metadata().configuration["delta.logRetentionDuration"] == "interval 1 hour"
     assert read_published(tmp_path, "files") == {"k0": "x", "k1": "x", "k3": "x"}
     assert topic.verify().problems == []
+
+
+@pytest.mark.parametrize(("is_own_session", "expected"), [(True, [0, 0, 1, 1]), (False, [0, 0, 0, 0])])
+def test_busy_cycles_collect_the_garbage_of_an_own_jvm(spark, tmp_path, monkeypatch, is_own_session, expected):
+    def collect(session):
+        # Only a full collection reliably finds an object that has survived another.
+        old = spark._jvm.java.lang.Object()
+        reference = spark._jvm.java.lang.ref.WeakReference(old)
+        collect_java_garbage(session)
+        spark.sparkContext._gateway.detach(old)
+        collect_java_garbage(session)
+        freed.append(reference.get() is None)
+
+    freed = []
+    monkeypatch.setattr(continuous, "COLLECTION_CYCLES", 2)
+    monkeypatch.setattr(continuous, "collect_java_garbage", collect)
+    config = tmp_path / "lakelog.toml"
+    config.write_text('root = "./lake"\n' + FILES % "")
+    (tmp_path / "in").mkdir()
+    lake = Lake(spark, str(tmp_path / "lake"))
+    lake.apply(config)
+    process = continuous.ContinuousRun(
+        lambda: load(folder=tmp_path, environment={}),
+        RunOptions(every="10 seconds"),
+        Caller(),
+        lake=None if is_own_session else lake,
+    )
+    counts = []
+    for number, has_work in enumerate([True, False, True, False]):
+        if has_work:
+            write(tmp_path / "in", f"{number}.ndjson", f"k{number}")
+        assert process.run_cycle() is None
+        counts.append(sum(freed))
+    assert counts == expected
+    assert read_published(tmp_path, "files") == {"k0": "x", "k2": "x"}
 
 
 def test_catalog_lake_follows_the_restore_and_erasure_of_another_process(spark, tmp_path):
