@@ -140,7 +140,7 @@ def create(log: TopicLog) -> None:
     skipped: list[str] = []
     for name, select in build_view_queries(log.name, log.silver, log.table, log.types).items():
         with skip_if_restricted(skipped), tables.translate_errors(log.name):
-            if name != log.name or not _is_table(log.spark, log.root, name):
+            if name != log.name or not is_table(log.spark, log.root, name):
                 log.spark.sql(f"CREATE OR REPLACE VIEW {quote_schema(log.root)}.{quote_identifier(name)} AS {select}")
     if skipped:
         logging.getLogger("lakelog").warning("%s Query the topic with `lakelog sql` or Lake.sql().", skipped[0])
@@ -200,11 +200,11 @@ def drop(spark: SparkSession, topic: str, schema: str) -> None:
 def drop_view(spark: SparkSession, schema: str, name: str) -> None:
     """Remove one view from a catalog. A table of that name stays."""
     with skip_if_restricted([]), tables.translate_errors(f"{schema}.{name}"):
-        if not _is_table(spark, schema, name):
+        if not is_table(spark, schema, name):
             spark.sql(f"DROP VIEW IF EXISTS {quote_schema(schema)}.{quote_identifier(name)}")
 
 
-def _is_table(spark: SparkSession, schema: str, name: str) -> bool:
+def is_table(spark: SparkSession, schema: str, name: str) -> bool:
     """Return whether a table has a view's name, as a published table can."""
     qualified = f"{quote_schema(schema)}.{quote_identifier(name)}"
     return spark.catalog.tableExists(qualified) and spark.catalog.getTable(qualified).tableType != "VIEW"

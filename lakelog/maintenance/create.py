@@ -201,7 +201,7 @@ def is_foreign(spark: SparkSession, table: TableRef, stored: Mapping[str, str] |
 def require_names_available(spark: SparkSession, root: str, name: str, published: TableRef | None = None) -> None:
     """Raise `InvalidRequest` if an unrelated table or view has a name that the topic needs.
 
-    The topic's ``published`` table may have the name of its view of live rows.
+    The topic's ``published`` table may have the name of its view of live rows, unless another view has it.
     """
     taken = [
         str(table)
@@ -209,7 +209,9 @@ def require_names_available(spark: SparkSession, root: str, name: str, published
         if is_foreign(spark, table, table_properties.read(spark, table))
     ]
     if "/" not in root:
-        needed = views.list_view_names(name)[target.is_live_view(spark, root, name, published) :]
+        needed = list(views.list_view_names(name))
+        if target.is_live_view(spark, root, name, published) and views.is_table(spark, root, name):
+            needed.remove(name)
         taken += [view for view in needed if derived_views.is_taken(spark, f"{root}.{view}")]
     elif table_properties.read(spark, TableRef(path=f"{root}/{name}")) is not None:
         # A VACUUM of that table would delete the topic's files.

@@ -10,6 +10,7 @@ import pytest
 
 from lakelog import InvalidRequest, Lake, NotFound, NotReady
 from lakelog.maintenance import create
+from lakelog.model.names import TableRef
 from lakelog.storage.errors import translate_errors
 from lakelog.storage.metastore import EMBEDDED_CONF, JAVA_OPTIONS, place_metastore
 from lakelog.storage.schemas import create_schema
@@ -125,6 +126,15 @@ def test_table_or_view_that_is_not_delta_keeps_its_name(spark):
         for name in ("raw", "shown"):
             with pytest.raises(InvalidRequest, match="does not belong to lakelog"):
                 create.require_names_available(spark, schema, name)
+
+
+def test_published_table_can_take_the_name_of_a_table_but_not_of_a_view(spark):
+    with catalogs.create_schema(spark) as schema:
+        spark.sql(f"CREATE TABLE {schema}.stored (id INT) USING parquet")
+        spark.sql(f"CREATE VIEW {schema}.shown AS SELECT 1 AS id")
+        create.require_names_available(spark, schema, "stored", TableRef(name=(schema, "stored")))
+        with pytest.raises(InvalidRequest, match="needs the name shown"):
+            create.require_names_available(spark, schema, "shown", TableRef(name=(schema, "shown")))
 
 
 def test_no_schema_is_created_in_memory_or_in_an_unknown_catalog(spark):
