@@ -203,6 +203,7 @@ def test_erase_distinguishes_microseconds(lake: Lake) -> None:
     )
 
 
+@pytest.mark.long
 def test_erase_matches_negative_zero_and_quoted_fields(lake: Lake) -> None:
     """0.0 and -0.0 are the same key, also in a STRUCT. Digests of keys without floats are unchanged."""
     topic = lake.create_topic("t", key="`order-id` STRING, `größe` DOUBLE", value="n INT")

@@ -15,6 +15,7 @@ from tests.interleaving import run_before_first_call
 from tests.publishing.tables import put, read_published, summarize
 
 
+@pytest.mark.long
 def test_adopted_table_stays_as_it_is(lake, spark, tmp_path, cli):
     from delta.tables import DeltaTable as Builder
 

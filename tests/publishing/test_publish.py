@@ -126,6 +126,7 @@ def test_recovers_after_both_histories_have_expired(lake):
     assert summarize(customers.publish()) == ("compare", 0, 1, 0)
 
 
+@pytest.mark.long
 def test_follows_new_columns_and_wider_types(lake):
     customers = create_customers(lake, value="visits INT, tags MAP<STRING, INT>")
     Lake(lake.root).topic("customers").append(

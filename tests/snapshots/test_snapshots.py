@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from tests.conftest import Clock
 
 
+@pytest.mark.long
 def test_snapshot_lifecycle(lake: Lake, clock: Clock) -> None:
     orders = create_topic(lake)
     append_records(orders, a="1", b="1")
