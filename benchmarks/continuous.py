@@ -71,6 +71,7 @@ class Sample(NamedTuple):
     threads: float
     open_files: float
     temporary_files: float
+    reference_ms: float
 
 
 class Feed:
@@ -269,7 +270,14 @@ def sample_cycles(contender: Contender, feed: Feed, folder: Path) -> Iterator[Sa
         earlier_cpu, cpu = cpu, contender.read_cpu_seconds()
         earlier, now = now, time.monotonic()
         temporary_files = sum(len(names) for _, _, names in os.walk(folder / "tmp"))
-        yield Sample(cpu - earlier_cpu, now - earlier, *contender.read_resources(), temporary_files)
+        yield Sample(cpu - earlier_cpu, now - earlier, *contender.read_resources(), temporary_files, time_reference())
+
+
+def time_reference() -> float:
+    """Return the CPU milliseconds of a fixed task, which tell a slower machine from a slower process."""
+    start = time.thread_time()
+    sorted({str(number * 7919 % 100_003): number for number in range(50_000)})
+    return 1000 * (time.thread_time() - start)
 
 
 def measure_age(contender: Contender, feed: Feed, folder: Path, cycles: int) -> None:
