@@ -135,10 +135,10 @@ def read_state(log: TopicLog, table: TableRef) -> TableState | None:
     """
     if table.path is None and not log.spark:
         raise build_needs_spark_error(f"Reading {table}", log.root)
-    return read_history(log.spark, table)
+    return read_table_state(log.spark, table)
 
 
-def read_history(spark: SparkSession | None, table: TableRef) -> TableState | None:
+def read_table_state(spark: SparkSession | None, table: TableRef) -> TableState | None:
     """Do what `read_state` does, for a table whose topic may not exist."""
     if is_absent(spark, table):
         return None

@@ -27,7 +27,7 @@ from lakelog.model.mapping import RowMapping, find_references
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types, list_nested_types
 from lakelog.model.widening import build_struct
-from lakelog.publishing.state import read_history
+from lakelog.publishing.state import read_table_state
 from lakelog.publishing.target import DEFAULT_NAME, SETTING
 from lakelog.sources.directory import DirectorySource
 from lakelog.sources.dumps import describe_dumps
@@ -292,7 +292,7 @@ def list_reverted_files(topic: Topic, source: DirectorySource) -> list[str]:
 def find_published(lake: BaseLake, topic: str) -> TableRef | None:
     """Return the table that ``publish.table=true`` names, if a topic of this name was the last to publish to it."""
     table = TableRef.of(lake.root, topic, DEFAULT_NAME)
-    state = read_history(lake.spark, table)
+    state = read_table_state(lake.spark, table)
     return table if state is not None and state.cursor is not None and state.cursor.topic == topic else None
 
 

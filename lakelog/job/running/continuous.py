@@ -41,7 +41,7 @@ AUDIT_INTERVAL_SECONDS = 3600.0
 # Delta lists a local log for each commit. With this many files, about a week of cycles, that takes seconds per cycle.
 MAX_LOG_FILES, LOG_CHECK_SECONDS = 250_000, 86_400.0
 
-# Java's garbage is collected after this many cycles with work. Otherwise its heap would grow as the cycles get faster.
+# Busy cycles between full JVM collections. Spark's own run on a timer, so fast cycles would pile up garbage in between.
 COLLECTION_CYCLES = 8
 
 
@@ -74,6 +74,7 @@ class ContinuousRun:
         self._options = options
         self._caller = caller
         self._lake = lake
+        self._owns_session = lake is None and not has_launcher()
         self._interval = parse_interval_ms(options.every) / 1000
         self._leases = HeldLeases(round(self._interval * 1000))
         self._alerts = Alerts(caller.warn)
@@ -142,8 +143,7 @@ class ContinuousRun:
         self._busy_cycles += 1
         started = None if self._engines is None else self._engines.started
         # A JVM that someone else has started may be large, and shared with other jobs.
-        is_own = self._lake is None and not has_launcher()
-        if started is not None and is_own and self._busy_cycles % COLLECTION_CYCLES == 0:
+        if started is not None and self._owns_session and self._busy_cycles % COLLECTION_CYCLES == 0:
             collect_java_garbage(started.spark)
 
     def _prepare(self) -> PreparedRun:
@@ -176,7 +176,7 @@ class ContinuousRun:
         settings = replace(loaded, root=current.root, master=current.master, memory=current.memory, spark=current.spark)
         if settings != loaded:
             self._warn_once(f"{loaded.file}: changes to root and [session] take effect when the run is restarted.")
-        if self._lake is None and not has_launcher() and _list_connectors(settings) - self._connectors:
+        if self._owns_session and _list_connectors(settings) - self._connectors:
             self._warn_once(f"{loaded.file}: a new source needs a Spark connector. Restart the run to load it.")
         if settings != current:
             self._caller.inform(f"{loaded.file} has changed, and applies from now on.")
