@@ -118,13 +118,16 @@ def test_cycles_load_audit_and_compact_only_when_needed(spark, tmp_path, monkeyp
 
 
 @pytest.mark.parametrize(("is_own_session", "expected"), [(True, [0, 0, 1, 1]), (False, [0, 0, 0, 0])])
-def test_busy_cycles_collect_the_garbage_of_an_own_jvm(spark, tmp_path, monkeypatch, is_own_session, expected):
+def test_busy_cycles_collect_the_garbage_of_the_jvm_that_they_started(
+    spark, tmp_path, monkeypatch, is_own_session, expected
+):
     def collect(session):
         # Only a full collection reliably finds an object that has survived another.
         old = spark._jvm.java.lang.Object()
         reference = spark._jvm.java.lang.ref.WeakReference(old)
         collect_java_garbage(session)
-        spark.sparkContext._gateway.detach(old)
+        # Py4J's detach() would release the object later, on another thread.
+        old._gateway_client.garbage_collect_object(old._target_id, enqueue=False)
         collect_java_garbage(session)
         freed.append(reference.get() is None)
 
