@@ -47,6 +47,7 @@ class LedgerEntry:
         taken_ms: The ingestion time in milliseconds.
         more: Source-specific state needed to resume after it.
         reverted: It is a file whose records were reverted. A file with other content may take its name.
+        revision: The number of earlier dumps that were loaded under this name.
     """
 
     name: str
@@ -56,6 +57,12 @@ class LedgerEntry:
     taken_ms: int = 0
     more: Mapping[str, Any] | None = None
     reverted: bool = False
+    revision: int = 0
+
+    @property
+    def key(self) -> str:
+        """What a source loads only once: the name, and the revision if the name is reused."""
+        return f"{self.name}\n{self.revision}" if self.revision else self.name
 
 
 def _skip_change_check() -> None:
@@ -81,7 +88,7 @@ class SourceToken(Token):
     ) -> SourceToken:
         """Create a deterministic token for the entries."""
         digest = hashlib.sha256(
-            "\n".join([source, *(f"{entry.name}\t{entry.size}\t{entry.content}" for entry in entries)]).encode()
+            "\n".join([source, *(f"{entry.key}\t{entry.size}\t{entry.content}" for entry in entries)]).encode()
         )
         return cls(f"source-{digest.hexdigest()}", source, tuple(entries), unchanged)
 
@@ -92,10 +99,10 @@ class SourceToken(Token):
 
     @property
     def row_offsets(self) -> dict[str, int]:
-        """The row offset of each entry, keyed by the digest of its source and name."""
+        """The row offset of each entry, keyed by the digest of its source and key."""
         return {
             digest: int(digest[:16], 16) >> 1
-            for digest in (_hash_entry_name(self.source, entry.name) for entry in self.entries)
+            for digest in (_hash_entry_name(self.source, entry.key) for entry in self.entries)
         }
 
     def guard(self, rows: str, log: TopicLog, now: int) -> str:
@@ -127,6 +134,7 @@ class SourceToken(Token):
                 "modified": entry.modified,
                 "more": dict(entry.more or {}),
                 **({"compared": self.compared} if self.compared else {}),
+                **({"revision": entry.revision} if entry.revision else {}),
                 **encode_result(offsets, records),
             }
             control_rows.append(build_control_row(TOKEN_PARTITION, self.segment, row_offset, epoch, content, batch))
@@ -235,11 +243,13 @@ def _parse_entry(content: Mapping[str, Any], appended_ms: int) -> LedgerEntry:
         taken_ms=content.get("taken", appended_ms),
         more=content["more"],
         reverted=content.get("reverted", False),
+        revision=content.get("revision", 0),
     )
 
 
 def _index_entries(entries: Iterable[LedgerEntry]) -> dict[str, LedgerEntry]:
-    by_name = {entry.name: entry for entry in sorted(entries, key=lambda entry: (not entry.reverted, entry.taken_ms))}
+    ordered = sorted(entries, key=lambda entry: (entry.revision, not entry.reverted, entry.taken_ms))
+    by_name = {entry.name: entry for entry in ordered}
     superseded = find_superseded([entry.more for entry in by_name.values()])
     return {name: entry for index, (name, entry) in enumerate(by_name.items()) if index not in superseded}
 

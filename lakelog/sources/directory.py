@@ -145,6 +145,12 @@ class DirectorySource(Source):
         """All keys that the ledger may have for it."""
         return list_identities(self.KIND, self.name, self.directory)
 
+    @property
+    def may_have_dumps(self) -> bool:
+        """Whether no setting says if its files hold changes or whole tables."""
+        mapping = self.mapping
+        return self.sync is None and not (self.decode or mapping.delete_when or mapping.preset or mapping.partial)
+
     def __str__(self) -> str:
         return self.directory
 
@@ -200,7 +206,8 @@ class Listing:
     appended one, with the last of those. ``is_emptied`` means that all appended files have been removed.
     ``corrected`` has the new files that replace a reverted one. ``loaded`` has the appended files that are still
     there, if the source is so young that a run looks for dumps in it. ``renamed`` has the new files that were
-    appended under another name, with that name.
+    appended under another name, with that name. ``revisions`` has the ledger revision of each new file whose name is
+    not new.
     """
 
     new: list[File]
@@ -213,6 +220,7 @@ class Listing:
     corrected: Collection[str] = ()
     loaded: Sequence[File] | None = None
     renamed: Mapping[str, str] = field(default_factory=dict)
+    revisions: Mapping[str, int] = field(default_factory=dict)
 
 
 def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] | None = None) -> Listing:
@@ -230,14 +238,22 @@ def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] 
     for file in list_files(source.directory, recursive=source.recursive) if files is None else files:
         if not source.takes(file.name):
             continue
-        if file.name in entries and _is_appended(topic.name, source, file, entries[file.name]):
+        entry = entries.get(file.name)
+        if entry is not None and _is_appended(file, entry):
             loaded.append(file)
+        elif entry is not None and not entry.reverted and not source.sync:
+            raise _build_changed_error(topic.name, source, file, entries)
         elif source.is_unfinished(file.name) or not file.size:
             skipped.append(file.name)
         else:
             new.append(file)
     if not new:
         return Listing(new, len(loaded), skipped, end.epoch)
+    # Beside another new file, such as an archived copy, it is unknown which dump is the newest.
+    if len(new) == 1 and _is_next_dump(source, new[0].name, entries, loaded):
+        return Listing(new, len(loaded), skipped, end.epoch, revisions={new[0].name: entries[new[0].name].revision + 1})
+    if changed := next((file for file in new if file.name in entries and not entries[file.name].reverted), None):
+        raise _build_changed_error(topic.name, source, changed, entries)
     if not entries:
         by_name = {file.name: file for file in new}
         require_unmoved(
@@ -251,6 +267,9 @@ def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] 
     new.sort(key=lambda file: rank[file.name])
     last = max((name for name, entry in entries.items() if not entry.reverted), key=rank.__getitem__, default=None)
     late = {file.name: last for file in new if last is not None and rank[file.name] < rank[last]}
+    if last is not None and entries[last].revision:
+        # A name that is reused says nothing about the order.
+        late |= {file.name: last for file in new if file.modified < entries[last].modified}
     corrected = {file.name for file in new if file.name in entries}
     first = sorted(loaded, key=lambda file: rank[file.name]) if len(entries) < dumps.FIRST_FILES else None
     # Appending the last file once more changes no row.
@@ -266,6 +285,7 @@ def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] 
         corrected=corrected,
         loaded=first,
         renamed=_find_renamed(new, [entries[name] for name in gone]),
+        revisions={name: entries[name].revision for name in corrected},
     )
 
 
@@ -325,9 +345,7 @@ def _find_order_warnings(
 
 def _find_dump_warning(topic: Topic, source: DirectorySource, listing: Listing) -> dict[str, int]:
     """Return a warning if a young source has files that look like full dumps, and no other way to delete rows."""
-    mapping = source.mapping
-    is_plain = source.sync is None and not (source.decode or mapping.delete_when or mapping.preset or mapping.partial)
-    if listing.loaded is None or not is_plain or topic.config.text("input.hazards") == "ignore":
+    if listing.loaded is None or not source.may_have_dumps or topic.config.text("input.hazards") == "ignore":
         return {}
     options = FileOptions.of(**source.files)
     if listing.is_emptied:
@@ -338,27 +356,52 @@ def _find_dump_warning(topic: Topic, source: DirectorySource, listing: Listing) 
     return {} if reason is None else {f"{reason} {dumps.ADVICE} {advice}": 0}
 
 
-def _is_appended(topic: str, source: DirectorySource, file: File, entry: LedgerEntry) -> bool:
-    """Return whether a file is the one in the ledger, and reject one that changed unless it was reverted.
-
-    The file is read only if its size and mtime leave doubt.
-    """
-    if (
-        file.size == entry.size
-        and file.modified == entry.modified
-        and file.modified // 1_000_000 < entry.taken_ms - MTIME_TOLERANCE_MS
-    ):
+def _is_appended(file: File, entry: LedgerEntry) -> bool:
+    """Return whether a file is the one in the ledger. It is read only if its size and mtime leave doubt."""
+    is_settled = file.modified // 1_000_000 < entry.taken_ms - MTIME_TOLERANCE_MS
+    if is_settled and (file.size, file.modified) == (entry.size, entry.modified):
         return True
-    content = fingerprint_file(file).digest
-    if content == entry.content or entry.reverted:
-        return content == entry.content
-    raise Refused(
+    return file.size == entry.size and fingerprint_file(file).digest == entry.content
+
+
+def _is_next_dump(
+    source: DirectorySource, name: str, entries: Mapping[str, LedgerEntry], loaded: Sequence[File]
+) -> bool:
+    """Return whether a file has overwritten the source's last dump, as opposed to correcting an earlier one."""
+    if not source.sync or name not in entries:
+        return False
+    order = sorted(sort_names(entries, source), key=lambda other: entries[other].taken_ms)
+    later = {other for other in order[order.index(name) + 1 :] if not entries[other].reverted}
+    if entries[name].revision:
+        # The name is known to be reused, so a stray file matters only while it is there.
+        return later.isdisjoint(file.name for file in loaded)
+    return not later and not entries[name].reverted
+
+
+def _build_changed_error(
+    topic: str, source: DirectorySource, file: File, entries: Mapping[str, LedgerEntry]
+) -> Refused:
+    entry = entries[file.name]
+    fix = (
+        "To append its records too, rename the file. To replace its records, revert it first. Otherwise restore the old"
+        " content or move the file out of the directory."
+    )
+    if source.sync:
+        fix = (
+            "A dump may only overwrite the last one, while no other file is new. If this is the newest dump, exclude"
+            " the other files with pattern, and give the source a new name in lakelog.toml. Otherwise move this file"
+            " out of the directory."
+        )
+    elif source.may_have_dumps and len(entries) == 1:
+        fix = f"If it holds the whole table each time, set sync = true on the source in lakelog.toml. {fix}"
+    return Refused(
         f"{topic}: {file.path} has changed since it was appended ({format_count(entry.size, 'byte')} then,"
-        f" {file.size:,} now). Nothing was written. To append its records too, rename the file. To replace its"
-        " records, revert it first. Otherwise restore the old content or move the file out of the directory.",
+        f" {file.size:,} now).",
+        effect="Nothing was written.",
+        fix=fix,
         name="SOURCE_FILE_CHANGED",
         expected=entry.content,
-        actual=content,
+        actual=fingerprint_file(file).digest,
         source=str(source),
         file=file.name,
     )
@@ -436,7 +479,10 @@ def _append(
                     file=file.name,
                 )
 
-    entries = [LedgerEntry(name, file.size, content.digest, file.modified) for name, (file, content) in batch.items()]
+    entries = [
+        LedgerEntry(name, file.size, content.digest, file.modified, revision=listing.revisions.get(name, 0))
+        for name, (file, content) in batch.items()
+    ]
     options: dict[str, Any] = {"sync": True} if source.sync else {"file_order": "path", "decode": source.decode}
     token = SourceToken.of(source.identity, entries, unchanged)
     is_corrected = any(name in listing.corrected for name in batch)

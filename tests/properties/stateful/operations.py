@@ -96,6 +96,19 @@ def sync(episode):
     send(episode, _sync, dump)
 
 
+@operation(1)
+def overwrite_dump(episode):
+    """Replace the one file of a source with a dump of all keys, which must load exactly once."""
+    directory = episode.directory / "export"
+    directory.mkdir(parents=True, exist_ok=True)
+    dump = [episode.draw_message(key, deletes=0) for key in episode.keys]
+    episode.note(f"{encode(dump)}")
+    (directory / "all.ndjson").write_text("".join(f"{json.dumps(record)}\n" for record in encode(dump)))
+    source = DirectorySource(str(directory), sync=True)
+    assert [append_new_files(episode.topic, source).files for _ in range(2)] == [1, 0]
+    _follow_sync(episode, episode.model.compare_dump(dump, episode.clock())[1])
+
+
 @operation(2)
 def sync_listed_keys(episode):
     """Compare only some keys, as a JDBC source does in its cursor's window, and `compare --repair` for its findings."""
