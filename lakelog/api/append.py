@@ -266,9 +266,16 @@ def parse_input(
     def parse(value: DataType) -> tuple[Request, DataType]:
         awaited = fitting.list_awaited(value, inferred)
         types, mapped = Types(log.types.key, fitting.accept_zones(value, fitting.list_present(value, inferred))), source
-        if mapping.transforms:
-            mapped = apply_mapping(source, mapping, types, raw=raw, ignore_unknown=policy == "ignore" and not awaited)
-        request, found = parse_with_drift(mapped, types, policy, raw=raw, awaited=awaited)
+        ignore_unknown = policy == "ignore" and not awaited
+        try:
+            if mapping.transforms:
+                mapped = apply_mapping(source, mapping, types, raw=raw, ignore_unknown=ignore_unknown)
+            request, found = parse_with_drift(mapped, types, policy, raw=raw, awaited=awaited)
+        except InvalidRequest as error:
+            widened = fitting.widen_rejected_date(value, inferred, error)
+            if widened == value:
+                raise
+            return parse(widened)
         if isinstance(gate, AppendGate) and gate.needs_columns:
             gate.columns = list_input_columns(source, mapped, mapping, found)
         if types.value == value:

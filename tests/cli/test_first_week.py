@@ -2,6 +2,7 @@
 
 import datetime
 import json
+import re
 from decimal import Decimal
 from pathlib import Path
 
@@ -150,6 +151,47 @@ def test_a_first_flag_an_archived_file_and_an_edited_setting(spark, cli):
     assert read_published(spark).collect() == [(1, "paid")]
 
 
+@pytest.mark.long
+def test_spreadsheet_with_a_total_that_is_saved_over_itself_in_a_catalog(spark, cli):
+    with create_schema(spark) as schema:
+        config = Path("lakelog.toml")
+        config.write_text(f'root = "{schema}"\n[session.config]\n"spark.sql.catalogImplementation" = "hive"\n')
+        Path("in/stock.csv").write_text("id,qty\n1,5\n2,6\n3,7\nTotal,18\n")
+        warning = " ".join(succeed(cli, "init t ./in --key-columns id").split())
+        (advice,) = re.findall(r"--replace and (--where .*) to skip a total row", warning)
+        assert "except for" not in succeed(cli, f"init t ./in --key-columns id --replace --yes {advice}")
+        succeed(cli, "run --all")
+        Path("in/stock.csv").write_text("id,qty\n1,5\n3,8\n4,1\nTotal,14\n")
+        assert "set sync = true" in cli("run --all").err
+        config.write_text(config.read_text().replace('"./in"', '"./in", sync = true'))
+        succeed(cli, "run --all")
+        assert dict(spark.table(f"{schema}.t_published").collect()) == {"1": 5, "3": 8, "4": 1}
+
+
+@pytest.mark.long
+def test_parquet_dates_that_become_zoned_times(spark, cli):
+    import pyarrow.parquet
+
+    def write(key, value, chosen):
+        columns = {"id": [key], "Order Day": [value], "steps": [[{"on": value, "due": day}]], "chosen": [chosen]}
+        pyarrow.parquet.write_table(pyarrow.table(columns), f"in/{key}.parquet")
+
+    day = datetime.date(2026, 5, 6)
+    time = datetime.datetime.fromisoformat("2026-05-07T12:30:00+02:00")
+    write(1, day, day)
+    succeed(cli, "init t ./in --key-columns id --order-by none --types 'chosen DATE'")
+    succeed(cli, "run --all")
+    write(2, time, time)
+    assert "chosen is timestamp, the topic has date" in cli("run --all").err
+    write(2, time, day)
+    assert "the topic now has order_day timestamp_ntz" in succeed(cli, "run --all")
+    assert dict(read_published(spark).dtypes)["steps"].count("due:date") == 1
+    assert sorted(read_published(spark).selectExpr("id", "string(order_day)", "string(steps[0].on)").collect()) == [
+        (1, "2026-05-06 00:00:00", "2026-05-06 00:00:00"),
+        (2, "2026-05-07 10:30:00", "2026-05-07 10:30:00"),
+    ]
+
+
 def propose(cli, options=""):
     """Return the section of a dry run. These tests have no Spark session, so it must not need one."""
     answer = cli(f"init t ./in --key-columns id --dry-run --json {options}")
@@ -225,6 +267,13 @@ def test_ambiguous_values_are_reported(cli, without_java):
     assert "NA is loaded as text in fee" in warnings
     Path("in/1.csv").write_text("id,qty,fee\n1,950,NA\n2,1.200,1\n")
     assert propose(cli, "--decimal-comma --thousands-separator . --null NA")["value"] == "qty BIGINT, fee BIGINT"
+
+
+def test_one_word_among_numbers_is_reported(cli, without_java):
+    Path("in/1.csv").write_text("id,qty,size\n1,5,38\n2,-,M\n3,7,40\nTotal,12,L\n")
+    warnings = cli("init t ./in --key-columns id --dry-run").err
+    assert re.findall(r"for (\w+), which has numbers except for '(.*?)'", warnings) == [("id", "Total"), ("qty", "-")]
+    assert propose(cli, "--null -")["value"] == "qty BIGINT, size STRING"
 
 
 def test_sync_is_proposed_for_dumps(cli, without_java):

@@ -13,7 +13,7 @@ from decimal import Decimal
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
-from lakelog.errors import InvalidConfig
+from lakelog.errors import InvalidConfig, InvalidRequest
 from lakelog.ingest.columns import fold_name, is_struct, list_names
 from lakelog.ingest.inputs.guessing import guess_type
 from lakelog.ingest.inputs.inference import SPARE_DIGITS
@@ -70,6 +70,28 @@ def accept_zones(value: DataType, names: Collection[str]) -> DataType:
     from pyspark.sql.types import TimestampNTZType, TimestampType
 
     return map_columns(value, names, lambda leaf: TimestampType() if leaf == TimestampNTZType() else leaf)
+
+
+def widen_rejected_date(value: DataType, inferred: Collection[str], error: InvalidRequest) -> DataType:
+    """Widen an inferred DATE if the error says that the input has TIMESTAMP, which is rejected whatever its values."""
+    if (error.details.get("expected"), error.details.get("actual")) != ("date", "timestamp"):
+        return value
+    path = error.details["column"].removeprefix("value.").replace("[]", "").split(".")
+    is_inferred = fold_name(path[0]) in map(fold_name, list_present(value, inferred))
+    return _add_time(value, path) if is_inferred else value
+
+
+def _add_time(current: DataType, path: list[str]) -> DataType:
+    """Widen the DATE at a path of field names."""
+    from pyspark.sql.types import ArrayType, DateType, StructType, TimestampNTZType
+
+    if isinstance(current, ArrayType):
+        return ArrayType(_add_time(current.elementType, path))
+    if isinstance(current, StructType) and path:
+        fields = flatten_type("value", current)
+        names = [name for name in fields if fold_name(name) == fold_name(path[0])]
+        return build_struct(fields | {name: _add_time(fields[name], path[1:]) for name in names})
+    return TimestampNTZType() if current == DateType() else current
 
 
 def refine_new_column(value: DataType, name: str, rows: DataFrame) -> DataType:

@@ -148,7 +148,9 @@ def build_type_error(name: str, source: str, target: str) -> InvalidRequest:
     advice = "Cast it before the append."
     if "." in name or "[" in name:
         advice = "Cast only this field before the append: Spark casts a whole struct by position, not by name."
-    return InvalidRequest(f"Column {name} is {source}, the topic has {target}. {advice}", column=name)
+    return InvalidRequest(
+        f"Column {name} is {source}, the topic has {target}.", fix=advice, column=name, expected=target, actual=source
+    )
 
 
 def _require_value(

@@ -225,6 +225,7 @@ def _derive_types(
     awaited = [name for name in values if drop_untyped(columns[name]) is None and name.lower() not in read]
     changing = [name for name in values if name in awaited or _can_widen(columns[name])]
     warnings += sample_checks.find_doubtful_types(sample, inferred, awaited)
+    warnings += sample_checks.find_stray_texts(sample, [name for name in inferred if name.lower() not in read])
     columns = {name: columns[name] for name in columns if name not in awaited}
     # A key cannot be widened later.
     columns |= {name: LongType() for name in keys if name in inferred and isinstance(columns[name], IntegralType)}

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidRequest
 from lakelog.model.hints import quote_argument
+from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.proposals import DeleteMarker
 from lakelog.model.records import list_nested_types
 
@@ -98,6 +99,27 @@ def find_doubtful_types(sample: Sample, names: Sequence[str], awaited: Sequence[
             " as dates, repeat the command with --replace and, for example, --date-format d/M/yyyy."
         )
     return warnings
+
+
+def find_stray_texts(sample: Sample, names: Sequence[str]) -> list[str]:
+    """Return a warning for each column that a single word has made STRING."""
+    warnings = []
+    for name in names:
+        if sample.schema[name].dataType.typeName() == "string" and (stray := _find_stray_text(sample, name)):
+            condition = f"{quote_identifier(name)} IS DISTINCT FROM {quote_literal(stray)}"
+            warnings.append(
+                f"STRING was chosen for {name}, which has numbers except for {stray!r}. Repeat the command with"
+                f" --replace and --where {quote_argument(condition)} to skip a total row, which leaves the type as it"
+                f" is, or --null {quote_argument(stray)} if it means a missing value in CSV."
+            )
+    return warnings
+
+
+def _find_stray_text(sample: Sample, name: str) -> str | None:
+    """Return the only word in a column that otherwise has numbers, such as the label of a spreadsheet's total."""
+    texts = set(_list_texts(sample, name)).difference(NULL_WORDS)
+    words = [text for text in texts if not SEPARATED_NUMBER.fullmatch(text)]
+    return words[0] if len(words) == 1 and len(texts) > 2 else None
 
 
 def _has_empty_part(sample: Sample, name: str) -> bool:
