@@ -3,7 +3,9 @@
 import datetime
 import gc
 import json
+import select
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -13,6 +15,7 @@ from types import SimpleNamespace
 import pytest
 
 from lakelog import Damaged, GateFailed, InvalidRecords, InvalidRequest, Lake, NotReady
+from lakelog.ingest.values.conversion import build_type_error
 from lakelog.job.config.settings import load
 from lakelog.job.leases import runs_table
 from lakelog.job.leases.holder import LeaseHolder
@@ -322,11 +325,44 @@ def test_failure_with_an_outside_cause_ends_the_process_after_an_hour_in_a_row(l
     assert "prices has failed 2 times" in str(attempt(loop, recovery.MAX_FAILING_SECONDS))
 
 
-@pytest.mark.parametrize("error", [GateFailed("breaks a rule"), InvalidRecords("not JSON", problems=[], count=1)])
+@pytest.mark.parametrize(
+    "error",
+    [
+        GateFailed("breaks a rule"),
+        InvalidRecords("not JSON", problems=[], count=1),
+        InvalidRequest("likely wrong", hazards=["a missed delete"]),
+        build_type_error("day", "int", "date"),
+    ],
+)
 def test_bad_data_never_ends_the_process(loop, monkeypatch, error):
     fail_with(monkeypatch, error)
     assert not any(attempt(loop, recovery.MAX_FAILING_SECONDS) for _ in range(2 * recovery.SUSPECT_ATTEMPTS))
     assert loop.read_report()["error"]["error"] == error.name
+
+
+def test_steps_failures_and_pauses_notify_the_watchdog(loop, monkeypatch):
+    # A socket's absolute path could be too long.
+    monkeypatch.chdir(loop.folder)
+    monkeypatch.setenv("NOTIFY_SOCKET", "notify")
+    monkeypatch.setenv("WATCHDOG_USEC", "3600000000")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as supervisor:
+        supervisor.bind("notify")
+
+        def receive():
+            messages = []
+            while select.select([supervisor], [], [], 0)[0]:
+                messages.append(supervisor.recv(100))
+            return messages
+
+        loop.advance()
+        assert receive().count(b"WATCHDOG=1") > 1
+        (loop.folder / "in").rmdir()
+        loop.advance()
+        assert receive()
+        monkeypatch.setattr(loop, "should_stop", lambda: True)
+        loop.process._wait_until(loop.now + 10)
+        assert receive()
+    loop.advance()
 
 
 def test_cycle_that_did_something_leaves_no_garbage(loop, monkeypatch):

@@ -26,6 +26,7 @@ def test_systemd_service():
     assert parse_interval_ms(call.every) == 10_000
     assert service["Restart"] == ["on-failure"]
     assert service["KillMode"] == ["mixed"]
+    assert service["WatchdogSec"] == ["1h"]
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed")

@@ -23,8 +23,8 @@ from lakelog.job.reporting.cycles import Cycle, parse_interval_ms
 from lakelog.job.running.engines import Engines
 from lakelog.job.running.held_leases import HeldLeases
 from lakelog.job.running.preparation import Caller, PreparedRun, RunOptions, add_databases, prepare_run
-from lakelog.job.running.recovery import FailureWatch
-from lakelog.job.running.run import QUIET, RunRequest, build_unstarted, write_files
+from lakelog.job.running.recovery import FailureWatch, notify_watchdog
+from lakelog.job.running.run import RunRequest, Watcher, build_unstarted, write_files
 from lakelog.job.running.run_all import RunSummary, run_all, summarize
 from lakelog.model.hints import configure_hint
 from lakelog.model.records import as_datetime
@@ -43,6 +43,11 @@ MAX_LOG_FILES, LOG_CHECK_SECONDS = 250_000, 86_400.0
 
 # Busy cycles between full JVM collections. Spark's own run on a timer, so fast cycles would pile up garbage in between.
 COLLECTION_CYCLES = 8
+# Each batch and each step shows that the process is not hung.
+WATCHDOG = Watcher(
+    during=lambda step: contextlib.nullcontext(lambda done, total: notify_watchdog()),
+    after=lambda step: notify_watchdog(),
+)
 
 
 @dataclass
@@ -133,6 +138,7 @@ class ContinuousRun:
             raise KeyboardInterrupt
         crash = None if summary.error is None else self._check_spark()
         self._report(summary, started)
+        notify_watchdog()
         if not all(report.is_idle for report in summary.runs):
             self._collect_garbage()
         return crash or self._check_failures(summary)
@@ -232,7 +238,7 @@ class ContinuousRun:
         return replace(
             self._leases.adapt(request),
             sources=[watch_directory(source) for source in watch_sources(request.sources)],
-            watcher=QUIET,
+            watcher=WATCHDOG,
             audited=state.audited if is_recent else None,
         )
 
@@ -329,6 +335,7 @@ class ContinuousRun:
 
         def sleep(seconds: float) -> bool:
             time.sleep(seconds)
+            notify_watchdog()
             return self._caller.signals.late is not None or self._caller.should_stop()
 
         return wait_in_steps(sleep, deadline - time.monotonic())
