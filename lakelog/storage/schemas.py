@@ -1,15 +1,18 @@
-"""Create the catalog schema of a lake or a published table."""
+"""Create the catalog schema of a lake or a published table, and check where it is stored."""
 
 from __future__ import annotations
 
 import logging
+from pathlib import Path
 from typing import TYPE_CHECKING
+from urllib.parse import unquote
 
-from lakelog.errors import NotFound
-from lakelog.model.names import TableRef, quote_schema
+from lakelog.errors import NotFound, NotReady
+from lakelog.model.names import TableRef, quote_schema, to_local_path
 from lakelog.storage.errors import translate_errors
 from lakelog.storage.filesystem import has_in_memory_catalog
 from lakelog.storage.location import locate_schema
+from lakelog.storage.metastore import DATABASE_DIRECTORY, WAREHOUSE_DIRECTORY
 from lakelog.storage.session import get_conf
 
 if TYPE_CHECKING:
@@ -69,3 +72,21 @@ def _require_no_other_spelling(spark: SparkSession, catalog: str, name: str, err
                 f" {catalog}.{existing}.",
                 name=error_name,
             )
+
+
+def require_unmoved_warehouse(spark: SparkSession, table: TableRef, folder: Path) -> None:
+    """Reject a project that was copied or moved with its local metastore, which still has the former locations."""
+    catalog, _, schema = (".".join(table.name[:-1]).lower() or "default").rpartition(".")
+    if table.path or catalog not in ("", "spark_catalog") or not (folder / DATABASE_DIRECTORY).is_dir():
+        return
+    warehouse = to_local_path(unquote(get_conf(spark, "spark.sql.warehouse.dir") or ""))
+    here = Path(warehouse or folder / WAREHOUSE_DIRECTORY, "" if schema == "default" else f"{schema}.db")
+    recorded = to_local_path(locate_schema(spark, table)) if (here / table.name[-1].lower()).is_dir() else None
+    if recorded and not (Path(recorded).exists() and here.samefile(recorded)):
+        raise NotReady(
+            f"{schema}: the metastore has this schema's tables in {recorded}, not in {here}. The project was probably"
+            " copied or moved.",
+            effect="Nothing was written.",
+            fix=f"After a move, make the project's former directory a symbolic link to {folder}. For a separate copy,"
+            f" export and import each topic. If {here} is a leftover, rename it.",
+        )

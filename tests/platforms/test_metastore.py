@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import shutil
 import subprocess
 import sys
 from unittest.mock import Mock
@@ -57,6 +58,19 @@ def test_first_commands_in_a_local_metastore(tmp_path):
     assert (project / "metastore_db").is_dir()
     assert sorted(path.name for path in (project / "spark-warehouse").iterdir()) == ["reports.db", "sales.db"]
     assert list((project / "notes").iterdir()) == []
+
+    copy = shutil.copytree(project, tmp_path / "copy")
+    merge = ("-m", "lakelog.cli.main", "merge", "orders")
+    result = run_python(copy, *merge)
+    assert result.returncode == NotReady.exit_code
+    assert f"tables in {project}/spark-warehouse/sales.db, not in {copy}/" in result.stderr
+    # A lake on a path has its own tables, but would publish to the original's.
+    result = run_python(copy, *merge[:2], "--root", "./lake", "apply")
+    assert f"tables in {project}/spark-warehouse/reports.db" in result.stderr
+    shutil.rmtree(project)
+    project.symlink_to(copy)
+    result = run_python(copy, *merge)
+    assert result.returncode == 0, result.stderr
 
 
 @pytest.mark.long

@@ -50,9 +50,10 @@ from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError
 from lakelog.ingest.messages.credentials import REFERENCE
 from lakelog.model.config import SETTINGS, TopicConfig, did_you_mean, parse
 from lakelog.model.declarations import TopicDeclaration
-from lakelog.model.names import get_scheme, resolve_root, to_local_path
+from lakelog.model.names import TableRef, get_scheme, resolve_root, to_local_path
 from lakelog.model.ordering import add_order_by
 from lakelog.model.toml_tables import SettingType, flatten_table, validate_table
+from lakelog.publishing import target
 from lakelog.sources.configured import Lookup, Source, parse_source, parse_sources
 from lakelog.sources.databases.config import Database, parse_database
 from lakelog.sources.jdbc.source import JdbcSource
@@ -61,6 +62,7 @@ from lakelog.storage.deltars import stores
 from lakelog.storage.metastore import place_metastore
 from lakelog.storage.object_store import explain_foreign_commits, explain_spark_only_writes
 from lakelog.storage.prerequisites import FETCHED_SCHEMES
+from lakelog.storage.schemas import require_unmoved_warehouse
 from lakelog.storage.session import build_s3_defaults, get_launcher_session, local_session
 
 if sys.version_info >= (3, 11):
@@ -241,15 +243,24 @@ class Settings:
 
         Raises:
             InvalidRequest: No root is set.
-            NotReady: Spark cannot start.
+            NotReady: Spark cannot start, or a local metastore has been copied or moved.
         """
         root = self.lake_root()
         from lakelog.api.base_lake import BaseLake
 
         session = self.open_session()
+        if self.file is not None:
+            for table in (TableRef.of(root, "_lakelog", "runs"), *self._list_published()):
+                require_unmoved_warehouse(session, table, self.file.absolute().parent)
         # A run that is interrupted by a signal is recorded without Spark.
         stores.use_settings(self.spark, s3_writer=explain_spark_only_writes(session, root))
         return BaseLake(session, root)
+
+    def _list_published(self) -> list[TableRef]:
+        settings = {name: str(topic.settings.get(target.SETTING, "")) for name, topic in self.topics.items()}
+        return [
+            table for name, text in settings.items() if (table := target.resolve(None, self.lake_root(), name, text))
+        ]
 
     def open_native(self) -> BaseLake:
         """Open the lake read-only, without a Spark session.
