@@ -148,8 +148,9 @@ def acquire_free(
     spark, ref, names = get_session(lake), runs_table.get_runs_table(lake.root), ", ".join(run_ids)
     offered: dict[str, Lease] = {}
     exhausted = Conflict(
-        f"{names}: could not acquire the run lease after {MAX_ATTEMPTS} commit conflicts on {ref}. No step was run."
-        " Retry later."
+        f"{names}: could not acquire the run lease after {MAX_ATTEMPTS} commit conflicts on {ref}.",
+        effect="No step was run.",
+        fix="Retry later.",
     )
     attempts = Attempts(names, error=exhausted)
     while attempts.start_next():
@@ -327,8 +328,10 @@ def build_in_progress_error(last: Lease, now: int, *, waited: bool) -> Conflict:
     wait = choose_hint('wait="10 minutes"', "--wait '10 minutes'")
     advice = "Retry later." if waited else f"Retry later, or wait for it with {wait}."
     return Conflict(
-        f"{last.topic}: another run is in progress: {last.holder} has held lease {last.number} since {since}. {expiry}."
-        f" No step was run. {advice}{remedy}",
+        f"{last.topic}: another run is in progress: {last.holder} has held lease {last.number} since {since}."
+        f" {expiry}.",
+        effect="No step was run.",
+        fix=f"{advice}{remedy}",
         name=RUN_IN_PROGRESS,
         **last.to_error_details(),
     )

@@ -56,7 +56,9 @@ def require_writable(option: str, file: str | os.PathLike[str] | None) -> None:
     path = Path(file).absolute()
     is_writable = path.parent.is_dir() and os.access(path.parent, os.W_OK | os.X_OK)
     if not is_writable or (path.exists() and not path.is_file()):
-        raise InvalidRequest(f"{option} {file} cannot be written. Specify a file in an existing, writable directory.")
+        raise InvalidRequest(
+            f"{option} {file} cannot be written.", fix="Specify a file in an existing, writable directory."
+        )
 
 
 def write(file: str | os.PathLike[str], text: str) -> None:

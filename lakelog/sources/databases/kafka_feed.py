@@ -160,7 +160,8 @@ class KafkaFeed(Feed[KafkaDemand]):
         remedy = f"load the lost changes with a new snapshot, or with {compare_hint(None, 'repair')}."
         if not self._accepts_loss:
             raise Refused(
-                f"{subject}: {loss} To continue, set fail_on_data_loss = false on the database. Then {remedy}",
+                f"{subject}: {loss}",
+                fix=f"To continue, set fail_on_data_loss = false on the database. Then {remedy}",
                 name="SOURCE_TRUNCATED",
             )
         self._warn(f"{subject}: {loss} Now {remedy}")

@@ -210,7 +210,7 @@ class StreamReader(DatabaseReader):
                 load.batches.append(build_batch(share.names, result, share.size_bytes))
                 return
         load.error = Conflict(
-            f"{load.topic}: other processes loaded the stream first on {MAX_ATTEMPTS} attempts. Retry."
+            f"{load.topic}: other processes loaded the stream first on {MAX_ATTEMPTS} attempts.", fix="Retry."
         )
 
     def take(self, load: _Load, source: Source, spark: SparkSession) -> Taken:
