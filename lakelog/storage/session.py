@@ -73,8 +73,12 @@ LASTING_SESSION = {
     # It frees cached rows and shuffle files only after a full garbage collection, which it forces every 30 minutes.
     "spark.cleaner.periodicGC.interval": "2min",
     "spark.sql.streaming.forceDeleteTempCheckpointLocation": "true",
-    # Java would slowly give a third of the heap to new objects, however few of them are in use.
-    "spark.driver.defaultJavaOptions": "-XX:NewRatio=7",
+    # Java would slowly give a third of the heap to new objects, however few of them are in use. And glibc
+    # would keep what the compiler has freed. A Java older than 17.0.9 cannot return that.
+    "spark.driver.defaultJavaOptions": (
+        "-XX:NewRatio=7 -XX:+IgnoreUnrecognizedVMOptions"
+        " -XX:+UnlockExperimentalVMOptions -XX:TrimNativeHeapInterval=60000"
+    ),
     # A shared consumer must not serve what it fetched minutes ago, because the Kafka topic may have been recreated.
     SHARES_CONSUMERS: "true",
     "spark.kafka.consumer.fetchedData.cache.timeout": "1ms",

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import gc
 import os
+import sys
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -146,6 +147,8 @@ class ContinuousRun:
     def _collect_garbage(self) -> None:
         # Python rarely looks for reference cycles, and those of Py4J keep Spark's plans and shuffle files alive.
         gc.collect()
+        if pyarrow := sys.modules.get("pyarrow"):
+            pyarrow.default_memory_pool().release_unused()
         self._busy_cycles += 1
         started = None if self._engines is None else self._engines.started
         # A JVM that someone else has started may be large, and shared with other jobs.
