@@ -94,6 +94,14 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.skip(reason=str(marker.args[0])))
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Start the slowest files first, so that the workers end together: those with a JVM of their own, then Spark's."""
+    with_own_jvm = {item.path for item in session.items if item.get_closest_marker("java")}
+    with_spark = {item.path for item in session.items if not item.get_closest_marker("fast")}
+    session.items.sort(key=lambda item: (item.path not in with_own_jvm, item.path not in with_spark))
+
+
 def _has_kafka_jars() -> bool:
     """Return whether the Kafka connector jars are available. Only tests that use a broker need them."""
     from lakelog import NotReady

@@ -14,7 +14,8 @@ BUDGETS = {
 
 
 @pytest.mark.classic("counts jobs in the JVM")
-@pytest.mark.parametrize("reader", ["auto", pytest.param("spark", marks=pytest.mark.long)])
+@pytest.mark.parametrize("reader", ["auto", "spark"])
+@pytest.mark.long
 def test_operations_stay_within_their_job_budgets(spark, lake, reader, monkeypatch):
     scheduler, jobs = spark._jsc.sc().dagScheduler(), {}
 

@@ -106,6 +106,7 @@ def test_empty_field_is_never_an_implicit_delete(text: Topic, tmp_path: Path) ->
     )
 
 
+@pytest.mark.long
 def test_fields_with_delimiters_line_breaks_and_doubled_quotes(text: Topic, tmp_path: Path) -> None:
     path = _write_file(
         tmp_path / "a.csv", '\ufeffkey,value\r\n1,"12"" pipe"\r\n\r\n2,"a,b\r\nc\n"\r\n3,x"y\r\n4,"last"'

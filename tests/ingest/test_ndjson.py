@@ -45,6 +45,7 @@ RIGHT = {
 }
 
 
+@pytest.mark.long
 def test_line_must_be_one_valid_object(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     before = read_versions(lake.root, "t")

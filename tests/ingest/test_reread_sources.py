@@ -97,6 +97,7 @@ def test_file_with_changed_partitions_is_rejected(lake: Lake, tmp_path: Path) ->
     assert read_versions(lake.root, topic.name) == before
 
 
+@pytest.mark.long
 def test_cached_frame_is_reused(lake: Lake) -> None:
     topic = lake.create_topic("cached", key="STRING", value="STRING")
     # Spark Connect reseeds uuid() on every analysis, so such a DataFrame would never hit the cache.

@@ -201,6 +201,7 @@ def test_parquet_files_with_different_columns(lake: Lake, tmp_path: Path) -> Non
     ]
 
 
+@pytest.mark.long
 def test_non_string_and_duplicate_names_are_rejected(lake: Lake) -> None:
     texts = lake.create_topic("maps", key="STRING", value="MAP<STRING, STRING>")
     numbers = lake.create_topic("numbers", key="STRING", value="MAP<INT, STRING>")

@@ -65,10 +65,13 @@ class Loop(Caller):
 
 @pytest.fixture
 def loop(tmp_path, monkeypatch):
+    # Otherwise each cycle's garbage collection would visit all of pytest's objects.
+    gc.freeze()
     started = Loop(unpack(tmp_path), monkeypatch)
     started.advance()
     started.messages.clear()
-    return started
+    yield started
+    gc.unfreeze()
 
 
 def read_prices(folder):

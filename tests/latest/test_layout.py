@@ -63,7 +63,8 @@ def assert_values(topic, changed):
     assert rows == sorted({**dict.fromkeys(range(0, 2 * KEYS, 2), 0), **changed}.items())
 
 
-@pytest.mark.parametrize("key", ["STRING", pytest.param("shop INT, id BIGINT", marks=pytest.mark.long)])
+@pytest.mark.parametrize("key", ["STRING", "shop INT, id BIGINT"])
+@pytest.mark.long
 def test_merge_touches_only_its_key_range_and_maintain_removes_overlap(lake, key):
     topic = load(lake, key)
     before = read_files(topic)

@@ -147,6 +147,7 @@ def test_surviving_token_takes_precedence_over_concurrent_restore(
     assert read_values(topic) == [1]
 
 
+@pytest.mark.long
 def test_token_may_equal_a_load_identity(topic: Topic, tmp_path: Path) -> None:
     file = tmp_path / "x.ndjson"
     file.write_text(json.dumps({"key": "a", "value": "1"}) + "\n", encoding="utf-8")

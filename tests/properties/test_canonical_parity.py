@@ -151,9 +151,8 @@ def test_line_with_a_day_that_does_not_exist_is_left_to_the_rules(type_name):
     assert [convert_lines(line, layouts).null_count for line in lines] == [0, 1]
 
 
-@pytest.mark.parametrize(
-    "mapping", [{}, pytest.param({"select": "* EXCEPT (i, b), b AS i, trim(i) AS b"}, marks=pytest.mark.long)]
-)
+@pytest.mark.parametrize("mapping", [{}, {"select": "* EXCEPT (i, b), b AS i, trim(i) AS b"}])
+@pytest.mark.long
 def test_csv_values_agree(spark, tmp_path, mapping):
     rng = random.Random(1)
     usual = [[write_usual(rng, type_name) for type_name in COLUMNS.values()] for _ in range(1500)]

@@ -18,6 +18,7 @@ VANS = [(1, "Van Alpha"), (2, "Van Beta")]
 TRUNCATE = {"truncate.handling.mode": "delete"}
 
 
+@pytest.mark.long
 def test_second_table_is_rejected_in_the_same_and_in_a_later_batch(lake, tmp_path):
     topic = create_vans(lake)
     with pytest.raises(InvalidRequest, match=r"several tables.*depot.routes, depot.vans\. Nothing.*table=depot.vans\."):
