@@ -9,7 +9,7 @@ from functools import cached_property, partial
 from pathlib import Path
 
 from lakelog import Lake, Topic, local_session
-from lakelog.storage import prerequisites
+from lakelog.storage.local_spark import prerequisites
 
 ICEBERG = "org.apache.iceberg:iceberg-spark-runtime-4.1_2.13:1.12.0"
 TITLES = {

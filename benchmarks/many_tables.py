@@ -29,7 +29,7 @@ from benchmarks.replicate import ORDERS
 from benchmarks.table import Line, show
 from lakelog import Lake, local_session
 from lakelog.sources.jdbc import dialects
-from lakelog.storage.prerequisites import fetch_driver_jars
+from lakelog.storage.local_spark.prerequisites import fetch_driver_jars
 from tests.databases.servers import PostgreSQL
 
 ROWS = 1_000

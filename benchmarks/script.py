@@ -17,7 +17,7 @@ def start_stock_session():
     """Start Spark with Delta, a 4 GB heap and otherwise Spark's own defaults."""
     from pyspark.sql import SparkSession
 
-    from lakelog.storage.prerequisites import fetch_delta_jars
+    from lakelog.storage.local_spark.prerequisites import fetch_delta_jars
     from lakelog.storage.session import DELTA_CONF, LOOPBACK
 
     jars = ",".join(map(str, fetch_delta_jars(print)))
@@ -62,7 +62,7 @@ def copy_with_jdbc(url: str, rows: str, table: str) -> None:
     """Read the table ``orders`` on two connections, and write it."""
     from lakelog import local_session
     from lakelog.sources.jdbc.dialects import PostgreSQL
-    from lakelog.storage.prerequisites import fetch_driver_jars
+    from lakelog.storage.local_spark.prerequisites import fetch_driver_jars
 
     spark = local_session(memory="2g")
     # Unlike spark.jars, this keeps the class archive in use.

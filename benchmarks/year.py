@@ -30,7 +30,7 @@ from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.maintenance.maintain import RECORD_FILE
 from lakelog.metadata.commit_metadata import build_metadata
 from lakelog.model.results import Run
-from lakelog.sources.listing import File, fingerprint_file
+from lakelog.sources.files.listing import File, fingerprint_file
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.deltars.writing import commit_files
 

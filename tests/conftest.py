@@ -105,7 +105,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 def _has_kafka_jars() -> bool:
     """Return whether the Kafka connector jars are available. Only tests that use a broker need them."""
     from lakelog import NotReady
-    from lakelog.storage.prerequisites import fetch_kafka_jars
+    from lakelog.storage.local_spark.prerequisites import fetch_kafka_jars
 
     try:
         return bool(fetch_kafka_jars(print))
@@ -148,7 +148,12 @@ def _start_connect_session(warehouse: str) -> Iterator[SparkSession]:
     from pyspark.sql import SparkSession
 
     from lakelog.sources.jdbc.dialects import DIALECTS
-    from lakelog.storage.prerequisites import SPARK_ENV_VARIABLES, fetch_delta_jars, fetch_driver_jars, fetch_kafka_jars
+    from lakelog.storage.local_spark.prerequisites import (
+        SPARK_ENV_VARIABLES,
+        fetch_delta_jars,
+        fetch_driver_jars,
+        fetch_kafka_jars,
+    )
     from lakelog.storage.session import DELTA_CONF
 
     for name in SPARK_ENV_VARIABLES:

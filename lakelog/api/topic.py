@@ -99,7 +99,7 @@ from lakelog.quality.selection import Fix, Selection
 from lakelog.snapshots import change_feed, time_travel
 from lakelog.snapshots.plan import KEEP, TRUNCATE
 from lakelog.snapshots.time_travel import Point
-from lakelog.storage.crashes import translate_crashes
+from lakelog.storage.local_spark.crashes import translate_crashes
 
 if TYPE_CHECKING:
     import pandas

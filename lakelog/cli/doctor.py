@@ -21,8 +21,9 @@ from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.model.checks import Check, build_report, list_failed
 from lakelog.model.names import get_scheme
 from lakelog.model.text import format_count, format_size
-from lakelog.storage import class_archive, databricks_connect, log_store, object_store, prerequisites
+from lakelog.storage import databricks_connect, object_store
 from lakelog.storage.deltars import stores
+from lakelog.storage.local_spark import class_archive, log_store, prerequisites
 from lakelog.storage.location import is_connect_session
 from lakelog.storage.object_store import LOG_STORE_PREFIXES, S3_SCHEMES
 from lakelog.storage.session import (

@@ -79,8 +79,8 @@ def init(
     from lakelog.job.config.draft import ConfigDraft
     from lakelog.publishing import target
     from lakelog.sources.configured import parse_source
-    from lakelog.sources.directory import DirectorySource
-    from lakelog.sources.kafka_source import KafkaSource
+    from lakelog.sources.files.directory import DirectorySource
+    from lakelog.sources.kafka.source import KafkaSource
     from lakelog.storage import table_properties
 
     check_topic_name(topic)
@@ -138,7 +138,7 @@ def _complete(
 ) -> Choices:
     """Settle the open choices: by asking in a terminal, and otherwise by --yes. Nothing is guessed silently."""
     from lakelog.job.config.init import NONE, Choices, find_dumps, propose
-    from lakelog.sources.dumps import ADVICE
+    from lakelog.sources.files.dumps import ADVICE
 
     proposed = propose(topic, sample, given)
     proposals = {name: text for name, text in vars(proposed).items() if text is not None}
@@ -190,7 +190,7 @@ def _make_room(
     """
     from lakelog.job.config.init import drop_published, find_published, list_reverted_files
     from lakelog.publishing import ownership, target
-    from lakelog.sources.directory import DirectorySource
+    from lakelog.sources.files.directory import DirectorySource
 
     exists = lake._context.is_lake() and topic in lake.topics()
     owned = ownership.find_owned(lake.topic(topic).log) if exists else None

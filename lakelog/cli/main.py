@@ -41,7 +41,7 @@ from lakelog.cli.topics import lakes, topics
 from lakelog.errors import InvalidRequest
 from lakelog.job.interrupt import Signals
 from lakelog.model.text import command_line_hints
-from lakelog.storage.crashes import translate_crashes
+from lakelog.storage.local_spark.crashes import translate_crashes
 
 app = typer.Typer(
     name="lakelog",

@@ -31,7 +31,7 @@ from lakelog.errors import InvalidRequest, LakelogError, NotReady
 from lakelog.job.interrupt import Signals
 from lakelog.model.config import did_you_mean
 from lakelog.model.queries import ALLOWED_KEYWORDS, ALLOWED_STATEMENTS, strip_leading_comments
-from lakelog.storage.prerequisites import get_cache_dir
+from lakelog.storage.local_spark.prerequisites import get_cache_dir
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake

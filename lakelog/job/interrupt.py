@@ -14,7 +14,7 @@ from types import FrameType
 from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
-from lakelog.storage.crashes import translate_crash, translate_full_disk
+from lakelog.storage.local_spark.crashes import translate_crash, translate_full_disk
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

@@ -9,9 +9,9 @@ from typing import Any
 from lakelog.errors import InvalidConfig
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping
 from lakelog.model.toml_tables import NonEmpty, SettingType, validate_table
-from lakelog.sources.directory import DirectorySource
+from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.jdbc.source import JdbcSource
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka.source import KafkaSource
 from lakelog.sources.protocol import Source as Source
 from lakelog.sources.protocol import normalize_location
 from lakelog.sources.table import TableSource

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import NotReady
 from lakelog.storage.errors import summarize_error
-from lakelog.storage.prerequisites import disable_query_error_logging
+from lakelog.storage.local_spark.prerequisites import disable_query_error_logging
 from lakelog.storage.versions import require_supported_spark
 
 if TYPE_CHECKING:

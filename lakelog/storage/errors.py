@@ -11,8 +11,8 @@ from lakelog.errors import Conflict, Damaged, InvalidRequest, LakelogError, NotF
 from lakelog.model.hints import rebuild_hint
 from lakelog.model.names import TableRef, get_scheme, strip_file_scheme
 from lakelog.storage.catalog import is_lost_response, translate_restriction
-from lakelog.storage.metastore import translate_unopened
-from lakelog.storage.prerequisites import describe_missing_connector
+from lakelog.storage.local_spark.metastore import translate_unopened
+from lakelog.storage.local_spark.prerequisites import describe_missing_connector
 
 NOT_FOUND_CONDITIONS = (
     "DELTA_TABLE_NOT_FOUND",

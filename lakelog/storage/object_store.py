@@ -17,9 +17,9 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from lakelog.model.names import TableRef, get_scheme
+from lakelog.storage.local_spark.log_store import LOG_STORE
+from lakelog.storage.local_spark.prerequisites import get_hadoop_version
 from lakelog.storage.location import is_connect_session, locate_schema
-from lakelog.storage.log_store import LOG_STORE
-from lakelog.storage.prerequisites import get_hadoop_version
 from lakelog.storage.session import HADOOP_VERSION, get_conf
 from lakelog.storage.store_settings import HADOOP, get_bucket
 from lakelog.storage.store_settings import S3_SCHEMES as S3_SCHEMES

@@ -11,8 +11,8 @@ from lakelog.errors import NotFound, NotReady
 from lakelog.model.names import TableRef, quote_schema, to_local_path
 from lakelog.storage.errors import translate_errors
 from lakelog.storage.filesystem import has_in_memory_catalog
+from lakelog.storage.local_spark.metastore import DATABASE_DIRECTORY, WAREHOUSE_DIRECTORY
 from lakelog.storage.location import locate_schema
-from lakelog.storage.metastore import DATABASE_DIRECTORY, WAREHOUSE_DIRECTORY
 from lakelog.storage.session import get_conf
 
 if TYPE_CHECKING:

@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import NotReady
 from lakelog.model.names import quote_identifier
-from lakelog.storage import log_store, prerequisites
-from lakelog.storage.class_archive import exclude_bundled_jars, locate_archive
-from lakelog.storage.prerequisites import (
+from lakelog.storage.local_spark import log_store, prerequisites
+from lakelog.storage.local_spark.class_archive import exclude_bundled_jars, locate_archive
+from lakelog.storage.local_spark.prerequisites import (
     SPARK_ENV_VARIABLES,
     check_extras,
     check_java,

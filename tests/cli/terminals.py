@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from lakelog.storage.prerequisites import get_cache_dir
+from lakelog.storage.local_spark.prerequisites import get_cache_dir
 from tests.races import processes
 
 # Cursor movement and colour sequences, which a terminal does not display.

@@ -12,7 +12,7 @@ from lakelog.job.reporting.report_files import format_metrics
 from lakelog.model.config import TopicConfig
 from lakelog.model.results import PublishedStatus, TopicStatus
 from lakelog.sources.configured import DirectorySource
-from lakelog.sources.kafka_watch import translate_options
+from lakelog.sources.kafka.watch import translate_options
 from tests.job.idle_lakes import unpack
 from tests.job.lazy_runs import deliver
 from tests.job.test_metrics import RUN

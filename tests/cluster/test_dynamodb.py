@@ -14,7 +14,7 @@ import pytest
 
 from lakelog import Lake
 from lakelog.storage.deltars.stores import use_settings
-from lakelog.storage.prerequisites import check_extras, fetch_delta_jars
+from lakelog.storage.local_spark.prerequisites import check_extras, fetch_delta_jars
 from tests.cluster.servers import ACCESS, REGION, SECRET, fetch_jars, run_moto
 from tests.conftest import QUICK_SPARK
 from tests.races.processes import race

@@ -17,7 +17,7 @@ from deltalake import write_deltalake
 
 from lakelog import Lake, Topic
 from lakelog.job.config.settings import Settings
-from lakelog.sources import listing
+from lakelog.sources.files import listing
 from lakelog.storage.deltars.stores import get_storage_options, use_settings
 from lakelog.storage.deltars.table import Table
 from tests.cluster.commands import Commands, start_commands, write_configuration

@@ -31,8 +31,8 @@ from lakelog.job.config.settings import Settings
 from lakelog.job.leases import lease, runs_table
 from lakelog.job.running.engines import open_native
 from lakelog.model.names import TableRef
-from lakelog.sources.directory import DirectorySource
-from lakelog.sources.listing import list_files
+from lakelog.sources.files.directory import DirectorySource
+from lakelog.sources.files.listing import list_files
 from lakelog.storage import commit_cache, commit_file
 from lakelog.storage.deltars import checkpoints, mirror, stores
 from lakelog.storage.deltars import table as native_table

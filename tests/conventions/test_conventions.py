@@ -37,8 +37,8 @@ CLASSIC = {
     ("storage.stopping", "sparkContext"),
     ("storage.stopping", "_jvm"),
     ("storage.session", "_jvm"),
-    ("sources.kafka_compaction", "_jvm"),
-    ("storage.class_path", "_jvm"),
+    ("sources.kafka.compaction", "_jvm"),
+    ("storage.local_spark.class_path", "_jvm"),
     ("storage.session", "_jsparkSession"),
     ("storage.object_store", "sparkContext"),
 }

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from lakelog.sources.jdbc.dialects import PostgreSQL
-from lakelog.storage.prerequisites import SPARK_ENV_VARIABLES, fetch_driver_jars
+from lakelog.storage.local_spark.prerequisites import SPARK_ENV_VARIABLES, fetch_driver_jars
 from tests.api.kafka.broker import _free_port
 from tests.databases.servers import PASSWORD
 

@@ -11,8 +11,8 @@ import pytest
 from deltalake import DeltaTable, write_deltalake
 from kafka.admin import ACL, ACLOperation, ACLPermissionType, ResourcePattern, ResourceType
 
-from lakelog.sources.kafka_compaction import fetch_cleanups
-from lakelog.sources.kafka_reader import Connection
+from lakelog.sources.kafka.compaction import fetch_cleanups
+from lakelog.sources.kafka.reader import Connection
 from tests.api.kafka import topics
 from tests.api.kafka.broker import PLAIN, Broker
 from tests.databases.replicas import read_rows, run

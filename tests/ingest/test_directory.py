@@ -15,8 +15,8 @@ from lakelog.cli.console.input import require_files, resolve_files
 from lakelog.errors import InvalidRequest, NotFound, NotReady
 from lakelog.ingest.identity import expand_glob, identify_files
 from lakelog.ingest.inputs.opening import escape_path
-from lakelog.sources import listing as directory
-from lakelog.sources.listing import fingerprint_file, is_unchanged, list_files
+from lakelog.sources.files import listing as directory
+from lakelog.sources.files.listing import fingerprint_file, is_unchanged, list_files
 from lakelog.storage.filesystem import _to_uri
 
 ODD = [

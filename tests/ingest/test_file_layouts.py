@@ -15,7 +15,7 @@ from lakelog.ingest.inputs.opening import FileOptions, build_csv_settings
 from lakelog.latest.key_updates import UNKNOWN_KEYS
 from lakelog.model.mapping import RowMapping
 from lakelog.sources.append import append_from
-from lakelog.sources.directory import FILES_GONE, DirectorySource, sort_names
+from lakelog.sources.files.directory import FILES_GONE, DirectorySource, sort_names
 
 DMS = RowMapping(preset="dms")
 

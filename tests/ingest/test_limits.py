@@ -15,7 +15,7 @@ from lakelog.errors import InvalidRequest
 from lakelog.ingest.inputs.opening import FileOptions, parse_request
 from lakelog.ingest.limits import TOO_DEEP, check_json_schema, check_schema, compute_record_limit, is_too_deep
 from lakelog.model.records import Types
-from lakelog.storage.crashes import translate_crash
+from lakelog.storage.local_spark.crashes import translate_crash
 
 
 @pytest.mark.parametrize(

@@ -22,8 +22,9 @@ from lakelog.job.running import continuous, steps
 from lakelog.job.running.preparation import Caller, RunOptions
 from lakelog.maintenance import maintain, small_files
 from lakelog.model.durations import parse_delta_interval_ms
-from lakelog.sources import directory_watch, kafka_reader
-from lakelog.sources.kafka_watch import WatchedKafkaSource
+from lakelog.sources.files import directory_watch
+from lakelog.sources.kafka import reader as kafka_reader
+from lakelog.sources.kafka.watch import WatchedKafkaSource
 from lakelog.storage import tables
 from lakelog.storage.session import collect_java_garbage
 from tests.api.kafka import topics

@@ -24,7 +24,7 @@ from lakelog.model.hints import rebuild_hint
 from lakelog.model.results import Cleaned, Finding, PartitionCleaning, Verdict
 from lakelog.quality.findings import decide_outcome
 from lakelog.sources.configured import DirectorySource
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka.source import KafkaSource
 from lakelog.storage import session
 
 ROOT = Path(__file__).parent.parent.parent

@@ -5,9 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from lakelog.sources import directory_watch
-from lakelog.sources.directory import DirectorySource
-from lakelog.sources.listing import list_files
+from lakelog.sources.files import directory_watch
+from lakelog.sources.files.directory import DirectorySource
+from lakelog.sources.files.listing import list_files
 
 NOW = 1_800_000_000
 

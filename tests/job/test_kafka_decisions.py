@@ -20,12 +20,12 @@ from lakelog.log.ledger import LedgerEntry
 from lakelog.model.log_state import PartitionState
 from lakelog.model.mirroring import MirroredRanges, require_mirror_source
 from lakelog.model.segments import PartitionBatch, Tail
-from lakelog.sources import kafka as kafka_ingest
-from lakelog.sources import kafka_reader as kafka
-from lakelog.sources import offsets, secrets
 from lakelog.sources.configured import parse_sources, resolve_sources
-from lakelog.sources.kafka_reader import Connection
-from lakelog.sources.kafka_source import KafkaSource, parse_uri
+from lakelog.sources.kafka import loading as kafka_ingest
+from lakelog.sources.kafka import offsets, secrets
+from lakelog.sources.kafka import reader as kafka
+from lakelog.sources.kafka.reader import Connection
+from lakelog.sources.kafka.source import KafkaSource, parse_uri
 from tests.job.avro_messages import SCHEMA, encoded
 
 BROKER = {"kafka": "orders", "bootstrap_servers": "broker:9092"}

@@ -11,8 +11,8 @@ import pytest
 
 from lakelog import Lake
 from lakelog.job.leases.lease import HUNG_AFTER_MS, LEASE_MS
-from lakelog.sources import directory
 from lakelog.sources.configured import DirectorySource
+from lakelog.sources.files import directory
 from tests.api.sources.inputs import keys, write
 from tests.job.processes import COMMAND, JOB, ended, start
 from tests.job.runs import rows, run
@@ -20,7 +20,7 @@ from tests.job.runs import rows, run
 # Patches that a subprocess applies before it starts the CLI or the job.
 KILLED = """
 import os, signal
-from lakelog.sources import directory
+from lakelog.sources.files import directory
 directory._build_batch_result = lambda *given: os.kill(os.getpid(), signal.SIGKILL)
 """
 TERMINATED = """
@@ -36,7 +36,7 @@ steps.STEPS["merge"] = terminated
 BESIDE = """
 import sys
 from lakelog.job.running import steps
-from lakelog.sources import directory
+from lakelog.sources.files import directory
 directory.BATCH_FILES = 1
 append = steps.append
 def waiting(*given):

@@ -12,7 +12,7 @@ from typing import Any
 import pyspark
 import pytest
 
-from lakelog.storage.prerequisites import SPARK_ENV_VARIABLES, fetch_delta_jars
+from lakelog.storage.local_spark.prerequisites import SPARK_ENV_VARIABLES, fetch_delta_jars
 
 ROOT = Path(__file__).parent.parent.parent
 # Creates the topic and prints where the driver and the executor import lakelog from.

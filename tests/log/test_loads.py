@@ -11,7 +11,7 @@ from lakelog import InvalidRequest, Lake
 from lakelog.log.loads import _describe_position
 from lakelog.model.loads import BatchRow
 from lakelog.sources.append import append_from
-from lakelog.sources.directory import DirectorySource
+from lakelog.sources.files.directory import DirectorySource
 
 
 def write_files(directory, **files):

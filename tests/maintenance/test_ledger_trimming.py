@@ -10,8 +10,8 @@ from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.loads import Appends
 from lakelog.log.source_positions import find_superseded
 from lakelog.maintenance import ledger_trimming
-from lakelog.sources import offsets
 from lakelog.sources.jdbc.state import ReadState, read_last_state
+from lakelog.sources.kafka import offsets
 from tests.maintenance.topics import DAY
 
 

@@ -8,7 +8,7 @@ from concurrent.futures import ProcessPoolExecutor
 import pytest
 
 from lakelog.sources.jdbc.dialects import DIALECTS
-from lakelog.storage.prerequisites import fetch_driver_jars
+from lakelog.storage.local_spark.prerequisites import fetch_driver_jars
 from tests.cluster.servers import fetch_jars
 from tests.databases.servers import PostgreSQL
 from tests.platforms import behaviors

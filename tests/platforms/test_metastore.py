@@ -13,7 +13,7 @@ from lakelog import InvalidRequest, Lake, NotFound, NotReady
 from lakelog.maintenance import create
 from lakelog.model.names import TableRef
 from lakelog.storage.errors import translate_errors
-from lakelog.storage.metastore import EMBEDDED_CONF, JAVA_OPTIONS, place_metastore
+from lakelog.storage.local_spark.metastore import EMBEDDED_CONF, JAVA_OPTIONS, place_metastore
 from lakelog.storage.schemas import create_schema
 from tests.conftest import QUICK_SPARK
 from tests.job import catalogs

@@ -12,7 +12,7 @@ from pathlib import Path
 import pyspark
 from pyspark.sql import SparkSession
 
-from lakelog.storage.prerequisites import fetch_delta_jars
+from lakelog.storage.local_spark.prerequisites import fetch_delta_jars
 from lakelog.storage.session import DELTA_CONF, LOOPBACK
 from tests.cluster.servers import find_free_port, run_server
 from tests.conftest import QUICK_SPARK

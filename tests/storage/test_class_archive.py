@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from lakelog.cli import doctor
-from lakelog.storage import class_archive
-from lakelog.storage.class_archive import ATTEMPTS, ENABLE_VARIABLE, RECORDING_SCRIPT, ClassArchive
-from lakelog.storage.prerequisites import fetch_delta_jars, find_java, get_cache_dir
+from lakelog.storage.local_spark import class_archive
+from lakelog.storage.local_spark.class_archive import ATTEMPTS, ENABLE_VARIABLE, RECORDING_SCRIPT, ClassArchive
+from lakelog.storage.local_spark.prerequisites import fetch_delta_jars, find_java, get_cache_dir
 
 REPOSITORY = Path(__file__).parent.parent.parent
 

@@ -1,7 +1,7 @@
 """A mirror may lack the Kafka connector of the newest Spark."""
 
 from lakelog import NotReady
-from lakelog.storage import prerequisites
+from lakelog.storage.local_spark import prerequisites
 
 
 def test_older_connector_is_named_once(tmp_path, monkeypatch):

@@ -2,8 +2,8 @@
 
 import pytest
 
-from lakelog.storage import log_store
-from lakelog.storage.prerequisites import fetch_delta_jars
+from lakelog.storage.local_spark import log_store
+from lakelog.storage.local_spark.prerequisites import fetch_delta_jars
 
 
 def list_from(store, path, conf):

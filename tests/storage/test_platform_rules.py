@@ -11,7 +11,7 @@ from lakelog.ingest.files import tasks as files
 from lakelog.ingest.messages.credentials import require_references
 from lakelog.job.config.settings import Settings
 from lakelog.metadata.commit_metadata import is_external_change
-from lakelog.sources.secrets import resolve_options
+from lakelog.sources.kafka.secrets import resolve_options
 from lakelog.storage import filesystem, scratch
 from lakelog.storage.errors import translate_error
 from lakelog.storage.object_store import describe_concurrency_risk

@@ -15,9 +15,9 @@ from lakelog import Lake, NotReady, Refused
 from lakelog.log import guard
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.names import TableRef
-from lakelog.sources import kafka_reader as kafka
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import TableSource
+from lakelog.sources.kafka import reader as kafka
 from lakelog.storage import commits, frames, history, scratch, tables
 from lakelog.storage.statement import override_conf
 from tests.cluster.main_path import check_main_path

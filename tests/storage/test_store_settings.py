@@ -9,7 +9,7 @@ import pytest
 from lakelog.job.config.settings import Settings
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.storage import object_store, store_settings
-from lakelog.storage.log_store import LOG_STORE
+from lakelog.storage.local_spark.log_store import LOG_STORE
 from lakelog.storage.session import HADOOP_VERSION, build_s3_defaults
 from lakelog.storage.store_settings import build_storage_options, explain_spark_only
 

@@ -16,7 +16,7 @@ from lakelog.model.config import did_you_mean
 from lakelog.model.names import check_root, get_scheme
 from lakelog.storage import databricks_connect
 from lakelog.storage.deltars.stores import explain_unreadable
-from lakelog.storage.prerequisites import FETCHED_SCHEMES, describe_missing_connector
+from lakelog.storage.local_spark.prerequisites import FETCHED_SCHEMES, describe_missing_connector
 from lakelog.storage.session import has_launcher
 from lakelog.storage.table_properties import PREFIX
 

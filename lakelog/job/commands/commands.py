@@ -24,7 +24,7 @@ from lakelog.log.ledger import InputToken
 from lakelog.model.checks import build_report, list_failed
 from lakelog.publishing.target import locate
 from lakelog.storage.activity import print_activity, print_progress
-from lakelog.storage.crashes import translate_crash, translate_crashes
+from lakelog.storage.local_spark.crashes import translate_crash, translate_crashes
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake

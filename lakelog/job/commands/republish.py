@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import LakelogError, extend_message
 from lakelog.job.commands.each_topic import TopicOutcomes
 from lakelog.job.placeholders import fill_topic_in_error
-from lakelog.storage.crashes import translate_crashes
+from lakelog.storage.local_spark.crashes import translate_crashes
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake

@@ -29,10 +29,10 @@ from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types, list_nested_
 from lakelog.model.widening import build_struct
 from lakelog.publishing.state import read_table_state
 from lakelog.publishing.target import DEFAULT_NAME, SETTING
-from lakelog.sources.directory import DirectorySource
-from lakelog.sources.dumps import describe_dumps
-from lakelog.sources.kafka_source import parse_uri
-from lakelog.sources.listing import list_files
+from lakelog.sources.files.directory import DirectorySource
+from lakelog.sources.files.dumps import describe_dumps
+from lakelog.sources.files.listing import list_files
+from lakelog.sources.kafka.source import parse_uri
 from lakelog.storage import filesystem, frames, tables
 
 if TYPE_CHECKING:

@@ -26,11 +26,11 @@ from lakelog.ingest.request import Request
 from lakelog.model.names import to_local_path
 from lakelog.model.records import Types
 from lakelog.model.widening import MAX_PRECISION, add_fields, build_struct, count_digits
-from lakelog.sources import kafka_reader
-from lakelog.sources.directory import BATCH_BYTES, DirectorySource, sort_names
-from lakelog.sources.file_rows import FileRows, read_rows
-from lakelog.sources.kafka_source import KafkaSource
-from lakelog.sources.listing import File
+from lakelog.sources.files.directory import BATCH_BYTES, DirectorySource, sort_names
+from lakelog.sources.files.file_rows import FileRows, read_rows
+from lakelog.sources.files.listing import File
+from lakelog.sources.kafka import reader as kafka_reader
+from lakelog.sources.kafka.source import KafkaSource
 from lakelog.storage import tables
 
 if TYPE_CHECKING:

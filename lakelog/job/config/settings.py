@@ -59,9 +59,9 @@ from lakelog.sources.databases.config import Database, parse_database
 from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.storage import databricks_connect
 from lakelog.storage.deltars import stores
-from lakelog.storage.metastore import place_metastore
+from lakelog.storage.local_spark.metastore import place_metastore
+from lakelog.storage.local_spark.prerequisites import FETCHED_SCHEMES
 from lakelog.storage.object_store import explain_foreign_commits, explain_spark_only_writes
-from lakelog.storage.prerequisites import FETCHED_SCHEMES
 from lakelog.storage.schemas import require_unmoved_warehouse
 from lakelog.storage.session import build_s3_defaults, get_launcher_session, local_session
 

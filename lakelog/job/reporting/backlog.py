@@ -9,9 +9,9 @@ from typing import Any
 from lakelog.api.topic import Topic
 from lakelog.model.results import DONE, NOTHING, Step
 from lakelog.model.text import format_count
-from lakelog.sources import kafka_watch
-from lakelog.sources.kafka_source import KafkaSource
-from lakelog.sources.kafka_watch import WatchedKafkaSource
+from lakelog.sources.kafka import watch as kafka_watch
+from lakelog.sources.kafka.source import KafkaSource
+from lakelog.sources.kafka.watch import WatchedKafkaSource
 from lakelog.sources.protocol import Source
 
 # The unit of a backlog, by `Taken.kind`.

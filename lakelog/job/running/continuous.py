@@ -31,8 +31,8 @@ from lakelog.model.hints import configure_hint
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, INTERRUPTED, Run
 from lakelog.model.waiting import wait_in_steps
-from lakelog.sources.directory_watch import watch_directory
-from lakelog.storage.crashes import hide_py4j_logs
+from lakelog.sources.files.directory_watch import watch_directory
+from lakelog.storage.local_spark.crashes import hide_py4j_logs
 from lakelog.storage.session import LASTING_SESSION, collect_java_garbage, has_launcher
 
 # The pause after a failure doubles up to this many seconds.

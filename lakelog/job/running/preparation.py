@@ -27,7 +27,7 @@ from lakelog.model.durations import parse_duration_ms
 from lakelog.model.snapshot_id import check_name
 from lakelog.model.text import choose_hint
 from lakelog.sources.protocol import Source
-from lakelog.storage.log_store import LOCAL_LOG_STORE
+from lakelog.storage.local_spark.log_store import LOCAL_LOG_STORE
 from lakelog.storage.session import has_launcher, is_running
 
 if TYPE_CHECKING:

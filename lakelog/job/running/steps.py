@@ -32,7 +32,7 @@ from lakelog.sources.configured import Lookup
 from lakelog.sources.protocol import ProgressCallback, Source
 from lakelog.sources.unconfigured import require_configured
 from lakelog.storage import commit_cache
-from lakelog.storage.crashes import translate_crashes
+from lakelog.storage.local_spark.crashes import translate_crashes
 
 # The lookup for Python callers, who pass their sources directly.
 NO_LOOKUP = Lookup()

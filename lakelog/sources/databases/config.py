@@ -16,11 +16,11 @@ from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.model.mapping import DMS, RowMapping
 from lakelog.model.names import RESERVED_SUFFIXES, check_topic_name
 from lakelog.model.toml_tables import NonEmpty, SettingType, flatten_table, validate_table
-from lakelog.sources.directory import DirectorySource
+from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.jdbc.connection import CONNECTION_SETTINGS, JdbcConnection
 from lakelog.sources.jdbc.settings import READ_SETTINGS, Replica
 from lakelog.sources.jdbc.source import JdbcSource, parse_read_settings
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka.source import KafkaSource
 
 # The topic setting that ties a topic to its table.
 REPLICA_OF = "replica.of"

@@ -14,13 +14,13 @@ from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.messages.routing import NAMELESS
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.model.spark_functions import F
-from lakelog.sources import directory
 from lakelog.sources.databases.chunks import Chunk
 from lakelog.sources.databases.feed import Feed, Share
 from lakelog.sources.databases.index import StreamIndex
 from lakelog.sources.databases.readers import Lakes
-from lakelog.sources.directory import DirectorySource
-from lakelog.sources.listing import File, fingerprint_file, is_unchanged
+from lakelog.sources.files import directory
+from lakelog.sources.files.directory import DirectorySource
+from lakelog.sources.files.listing import File, fingerprint_file, is_unchanged
 from lakelog.storage import tables
 
 if TYPE_CHECKING:

@@ -23,13 +23,15 @@ from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.hints import compare_hint
 from lakelog.model.spark_functions import F
-from lakelog.sources import kafka_compaction, kafka_reader, secrets
 from lakelog.sources.databases.chunks import Chunk
 from lakelog.sources.databases.feed import Feed, Share
 from lakelog.sources.databases.file_feed import NAMELESS_TOMBSTONES
 from lakelog.sources.databases.index import StreamIndex
 from lakelog.sources.databases.readers import Lakes
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka import compaction as kafka_compaction
+from lakelog.sources.kafka import reader as kafka_reader
+from lakelog.sources.kafka import secrets
+from lakelog.sources.kafka.source import KafkaSource
 
 if TYPE_CHECKING:
     from pyspark.sql import Row

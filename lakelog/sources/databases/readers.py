@@ -24,7 +24,7 @@ from lakelog.model.records import UNUSED_FIELD, format_ddl
 from lakelog.model.text import format_count
 from lakelog.model.widening import build_struct
 from lakelog.sources.databases.config import FILE_TYPES, Database, matches
-from lakelog.sources.directory import DirectorySource, sort_names
+from lakelog.sources.files.directory import DirectorySource, sort_names
 from lakelog.sources.jdbc import access, catalog, following
 from lakelog.sources.jdbc.reading import JdbcTableReader
 from lakelog.sources.jdbc.settings import REPLICA_SETTINGS

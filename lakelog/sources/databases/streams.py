@@ -34,7 +34,7 @@ from lakelog.sources.databases.file_feed import FileFeed
 from lakelog.sources.databases.index import StreamIndex
 from lakelog.sources.databases.kafka_feed import KafkaFeed
 from lakelog.sources.databases.readers import DatabaseReader, DatabaseSource, Lakes
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka.source import KafkaSource
 from lakelog.sources.protocol import Backlog, ProgressCallback, Source, build_batch, build_result, ignore_progress
 from lakelog.storage import frames
 

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, LakelogError, NotReady
 from lakelog.ingest.messages.credentials import REFERENCE, require_references
 from lakelog.model.toml_tables import NonEmpty, SettingType, flatten_table
-from lakelog.sources import secrets
 from lakelog.sources.jdbc import failures
 from lakelog.sources.jdbc.dialects import MAX_FETCH_ROWS, Dialect, find_dialect
-from lakelog.storage.class_path import add_jar
+from lakelog.sources.kafka import secrets
+from lakelog.storage.local_spark.class_path import add_jar
+from lakelog.storage.local_spark.prerequisites import fetch_driver_jars
 from lakelog.storage.location import is_connect_session
-from lakelog.storage.prerequisites import fetch_driver_jars
 from lakelog.storage.redaction import redact_from_logs
 from lakelog.storage.session import has_launcher
 

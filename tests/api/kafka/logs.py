@@ -8,7 +8,7 @@ from lakelog import Topic
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import Taken
 from lakelog.sources.append import append_from
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka.source import KafkaSource
 from tests.api.kafka.topics import Message
 from tests.conftest import NOON
 

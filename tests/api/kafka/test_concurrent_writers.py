@@ -8,10 +8,10 @@ import pytest
 
 from lakelog import Lake, Refused
 from lakelog.log import ledger
-from lakelog.sources import kafka as kafka_ingest
-from lakelog.sources import kafka_reader as kafka
 from lakelog.sources.append import append_from
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka import loading as kafka_ingest
+from lakelog.sources.kafka import reader as kafka
+from lakelog.sources.kafka.source import KafkaSource
 from tests.api.kafka.broker import Broker, running
 from tests.api.kafka.logs import ends, log, messages, take
 from tests.api.kafka.topics import create, produce

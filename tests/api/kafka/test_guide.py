@@ -14,9 +14,9 @@ import pytest
 from lakelog import Refused
 from lakelog.model.mapping import RowMapping
 from lakelog.model.text import command_line_hints
-from lakelog.sources import kafka_compaction
 from lakelog.sources.databases.kafka_feed import KafkaFeed
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka import compaction as kafka_compaction
+from lakelog.sources.kafka.source import KafkaSource
 from tests.api.kafka.broker import running
 from tests.api.kafka.logs import take
 from tests.api.kafka.servers import wait_until

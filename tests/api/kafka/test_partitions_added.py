@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from lakelog import Lake, Refused
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka.source import KafkaSource
 from tests.api.kafka.broker import Broker, running
 from tests.api.kafka.logs import log, messages, take
 from tests.api.kafka.topics import Message, create, produce, truncate, widen

@@ -4,10 +4,10 @@ import pytest
 
 from lakelog import Lake
 from lakelog.log.ledger import LedgerEntry, SourceToken
-from lakelog.sources import kafka_resync
-from lakelog.sources.kafka_compaction import UNKNOWN_CLEANUP, Cleanup
-from lakelog.sources.kafka_reader import Connection
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka import resync as kafka_resync
+from lakelog.sources.kafka.compaction import UNKNOWN_CLEANUP, Cleanup
+from lakelog.sources.kafka.reader import Connection
+from lakelog.sources.kafka.source import KafkaSource
 
 pytestmark = pytest.mark.long
 

@@ -14,9 +14,9 @@ from pyspark.sql import SparkSession
 
 from lakelog import BatchAppender, Conflict, GateFailed, InvalidRecords, InvalidRequest, Lake, NotFound, Refused
 from lakelog.metadata.tail import read_log_end
-from lakelog.sources import kafka_reader as kafka
-from lakelog.sources.kafka_reader import Connection
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka import reader as kafka
+from lakelog.sources.kafka.reader import Connection
+from lakelog.sources.kafka.source import KafkaSource
 from tests.api.kafka.broker import Broker, running
 from tests.api.kafka.logs import ends, log, messages, take
 from tests.api.kafka.topics import Message, create, delete, produce, truncate

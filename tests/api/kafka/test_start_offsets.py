@@ -11,7 +11,7 @@ from lakelog import InvalidRecords, Lake, Refused
 from lakelog.maintenance import configure
 from lakelog.metadata.tail import read_log_end
 from lakelog.sources.append import append_from
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka.source import KafkaSource
 from tests.api.kafka.broker import Broker, running
 from tests.api.kafka.logs import log, messages, take
 from tests.api.kafka.topics import create, produce, truncate

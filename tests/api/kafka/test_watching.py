@@ -3,10 +3,10 @@
 import pytest
 
 from lakelog import Conflict
-from lakelog.sources import kafka_reader
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import DirectorySource
-from lakelog.sources.kafka_watch import WatchedKafkaSource
+from lakelog.sources.kafka import reader as kafka_reader
+from lakelog.sources.kafka.watch import WatchedKafkaSource
 from lakelog.storage.session import SHARES_CONSUMERS
 from lakelog.storage.statement import override_conf
 from tests.api.kafka.broker import running

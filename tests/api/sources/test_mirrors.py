@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog.log import append
-from lakelog.sources import kafka_reader as kafka
-from lakelog.sources.kafka import ingest
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka import reader as kafka
+from lakelog.sources.kafka.loading import ingest
+from lakelog.sources.kafka.source import KafkaSource
 from tests.interleaving import run_before_first_call
 from tests.quality.folders import rows, write
 

@@ -10,8 +10,8 @@ from pyarrow import parquet
 
 from lakelog import InvalidRecords, Lake, NotReady
 from lakelog.log import ledger
-from lakelog.sources import directory
 from lakelog.sources.configured import DirectorySource
+from lakelog.sources.files import directory
 from lakelog.storage import commit_cache
 from tests.job.catalogs import act_as_another_process
 

@@ -6,9 +6,9 @@ import pytest
 
 from lakelog import InvalidRequest, Refused
 from lakelog.log.ledger import LedgerEntry, SourceToken
-from lakelog.sources import directory
-from lakelog.sources.directory import DirectorySource
-from lakelog.sources.listing import fingerprint_file
+from lakelog.sources.files import directory
+from lakelog.sources.files.directory import DirectorySource
+from lakelog.sources.files.listing import fingerprint_file
 from tests.maintenance.revert.lakes import create
 from tests.maintenance.revert.test_corrections import read_fresh, write
 

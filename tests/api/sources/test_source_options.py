@@ -16,7 +16,7 @@ from lakelog.job.commands.parameters import parse
 from lakelog.job.config.settings import Settings
 from lakelog.job.config.source_options import parse_inputs, select_sources
 from lakelog.sources.configured import DirectorySource, Source, parse_sources
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka.source import KafkaSource
 from tests.conftest import CliResult
 
 KAFKA = "kafka://broker:9092/orders"

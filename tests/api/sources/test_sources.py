@@ -12,10 +12,10 @@ from pyspark.sql.types import StringType
 
 from lakelog import InvalidRecords, Lake, NotFound, Refused
 from lakelog.model.records import Types
-from lakelog.sources import directory
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import DirectorySource, parse_sources
-from lakelog.sources.listing import list_files
+from lakelog.sources.files import directory
+from lakelog.sources.files.listing import list_files
 from tests.api.sources.inputs import DAY, keys, names, write
 from tests.conftest import Clock
 from tests.quality.folders import rows

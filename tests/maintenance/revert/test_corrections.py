@@ -8,7 +8,7 @@ from lakelog import Refused
 from lakelog.log.loads import Appends
 from lakelog.maintenance.revert import correction
 from lakelog.maintenance.revert.places import LoadOrder
-from lakelog.sources.directory import DirectorySource
+from lakelog.sources.files.directory import DirectorySource
 from tests.maintenance.revert.lakes import COLUMN, append, compact, create, without_spark
 
 SKIPPED = correction.WARNINGS[correction.SUPERSEDED]

@@ -9,7 +9,7 @@ import pytest
 from lakelog import InvalidRequest
 from lakelog.job.entry import run
 from lakelog.sources.append import append_from
-from lakelog.sources.directory import DirectorySource
+from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.table import TableSource
 from tests.maintenance.revert.lakes import create, read
 

@@ -17,9 +17,9 @@ from pyspark.sql.types import LongType
 from lakelog.api.sync import restrict_to_listed_keys, sync_rows
 from lakelog.errors import ExpectedOffsetMismatch, InvalidRequest, LogIncomplete, OffsetOutOfRange, Refused
 from lakelog.model.mapping import RowMapping
-from lakelog.sources.directory import DirectorySource, append_new_files
+from lakelog.sources.files.directory import DirectorySource, append_new_files
 from lakelog.sources.jdbc.rebuild import rebuild_topic
-from lakelog.sources.kafka_resync import _delete_rows
+from lakelog.sources.kafka.resync import _delete_rows
 from tests.properties.stateful.episode import Episode, assert_same, collect, encode
 from tests.properties.stateful.model import Message, Model, Timeline, compute_partition, starts_with
 

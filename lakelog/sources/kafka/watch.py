@@ -20,8 +20,8 @@ from lakelog.errors import Conflict
 from lakelog.log import ledger
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import Taken
-from lakelog.sources import offsets, secrets
-from lakelog.sources.kafka_source import KafkaSource
+from lakelog.sources.kafka import offsets, secrets
+from lakelog.sources.kafka.source import KafkaSource
 from lakelog.sources.protocol import ProgressCallback, ignore_progress
 
 if TYPE_CHECKING:

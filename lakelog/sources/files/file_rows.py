@@ -17,7 +17,7 @@ from lakelog.ingest.files.tasks import SampledStream, describe_read_error, get_c
 from lakelog.ingest.inputs.guessing import parse_fraction
 from lakelog.ingest.inputs.opening import FileOptions, build_csv_settings, detect_format, require_options_apply
 from lakelog.ingest.limits import MAX_RECORD_BYTES
-from lakelog.sources.listing import File
+from lakelog.sources.files.listing import File
 from lakelog.storage.filesystem import open_filesystem
 
 

@@ -10,8 +10,8 @@ from lakelog.errors import LakelogError
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.model.names import quote_identifier
-from lakelog.sources.file_rows import read_rows
-from lakelog.sources.listing import File
+from lakelog.sources.files.file_rows import read_rows
+from lakelog.sources.files.listing import File
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic

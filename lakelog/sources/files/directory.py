@@ -36,9 +36,9 @@ from lakelog.model.names import resolve_folder
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.toml_tables import NonEmpty, SettingType
-from lakelog.sources import dumps
 from lakelog.sources.append import try_append
-from lakelog.sources.listing import File, Fingerprint, fingerprint_file, is_unchanged, list_files
+from lakelog.sources.files import dumps
+from lakelog.sources.files.listing import File, Fingerprint, fingerprint_file, is_unchanged, list_files
 from lakelog.sources.moved import require_unmoved
 from lakelog.sources.protocol import (
     Backlog,

@@ -9,7 +9,7 @@ from typing import Any
 from lakelog.errors import InvalidConfig, InvalidRequest, Refused
 from lakelog.log.ledger import LedgerEntry
 from lakelog.model.text import choose_hint, format_count
-from lakelog.sources.kafka_settings import KafkaSettings
+from lakelog.sources.kafka.settings import KafkaSettings
 
 Offsets = Mapping[int, int]
 # The offset and timestamp (ms) of the last message, by partition.

@@ -1,4 +1,4 @@
-"""A Kafka source: parse its settings, and pass them to `lakelog.sources.kafka`, which reads it."""
+"""A Kafka source: parse its settings, and pass them to `lakelog.sources.kafka.loading`, which reads it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from lakelog.ingest.messages.credentials import require_references
 from lakelog.ingest.messages.decoding import normalize_decode
 from lakelog.model.results import Taken
 from lakelog.model.toml_tables import flatten_table
-from lakelog.sources.kafka_settings import KafkaSettings
+from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.sources.protocol import ProgressCallback, ignore_progress
 
 if TYPE_CHECKING:
@@ -39,13 +39,13 @@ class KafkaSource(KafkaSettings):
 
     def check(self, topic: Topic) -> None:
         """Check the broker and the read position. The first call records the start offsets."""
-        from lakelog.sources import kafka
+        from lakelog.sources.kafka import loading as kafka
 
         kafka.find_position(topic, self)
 
     def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append the new messages."""
-        from lakelog.sources import kafka
+        from lakelog.sources.kafka import loading as kafka
 
         return kafka.ingest(topic, self, on_progress=on_progress)
 

@@ -30,13 +30,14 @@ from lakelog.model.records import build_lookup, build_schema
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.spark_functions import F
-from lakelog.sources import kafka_compaction, offsets, secrets
-from lakelog.sources import kafka_reader as kafka
 from lakelog.sources.append import try_append
-from lakelog.sources.kafka_reader import Connection
-from lakelog.sources.kafka_resync import Resynced, resync
-from lakelog.sources.kafka_settings import KafkaSettings
-from lakelog.sources.offsets import OffsetBatch
+from lakelog.sources.kafka import compaction as kafka_compaction
+from lakelog.sources.kafka import offsets, secrets
+from lakelog.sources.kafka import reader as kafka
+from lakelog.sources.kafka.offsets import OffsetBatch
+from lakelog.sources.kafka.reader import Connection
+from lakelog.sources.kafka.resync import Resynced, resync
+from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.sources.protocol import ProgressCallback, build_batch, build_result, ignore_progress
 from lakelog.storage import tables
 

@@ -13,8 +13,8 @@ from dataclasses import dataclass, fields
 from typing import TypeVar
 
 from lakelog.model.names import to_local_path
-from lakelog.sources.directory import DirectorySource
-from lakelog.sources.listing import File, is_unchanged
+from lakelog.sources.files.directory import DirectorySource
+from lakelog.sources.files.listing import File, is_unchanged
 from lakelog.sources.protocol import Source
 
 # A file counts as complete once it has not changed for this long. It must not exceed `MTIME_TOLERANCE_MS`, after which

@@ -12,7 +12,7 @@ from importlib import resources
 from pathlib import Path
 
 from lakelog.errors import NotReady
-from lakelog.storage.prerequisites import find_java, get_cache_dir, get_spark_jar_dir
+from lakelog.storage.local_spark.prerequisites import find_java, get_cache_dir, get_spark_jar_dir
 
 LOG_STORE = "lakelog.ConditionalLogStore"
 LOCAL_LOG_STORE = "lakelog.LocalLogStore"

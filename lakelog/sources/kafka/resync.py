@@ -22,8 +22,8 @@ from lakelog.model.records import build_schema
 from lakelog.model.results import Appended
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
-from lakelog.sources import kafka_reader
-from lakelog.sources.kafka_compaction import Cleanup
+from lakelog.sources.kafka import reader as kafka_reader
+from lakelog.sources.kafka.compaction import Cleanup
 from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
@@ -31,8 +31,8 @@ if TYPE_CHECKING:
 
     from lakelog.api.topic import Topic
     from lakelog.ingest.messages.decoding import Decoding
-    from lakelog.sources.kafka_reader import Connection
-    from lakelog.sources.kafka_settings import KafkaSettings
+    from lakelog.sources.kafka.reader import Connection
+    from lakelog.sources.kafka.settings import KafkaSettings
 
 
 @dataclass(frozen=True)

@@ -22,7 +22,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from lakelog.storage.prerequisites import find_java, get_cache_dir
+from lakelog.storage.local_spark.prerequisites import find_java, get_cache_dir
 
 ENABLE_VARIABLE = "LAKELOG_CLASS_ARCHIVE"
 # Number of archives to keep, across Java versions and sets of jars.

@@ -11,8 +11,8 @@ import time
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from lakelog.sources import kafka_reader
-from lakelog.sources.kafka_reader import Connection, TopicSpans
+from lakelog.sources.kafka import reader as kafka_reader
+from lakelog.sources.kafka.reader import Connection, TopicSpans
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
