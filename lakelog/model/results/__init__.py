@@ -1,0 +1,95 @@
+"""The results that operations return, by feature. Their fields are the fields of the JSON output."""
+
+from lakelog.model.results.base import Result, format_warnings
+from lakelog.model.results.cleaning import (
+    Cleaned,
+    PartitionCleaning,
+    RecordsDeleted,
+    Rolled,
+    SegmentCleaning,
+    still_overdue_ms,
+)
+from lakelog.model.results.consumers import Committed, GroupLag, Lag, Position, Validated
+from lakelog.model.results.erasure import Erased, Holder
+from lakelog.model.results.explanations import Explained, ExplainedPartition, ExplainedRecord, WhatIf
+from lakelog.model.results.publishing import Adopted, Published, PublishedStatus
+from lakelog.model.results.quality import (
+    ACCEPTED,
+    BROKEN,
+    FAILED,
+    PASSED,
+    QUARANTINED,
+    Dropped,
+    Finding,
+    Initialized,
+    Requeued,
+    Verdict,
+)
+from lakelog.model.results.runs import DONE, INTERRUPTED, NOTHING, SKIPPED, Run, Step, Taken, TakenBatch
+from lakelog.model.results.snapshots import Maintained, Restored, Snapshot, SnapshotDeleted
+from lakelog.model.results.status import CleaningStatus, PartitionStatus, TopicStatus
+from lakelog.model.results.topics import Repaired, TopicDeleted, TopicDescription, Upgraded, Verified
+from lakelog.model.results.transfer import Exported, Imported, Truncated
+from lakelog.model.results.writes import Appended, Loaded, Merged, Synced
+
+__all__ = [
+    "ACCEPTED",
+    "Adopted",
+    "Appended",
+    "BROKEN",
+    "Cleaned",
+    "CleaningStatus",
+    "Committed",
+    "DONE",
+    "Dropped",
+    "Erased",
+    "Explained",
+    "ExplainedPartition",
+    "ExplainedRecord",
+    "Exported",
+    "FAILED",
+    "Finding",
+    "GroupLag",
+    "Holder",
+    "INTERRUPTED",
+    "Imported",
+    "Initialized",
+    "Lag",
+    "Loaded",
+    "Maintained",
+    "Merged",
+    "NOTHING",
+    "PASSED",
+    "PartitionCleaning",
+    "PartitionStatus",
+    "Position",
+    "Published",
+    "PublishedStatus",
+    "QUARANTINED",
+    "RecordsDeleted",
+    "Repaired",
+    "Requeued",
+    "Restored",
+    "Result",
+    "Rolled",
+    "Run",
+    "SKIPPED",
+    "SegmentCleaning",
+    "Snapshot",
+    "SnapshotDeleted",
+    "Step",
+    "Synced",
+    "Taken",
+    "TakenBatch",
+    "TopicDeleted",
+    "TopicDescription",
+    "TopicStatus",
+    "Truncated",
+    "Upgraded",
+    "Validated",
+    "Verdict",
+    "Verified",
+    "WhatIf",
+    "format_warnings",
+    "still_overdue_ms",
+]

@@ -1,0 +1,67 @@
+"""The base class of results, and their conversion to JSON and text."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import json
+from collections.abc import Mapping
+from typing import Any, ClassVar
+
+from lakelog.model.display import format_value, render_html_table, select_fields
+from lakelog.model.text import format_count
+
+
+def _to_json_value(value: Any) -> Any:
+    if dataclasses.is_dataclass(value) and not isinstance(value, type):
+        return {field.name: _to_json_value(getattr(value, field.name)) for field in dataclasses.fields(value)}
+    if isinstance(value, dict):
+        return {str(key): _to_json_value(item) for key, item in value.items()}
+    if isinstance(value, (list, tuple)):
+        return [_to_json_value(item) for item in value]
+    if isinstance(value, (bytes, bytearray)):
+        return {"hex": bytes(value).hex()}
+    if isinstance(value, (datetime.datetime, datetime.date)):
+        return value.isoformat()
+    return value
+
+
+def format_warnings(warnings: Mapping[str, int]) -> list[str]:
+    """Format the warnings of an append, one line each. A key is a sentence or the name of a quality rule."""
+    lines = []
+    for warning, count in warnings.items():
+        records = format_count(count, "record")
+        if warning.endswith("."):
+            lines.append(f"{warning} ({records})" if count else warning)
+        else:
+            lines.append(f"{records} failed rule {warning}")
+    return lines
+
+
+class Result:
+    """Base class of results. They print their main fields; ``to_dict()`` and ``to_json()`` return all of them."""
+
+    # The fields or properties to print, if not all.
+    _SHOWN: ClassVar[tuple[str, ...]] = ()
+
+    def __init_subclass__(cls) -> None:
+        # The dataclass decorator runs next, and would replace a `__repr__` that is only inherited.
+        cls.__repr__ = cls.__repr__  # type: ignore[method-assign]
+
+    def __repr__(self) -> str:
+        shown = [f"{name}={format_value(value)}" for name, value in select_fields(self, self._SHOWN).items()]
+        return f"{type(self).__name__}({', '.join([*shown, '...'] if self._SHOWN else shown)})"
+
+    def _repr_html_(self) -> str:
+        shown = select_fields(self, self._SHOWN).items()
+        rows = [[name, value if isinstance(value, str) else format_value(value)] for name, value in shown]
+        return render_html_table([type(self).__name__, ""], rows)
+
+    def to_dict(self) -> dict[str, Any]:
+        """Convert to plain JSON types. Partition numbers become string keys and times become ISO 8601."""
+        plain: dict[str, Any] = _to_json_value(self)
+        return plain
+
+    def to_json(self) -> str:
+        """Serialize as one line of JSON."""
+        return json.dumps(self.to_dict(), default=str)

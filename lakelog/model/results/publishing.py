@@ -1,0 +1,94 @@
+"""The results of publishing and adopting a table."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from lakelog.model.results.base import Result
+from lakelog.model.text import format_count
+
+
+@dataclass(frozen=True)
+class Published(Result):
+    """The result of a publish.
+
+    Attributes:
+        table: The path or name of the published table.
+        version: Its new version, or None if there was nothing to publish.
+        source_version: The version of the latest table whose live rows it has.
+        inserted: Rows inserted. A rewrite inserts all rows.
+        updated: Rows whose values changed.
+        deleted: Rows deleted, except by a rewrite.
+        method: ``incremental`` read only the merged rows. ``compare`` read both tables, as after a restore.
+            ``rewrite`` wrote all rows, as into an empty table. None if there was nothing to publish.
+    """
+
+    topic: str
+    table: str
+    version: int | None
+    source_version: int
+    inserted: int = 0
+    updated: int = 0
+    deleted: int = 0
+    method: str | None = None
+
+    def summarize(self) -> str:
+        """Describe the result in one line."""
+        if self.version is None:
+            return f"nothing to publish; {self.table} is up to date"
+        changes = f"{self.inserted:,} inserted, {self.updated:,} updated, {self.deleted:,} deleted"
+        written = format_count(self.inserted, "row") if self.method == "rewrite" else changes
+        return f"published to {self.table}, version {self.version}: {written}"
+
+
+@dataclass(frozen=True)
+class Adopted(Result):
+    """A topic that was created from an existing table, or would be in a dry run.
+
+    Attributes:
+        table: The table, which is now the topic's published table.
+        version: Its version. An adoption adds one commit, which changes no row.
+        rows: Its row count.
+        key: The topic's key type.
+        value: The topic's value type.
+        rule: The topic's ordering rule.
+        computed: The generated and identity columns. The table still computes them; the topic lacks them.
+        resumed: An earlier call had already created the topic.
+        notes: What the table's owner may not expect, such as that runs vacuum its history.
+    """
+
+    topic: str
+    table: str
+    version: int
+    rows: int
+    key: str
+    value: str
+    rule: str
+    computed: list[str] = field(default_factory=list)
+    resumed: bool = False
+    dry_run: bool = False
+    notes: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class PublishedStatus(Result):
+    """How far a published table is behind the latest table.
+
+    Attributes:
+        table: Its path or name.
+        state: ``current``, ``behind``, ``changed`` by another writer, still ``unpublished``, or ``unknown`` if it
+            cannot be read, as in a catalog without Spark.
+        version: Its current version.
+        source_version: The version of the latest table that was last published.
+        unpublished_records: The log offsets merged since. A restore can leave the table behind with none.
+        unpublished_age_ms: The age of the oldest unpublished change of the latest table.
+        foreign_commits: The commits in which other writers changed its rows, newest first.
+    """
+
+    table: str
+    state: str
+    version: int | None = None
+    source_version: int | None = None
+    unpublished_records: int | None = None
+    unpublished_age_ms: int | None = None
+    foreign_commits: list[str] = field(default_factory=list)

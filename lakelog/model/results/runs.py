@@ -1,0 +1,154 @@
+"""The reports of scheduled runs and their sources."""
+
+from __future__ import annotations
+
+import datetime
+from dataclasses import dataclass, field
+from typing import Any
+
+from lakelog.model.results.base import Result
+
+# Outcomes of a step or a run, in addition to `FAILED`.
+DONE = "done"
+NOTHING = "nothing"
+SKIPPED = "skipped"
+INTERRUPTED = "interrupted"
+
+
+@dataclass(frozen=True)
+class TakenBatch(Result):
+    """One append from a source: the input names, their size in bytes, the log version and the offsets [first, end)."""
+
+    names: list[str]
+    octets: int
+    version: int | None
+    records: int
+    offsets: dict[int, tuple[int, int]]
+    quarantined: int = 0
+    run: str | None = None
+    warnings: dict[str, int] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Taken(Result):
+    """What was loaded from one source.
+
+    Attributes:
+        files: The number of inputs. ``kind`` gives the unit: files, table versions, Kafka offset ranges or reads
+            of a database.
+        octets: The size of the files in bytes.
+        known: The number of files that were loaded earlier.
+        passed_over: The files skipped because they are empty or still being written.
+        position: For a table source, the last version loaded.
+        ends: For a Kafka source, the next offset to load by partition.
+        compared: For a JDBC source that compared all rows with the topic, the number of keys that were ``inserted``,
+            ``updated`` and ``deleted``. With a cursor, ``missed`` counts those of the first two that it had passed.
+        retained_bytes: For a replication slot, the size of the log that it keeps on the server.
+        verified_at: For a JDBC source, when all of the topic's rows were last found or made equal to the table's.
+    """
+
+    _SHOWN = ("topic", "source", "files", "records")
+
+    topic: str
+    source: str
+    files: int
+    octets: int
+    records: int
+    offsets: dict[int, tuple[int, int]]
+    batches: list[TakenBatch]
+    known: int = 0
+    passed_over: list[str] = field(default_factory=list)
+    position: int | None = None
+    kind: str = "file"
+    ends: dict[int, int] = field(default_factory=dict)
+    compared: dict[str, int] = field(default_factory=dict)
+    retained_bytes: int | None = None
+    verified_at: datetime.datetime | None = None
+
+    @property
+    def warnings(self) -> dict[str, int]:
+        """The warnings of all batches, each with the number of records that it affects."""
+        totals: dict[str, int] = {}
+        for batch in self.batches:
+            for warning, count in batch.warnings.items():
+                totals[warning] = totals.get(warning, 0) + count
+        return totals
+
+    @property
+    def quarantined(self) -> int:
+        """The number of quarantined records."""
+        return sum(batch.quarantined for batch in self.batches)
+
+
+@dataclass(frozen=True)
+class Step(Result):
+    """A step of a run. ``outcome`` is done, nothing (no work was due), skipped (see ``why``), failed or interrupted."""
+
+    _SHOWN = ("step", "outcome", "seconds", "why")
+
+    step: str
+    outcome: str
+    seconds: float
+    report: Any = None
+    why: str | None = None
+
+
+@dataclass(frozen=True)
+class Run(Result):
+    """The report of a run, successful or not. It is printed as JSON and stored in the lake's table of runs.
+
+    Attributes:
+        outcome: ``done``, ``failed`` or ``interrupted``; see ``exit_code`` and ``error``.
+        configuration: The SHA-256 digest of the topic's settings, types and sources.
+        versions: The versions of lakelog, Spark, Delta and Python.
+        before: The table versions and log end offsets before the run; likewise ``after``.
+        counts: Records and keys by outcome.
+        octets: Sizes in bytes of the loaded files, and of the log before and after a clean.
+        retries: Each retry, with its step and reason.
+        recorded: Whether the report was stored, or why it was not.
+        lease: The lease number, or None if the run did not get a lease.
+        config: The lakelog.toml that was read. None if there was none or the run could not start.
+        schedule: What the next run needs to tell cheaply which steps are due: ``sources`` (a digest of their state),
+            ``idle_until``, ``maintained_at``, ``compared_at`` (all in epoch milliseconds) and ``compacted_version``.
+        published: The lag of the published table afterwards, with the fields of `PublishedStatus`, if there is one.
+        backlog: What each source still had to load afterwards: its ``source``, the ``unit`` and the ``count``. A
+            source that could not be measured is left out. A JDBC source adds its ``verified_at``, and a replication
+            slot its ``retained_bytes``.
+        max_staleness_ms: The topic's ``max.staleness.ms``, or None if it has no limit.
+    """
+
+    _SHOWN = ("topic", "outcome", "exit_code", "seconds", "counts", "error")
+
+    run: str
+    topic: str
+    root: str
+    outcome: str
+    exit_code: int
+    started_at: datetime.datetime
+    ended_at: datetime.datetime
+    seconds: float
+    configuration: str | None
+    versions: dict[str, str]
+    before: dict[str, Any]
+    after: dict[str, Any]
+    steps: list[Step]
+    counts: dict[str, int]
+    octets: dict[str, int]
+    retries: list[dict[str, str]] = field(default_factory=list)
+    error: dict[str, Any] | None = None
+    recorded: bool | str = False
+    lease: int | None = None
+    config: str | None = None
+    schedule: dict[str, Any] = field(default_factory=dict)
+    published: dict[str, Any] | None = None
+    backlog: list[dict[str, Any]] = field(default_factory=list)
+    max_staleness_ms: int | None = None
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the run succeeded and no step had anything to do."""
+        return self.error is None and all(step.outcome in (NOTHING, SKIPPED) for step in self.steps)
+
+    def step(self, name: str) -> Step | None:
+        """Return a step by name, or None if the run did not reach it."""
+        return next((step for step in self.steps if step.step == name), None)

@@ -1,0 +1,136 @@
+"""The results of snapshots, restores and table maintenance."""
+
+from __future__ import annotations
+
+import datetime
+from dataclasses import dataclass, field
+
+from lakelog.model.results.base import Result
+
+
+@dataclass(frozen=True)
+class Snapshot(Result):
+    """A state of the latest table that can be read and restored.
+
+    Attributes:
+        id: The epoch and end offsets as text, such as ``0@120,98``.
+        ends: Partition to the end offset, exclusive.
+        kept_until: When the name expires; 9999-12-31 means never. None for an unnamed snapshot, which follows
+            ``snapshot.retention.ms`` and ``snapshot.retention.count``.
+        rule: The ordering rule under which it was taken.
+        form: ``version`` for a version of the latest table, or ``table`` for a separate copy named by ``table``.
+        created: Whether this call created it. False if it existed or the log starts after it.
+        lost: Whether its files were removed, so that it cannot be read or restored. Only `Topic.snapshots` checks.
+    """
+
+    _SHOWN = ("topic", "name", "id", "version", "created_at", "kept_until", "note")
+
+    topic: str
+    id: str
+    epoch: int
+    ends: dict[int, int]
+    version: int
+    name: str | None = None
+    created_at: datetime.datetime | None = None
+    kept_until: datetime.datetime | None = None
+    note: str | None = None
+    rule: str = ""
+    form: str = "version"
+    table: str | None = None
+    automatic: bool = False
+    created: bool = False
+    lost: bool = False
+
+
+@dataclass(frozen=True)
+class SnapshotDeleted(Result):
+    """A snapshot that was deleted, or would be in a dry run.
+
+    Attributes:
+        warning: Set if it holds records that are neither in the log nor in another snapshot.
+    """
+
+    topic: str
+    id: str
+    name: str | None
+    dry_run: bool
+    warning: str | None = None
+
+
+@dataclass(frozen=True)
+class Restored(Result):
+    """The result of a restore, or its plan in a dry run.
+
+    Attributes:
+        to: The requested state, which has the snapshot ``id`` and the latest table's ``version``.
+        log: ``truncate`` or ``keep``.
+        epoch: The log's epoch afterwards.
+        ends: The log end offsets afterwards.
+        leaving: Partition to the offset range [first, end) moved from the log to quarantine.
+        anew: Partitions whose log restarts at the snapshot's end, because it no longer holds all the snapshot's rows.
+        later: Snapshots after the restored state. They are kept.
+        readers: Consumer groups that have read removed records. They are notified on their next read.
+        repeated: The topic was already in this state, and nothing was done.
+        records: In a dry run, the number of records that would leave the log.
+        added: In a dry run, the number of keys that would be added.
+        changed: In a dry run, the number of keys that would change.
+        removed: In a dry run, the number of keys that would be removed.
+        replay: If the log is kept, partition to the offset range [first, end) that the next merge applies again.
+        replay_records: The number of records in those ranges.
+    """
+
+    _SHOWN = (
+        "topic",
+        "to",
+        "version",
+        "epoch",
+        "records",
+        "added",
+        "changed",
+        "removed",
+        "readers",
+        "dry_run",
+        "repeated",
+    )
+
+    topic: str
+    to: str
+    id: str
+    version: int
+    log: str
+    epoch: int
+    ends: dict[int, int]
+    leaving: dict[int, tuple[int, int]]
+    anew: list[int]
+    later: list[str]
+    readers: list[str]
+    dry_run: bool = False
+    repeated: bool = False
+    records: int | None = None
+    added: int | None = None
+    changed: int | None = None
+    removed: int | None = None
+    replay: dict[int, tuple[int, int]] = field(default_factory=dict)
+    replay_records: int = 0
+
+
+@dataclass(frozen=True)
+class Maintained(Result):
+    """The result of table maintenance.
+
+    Attributes:
+        files: Table to the numbers of data files (removed, added). The lake's tables are named like ``_lakelog/runs``.
+        expired: Names or ids of expired snapshots.
+        promoted: Names or ids of snapshots copied to a separate table.
+        dropped: Snapshot copies that were dropped.
+        vacuumed: The topic's tables that were vacuumed.
+        skipped: One sentence for each command that the catalog did not allow.
+    """
+
+    topic: str
+    files: dict[str, tuple[int, int]]
+    expired: list[str]
+    promoted: list[str]
+    dropped: list[str]
+    vacuumed: list[str]
+    skipped: list[str] = field(default_factory=list)

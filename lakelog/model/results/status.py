@@ -1,0 +1,101 @@
+"""The status of a topic and its partitions."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from lakelog.model.results.base import Result
+from lakelog.model.results.publishing import PublishedStatus
+from lakelog.model.text import format_size
+
+
+@dataclass(frozen=True)
+class PartitionStatus(Result):
+    """A partition's log start and end, its first unmerged offset, and the base and size of its active segment."""
+
+    partition: int
+    log_start_offset: int
+    log_end_offset: int
+    merged_offset: int
+    active_segment: int
+    segment_bytes: int
+
+
+@dataclass(frozen=True)
+class CleaningStatus(Result):
+    """The log cleaner's backlog. Sizes count the bytes of keys, values and headers.
+
+    Attributes:
+        log_bytes: The size of all segments above the log start.
+        dirty_ratio: The share of the closed segments that was never cleaned, in the dirtiest partition.
+        overdue_ms: How long a segment has waited beyond ``max.compaction.lag.ms``.
+        tombstones_due: The tombstones that have reached their delete horizon.
+        cleaned_age_ms: The time since the last clean, or None if there was none.
+        bytes_before: The log size before the last clean; likewise ``bytes_after``.
+        past_retention_bytes: The size of the segments past ``retention.ms`` or ``retention.bytes``.
+    """
+
+    log_bytes: int
+    dirty_ratio: float
+    overdue_ms: int
+    tombstones_due: int
+    cleaned_age_ms: int | None = None
+    bytes_before: int | None = None
+    bytes_after: int | None = None
+    past_retention_bytes: int = 0
+
+    @property
+    def to_clean(self) -> str | None:
+        """A short description of the backlog, or None if only tombstones are due."""
+        parts = [f"dirty ratio {self.dirty_ratio:.0%}"] if self.dirty_ratio else []
+        if self.past_retention_bytes:
+            parts.append(f"{format_size(self.past_retention_bytes)} past retention")
+        if parts:
+            return ", ".join(parts)
+        return None if self.tombstones_due else "nothing to clean now"
+
+
+@dataclass(frozen=True)
+class TopicStatus(Result):
+    """The current state of a topic.
+
+    Attributes:
+        counts: Merge totals since the topic was created or rebuilt.
+        intent: A multi-table operation that was started but not finished. The next write finishes it.
+        last_verdict: The newest quality verdict: ``run``, ``door``, ``outcome``, ``version`` and ``at``.
+        good_version: The newest version of the latest table that passed an audit.
+        cleaning: The log cleaner's backlog.
+        published: The lag of the published table, if the topic has one.
+    """
+
+    _SHOWN = (
+        "topic",
+        "live",
+        "tombstones",
+        "records",
+        "unmerged_records",
+        "silver_version",
+        "epoch",
+        "intent",
+        "last_verdict",
+    )
+
+    topic: str
+    rule: str
+    records: int
+    keys: int
+    live: int
+    tombstones: int
+    unmerged_records: int
+    unmerged_age_ms: int | None
+    bronze_version: int
+    silver_version: int
+    epoch: int
+    partitions: list[PartitionStatus]
+    counts: dict[str, int]
+    intent: str | None = None
+    last_verdict: dict[str, Any] | None = None
+    good_version: int | None = None
+    cleaning: CleaningStatus | None = None
+    published: PublishedStatus | None = None
