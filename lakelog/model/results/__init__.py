@@ -1,6 +1,5 @@
 """The results that operations return, by feature. Their fields are the fields of the JSON output."""
 
-from lakelog.model.results.base import Result, format_warnings
 from lakelog.model.results.cleaning import (
     Cleaned,
     PartitionCleaning,
@@ -25,6 +24,7 @@ from lakelog.model.results.quality import (
     Requeued,
     Verdict,
 )
+from lakelog.model.results.result import Result, format_warnings
 from lakelog.model.results.runs import DONE, INTERRUPTED, NOTHING, SKIPPED, Run, Step, Taken, TakenBatch
 from lakelog.model.results.snapshots import Maintained, Restored, Snapshot, SnapshotDeleted
 from lakelog.model.results.status import CleaningStatus, PartitionStatus, TopicStatus

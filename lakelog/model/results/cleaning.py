@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from lakelog.errors import Conflict, Damaged, LakelogError
-from lakelog.model.results.base import Result
+from lakelog.model.results.result import Result
 
 
 @dataclass(frozen=True)

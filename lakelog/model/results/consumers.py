@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from lakelog.errors import InvalidRequest
-from lakelog.model.results.base import Result
+from lakelog.model.results.result import Result
 from lakelog.model.results.status import CleaningStatus
 
 

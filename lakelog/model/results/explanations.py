@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from lakelog.model.results.base import Result
+from lakelog.model.results.result import Result
 
 
 @dataclass(frozen=True)

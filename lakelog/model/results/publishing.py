@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from lakelog.model.results.base import Result
+from lakelog.model.results.result import Result
 from lakelog.model.text import format_count
 
 

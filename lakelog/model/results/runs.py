@@ -6,7 +6,7 @@ import datetime
 from dataclasses import dataclass, field
 from typing import Any
 
-from lakelog.model.results.base import Result
+from lakelog.model.results.result import Result
 
 # Outcomes of a step or a run, in addition to `FAILED`.
 DONE = "done"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from lakelog.model.results.base import Result
 from lakelog.model.results.publishing import PublishedStatus
+from lakelog.model.results.result import Result
 from lakelog.model.text import format_size
 
 

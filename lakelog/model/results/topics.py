@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-from lakelog.model.results.base import Result
+from lakelog.model.results.result import Result
 
 
 @dataclass(frozen=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from lakelog.model.results.base import Result
+from lakelog.model.results.result import Result
 from lakelog.model.results.status import TopicStatus
 from lakelog.model.results.topics import TopicDescription
 
