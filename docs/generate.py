@@ -284,6 +284,9 @@ def render_python() -> Iterator[str]:
         if issubclass(value, lakelog.LakelogError):
             yield from (f"### {name}", f"Extends `{value.__bases__[0].__name__}`. Exit code {value.exit_code}.")
             yield from render_docstring(value)
+        elif issubclass(value, Warning):
+            yield from (f"### {name}", f"Extends `{value.__bases__[0].__name__}`.")
+            yield from render_docstring(value)
 
 
 def render_pages() -> dict[Path, str]:

@@ -239,7 +239,11 @@ class Conflict(LakelogError):
     retryable = True
 
 
-class IncompleteHistoryWarning(UserWarning):
+class LakelogWarning(UserWarning):
+    """Something needs attention, although the operation went on. The base class of lakelog's warnings."""
+
+
+class IncompleteHistoryWarning(LakelogWarning):
     """Records were removed from the log, so a topic's history may lack earlier values."""
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -36,6 +35,7 @@ from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import warn
 from lakelog.publishing import target
 from lakelog.publishing.ownership import Predecessor
 from lakelog.publishing.publish import require_publishable
@@ -97,7 +97,7 @@ def copy_topic(
         topic.merge()
         context.table.register_topic(name, topic.uuid)
     for warning in _list_warnings(old, topic._context):
-        warnings.warn(f"{old_name}: {warning}", stacklevel=4)
+        warn(f"{old_name}: {warning}")
     if take_published:
         version = _require_audited_rows(old, topic._context, audited)
         publishing.take_over(topic._context, old, reshaping.trace_renames(old.log), version=version)

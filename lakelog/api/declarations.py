@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
@@ -11,6 +10,7 @@ from lakelog.api.configuration import require_publishable
 from lakelog.api.context import TopicContext
 from lakelog.api.copying import COPIED
 from lakelog.api.lake_table import LakeTable
+from lakelog.api.lifecycle import omit_setting_warnings
 from lakelog.errors import Invalid, InvalidConfig, LakelogError, Refused, extend_message
 from lakelog.ingest.inputs.fitting import keep_widened
 from lakelog.maintenance import configure
@@ -160,9 +160,8 @@ def _execute(lake: BaseLake, plans: list[_Plan]) -> None:
                 topic.configure(pending.settings, value=pending.value)
                 configure.add_comments(topic.log, plan.comments)
             else:
-                with warnings.catch_warnings():
-                    # The plan already reports these.
-                    warnings.simplefilter("ignore", UserWarning)
+                # The plan already reports these.
+                with omit_setting_warnings():
                     lake.create_topic(
                         name,
                         key=pending.key,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
-import warnings
 from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager
 from typing import Any
 
 from lakelog.api.lake_context import LakeContext
@@ -18,13 +18,14 @@ from lakelog.maintenance.transfer import load, manifest
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.tail import scan_log_end
 from lakelog.model.arguments import is_int, validate_settings
-from lakelog.model.config import TopicConfig, parse
+from lakelog.model.config import SETTINGS, TopicConfig, parse
 from lakelog.model.log_state import DELETE
 from lakelog.model.names import TableRef, check_topic_name, resolve_root
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.results import TopicDeleted
 from lakelog.model.text import choose_hint
+from lakelog.model.warning import omit_warnings, warn
 from lakelog.publishing import ownership, target
 from lakelog.storage import frames, table_properties
 from lakelog.storage.table_properties import IDENTITY
@@ -59,7 +60,7 @@ def create_topic(
         stored = combine_settings(inferred, stored)
         settings = TopicConfig(stored, context.table.defaults())
         for warning in inferred.warnings:
-            warnings.warn(warning, stacklevel=4)
+            warn(warning)
     elif decode:
         raise InvalidRequest("decode requires like=. Pass a file of sample messages.")
     elif key_columns:
@@ -107,8 +108,13 @@ def create_topic(
         hint = choose_hint(f"Open it with topic({name!r}), or choose another name.", "Choose another name.")
         raise InvalidRequest(f"The topic {name} already exists in {context.root}. {hint}", name="TOPIC_ALREADY_EXISTS")
     for setting, warning in settings.warnings().items():
-        warnings.warn(f"{setting}: {warning}", stacklevel=4)
+        warn(f"{setting}: {warning}")
     return topic
+
+
+def omit_setting_warnings() -> AbstractContextManager[None]:
+    """Drop the warnings of `create_topic` about settings, for a caller that shows the topic's description or plan."""
+    return omit_warnings(starting_with=tuple(f"{setting}: " for setting in SETTINGS))
 
 
 def validate_partitions(partitions: int) -> None:

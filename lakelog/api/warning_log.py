@@ -1,16 +1,22 @@
-"""Log the warnings in the results of public methods, so that Python callers see them without inspecting the result."""
+"""Show warnings: log those of a result for a Python caller, and print the others for the CLI and the jobs."""
 
 from __future__ import annotations
 
 import functools
 import inspect
 import logging
+import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from typing import Any, TypeVar
 
+from lakelog.errors import LakelogWarning
+from lakelog.model.warning import redirect_warnings
+
 LOGGER = logging.getLogger("lakelog")
+# A continuous run repeats a warning at most this often.
+REPEAT_SECONDS = 3600
 Owner = TypeVar("Owner", bound=type)
 # Set while a caller further up reports the warnings, so that none appears twice.
 _is_reported = ContextVar("is_reported", default=False)
@@ -25,16 +31,46 @@ def log_result_warnings(owner: Owner) -> Owner:
 
 
 @contextmanager
-def silence_warnings() -> Iterator[None]:
-    """Keep warnings off stderr, for an entry point that prints its results itself."""
-    # With any handler, Python no longer prints the logger's records as a last resort.
-    handler, token = logging.NullHandler(), _is_reported.set(True)
-    LOGGER.addHandler(handler)
-    try:
+def print_warnings(print_line: Callable[[str], object], *, debug: bool = False) -> Iterator[None]:
+    """Print each `LakelogWarning`, for an entry point that prints its results and their warnings itself.
+
+    Args:
+        print_line: Writes a line to stderr.
+        debug: Also print lakelog's log, at every level.
+    """
+    printed_at: dict[str, float] = {}
+
+    def show(warning: LakelogWarning) -> None:
+        text = str(warning)
+        if text not in printed_at or time.monotonic() - printed_at[text] > REPEAT_SECONDS:
+            printed_at[text] = time.monotonic()
+            print_line(f"Warning: {text}")
+
+    with ExitStack() as stack:
+        # With any handler, Python no longer prints the logger's records as a last resort.
+        handler: logging.Handler = logging.NullHandler()
+        # A command in `lakelog shell --debug` finds the handler of the shell.
+        if debug and not any(isinstance(other, _LinePrinter) for other in LOGGER.handlers):
+            handler = _LinePrinter(print_line)
+            stack.callback(LOGGER.setLevel, LOGGER.level)
+            LOGGER.setLevel(logging.DEBUG)
+        LOGGER.addHandler(handler)
+        stack.callback(LOGGER.removeHandler, handler)
+        stack.callback(_is_reported.reset, _is_reported.set(True))
+        stack.enter_context(redirect_warnings(show))
         yield
-    finally:
-        LOGGER.removeHandler(handler)
-        _is_reported.reset(token)
+
+
+class _LinePrinter(logging.Handler):
+    """Prints each log record with its time and level."""
+
+    def __init__(self, print_line: Callable[[str], object]) -> None:
+        super().__init__()
+        self._print_line = print_line
+        self.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self._print_line(self.format(record))
 
 
 def _wrap(method: Callable[..., Any]) -> Callable[..., Any]:
@@ -56,11 +92,12 @@ def _wrap(method: Callable[..., Any]) -> Callable[..., Any]:
 
 def _list_warnings(result: object) -> list[str]:
     """List the warnings of a result or a list of results, each starting with its topic."""
-    from lakelog.model.results import Result, format_warnings
+    from lakelog.model.results import Result, Run, format_warnings
 
     if isinstance(result, list):
         return [line for item in result for line in _list_warnings(item)]
-    if not isinstance(result, Result):
+    # A run has issued its warnings already.
+    if not isinstance(result, Result) or isinstance(result, Run):
         return []
     warnings = getattr(result, "warnings", None) or list(filter(None, [getattr(result, "warning", None)]))
     # A verdict has a method in place of the field.

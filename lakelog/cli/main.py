@@ -16,7 +16,7 @@ from typing import Annotated
 
 import typer
 
-from lakelog.api.warning_log import silence_warnings
+from lakelog.api.warning_log import print_warnings
 from lakelog.cli import (
     apply,
     cleaning,
@@ -38,7 +38,7 @@ from lakelog.cli.console.failure import convert_failure
 from lakelog.cli.console.help import CommandGroup
 from lakelog.cli.console.input import open_stdin
 from lakelog.cli.topics import lakes, topics
-from lakelog.errors import InvalidRequest
+from lakelog.errors import InvalidRequest, LakelogWarning
 from lakelog.job.interrupt import Signals
 from lakelog.model.text import command_line_hints
 from lakelog.storage.local_spark.crashes import translate_crashes
@@ -178,7 +178,6 @@ def demo(
 
 
 @command_line_hints()
-@silence_warnings()
 def main(argv: Sequence[str] | None = None, signals: Signals | None = None) -> int:
     """Run one command and return its exit code.
 
@@ -193,8 +192,7 @@ def main(argv: Sequence[str] | None = None, signals: Signals | None = None) -> i
     caught: BaseException | None = None
     code = 0
     try:
-        with _ignore_broken_pipe(), warnings.catch_warnings(), signals.handle_signals(), translate_crashes():
-            _show_only_commit_warnings()
+        with _ignore_broken_pipe(), _show_warnings("--debug" in flags), signals.handle_signals(), translate_crashes():
             command = typer.main.get_command(app)
             code = int(command.main(args=arguments, prog_name="lakelog", standalone_mode=False, obj=signals) or 0)
     except (KeyboardInterrupt, Exception) as error:
@@ -213,11 +211,15 @@ def main(argv: Sequence[str] | None = None, signals: Signals | None = None) -> i
     return failed.exit_code
 
 
-def _show_only_commit_warnings() -> None:
-    """Hide Python's warnings, except that a store turned out to have no conditional puts."""
-    warnings.simplefilter("ignore")
-    warnings.filterwarnings("always", message=".* does not support concurrent writers here")
-    warnings.showwarning = lambda message, *details, **more: output.print_message(f"Warning: {message}")
+@contextlib.contextmanager
+def _show_warnings(debug: bool) -> Iterator[None]:
+    """Print lakelog's warnings, and hide those of its libraries. With ``debug``, print the log too."""
+    with warnings.catch_warnings(), print_warnings(output.print_message, debug=debug):
+        warnings.simplefilter("ignore")
+        # A background thread, such as the one that renews a lease, issues Python warnings.
+        warnings.simplefilter("default", LakelogWarning)
+        warnings.showwarning = lambda message, *details, **more: output.print_message(f"Warning: {message}")
+        yield
 
 
 def _open_streams() -> None:

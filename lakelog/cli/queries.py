@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Annotated
@@ -20,9 +19,10 @@ from lakelog.cli.console.context import (
     register_command,
 )
 from lakelog.cli.console.input import open_stdin, parse_key, parse_settings, require_choice
-from lakelog.errors import IncompleteHistoryWarning, InvalidRequest, NotFound
+from lakelog.errors import InvalidRequest, LakelogWarning, NotFound
 from lakelog.model.point_in_time import is_snapshot_reference, parse_version_or_time
 from lakelog.model.queries import classify_statement
+from lakelog.model.warning import redirect_warnings, warn
 
 commands = typer.Typer()
 At = Annotated[
@@ -71,7 +71,7 @@ def sql(
             f"--at {at}: each topic has its own version numbers. Pass a time, or read one topic with"
             f" `lakelog latest TOPIC --at {at}`."
         )
-    with _print_history_warnings(), output.show_spinner("querying"), _translate_query_errors(engine), lake.reading(at):
+    with _defer_warnings(), output.show_spinner("querying"), _translate_query_errors(engine), lake.reading(at):
         result = lake.sql(query, at=at, engine=engine)
         if keyword == "EXPLAIN" and format == "table" and not call.json:
             # The plan is multi-line text in the last column.
@@ -149,21 +149,21 @@ def history(
     The history (SCD type 2) follows the topic's ordering rule. Set history.keep=true to keep it from the cleaner.
     """
     source = call.open_for_reading([topic], engine).topic(topic)
-    with _print_history_warnings(), source.reading():
+    with _defer_warnings(), source.reading():
         result = source.history(parse_key(key, source), fresh=fresh, ordered=True)
         rows.print_frame(result, format, limit=limit, whole=call.json)
 
 
 @contextmanager
-def _print_history_warnings() -> Iterator[None]:
-    """Print the warnings about incomplete histories to stderr, after the result."""
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always", IncompleteHistoryWarning)
-        yield
-    for message in dict.fromkeys(
-        str(warning.message) for warning in caught if warning.category is IncompleteHistoryWarning
-    ):
-        output.print_message(f"Warning: {message}")
+def _defer_warnings() -> Iterator[None]:
+    """Show warnings after the result, where a long one does not scroll them away."""
+    caught: list[LakelogWarning] = []
+    try:
+        with redirect_warnings(caught.append):
+            yield
+    finally:
+        for warning in caught:
+            warn(str(warning))
 
 
 @contextmanager

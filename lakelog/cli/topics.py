@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-import warnings
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Annotated
@@ -75,6 +74,7 @@ def create(
 
     For a directory or a Kafka topic, `lakelog init` also sets up the source and a published table.
     """
+    from lakelog.api.lifecycle import omit_setting_warnings
     from lakelog.ingest.inputs.inference import combine_settings, infer_topic
 
     check_topic_name(topic)
@@ -103,8 +103,9 @@ def create(
             return output.print_json(document) if call.json else output.print_line(" ".join(arguments))
         output.print_message(" ".join(arguments))
         call.confirm(f"Create the topic {topic} in {lake.root} with these types")
-    description = lake.create_topic(topic, key=key, value=value, partitions=partitions, config=settings).describe()
-    return call.print_result(description, output.print_topic_created)
+    with omit_setting_warnings():
+        created = lake.create_topic(topic, key=key, value=value, partitions=partitions, config=settings)
+    return call.print_result(created.describe(), output.print_topic_created)
 
 
 @register_command(topics, "list", example="lakelog topic list")
@@ -166,11 +167,12 @@ def copy(
 
     The copy keeps record versions, deletes, settings and source positions. If the command is interrupted, repeat it.
     """
+    from lakelog.api.lifecycle import omit_setting_warnings
+
     check_topic_name(new)
     settings = parse(parse_settings(setting))
     lake = call.lake([topic], writing=True)
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always", UserWarning)
+    with omit_setting_warnings():
         copied = lake.copy_topic(
             topic,
             new,
@@ -182,9 +184,6 @@ def copy(
             take_published=take_published,
         )
     call.print_result(copied.describe(), lambda result: output.print_topic_created(result, f"copied {topic} to"))
-    for warning in caught:
-        if warning.category is UserWarning:
-            output.print_message(f"Warning: {warning.message}")
 
 
 @register_command(topics, example="lakelog topic delete orders --yes")

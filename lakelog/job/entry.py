@@ -8,7 +8,7 @@ import os
 import sys
 from collections.abc import Sequence
 
-from lakelog.api.warning_log import silence_warnings
+from lakelog.api.warning_log import print_warnings
 from lakelog.errors import LakelogError
 from lakelog.job.commands.commands import Outcome, build_failure, run_command
 from lakelog.job.commands.parameters import HelpShown, parse
@@ -77,7 +77,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
 
 def _run_and_report(arguments: Sequence[str], signals: Signals | None = None) -> Outcome:
     try:
-        with command_line_hints(), silence_warnings():
+        with command_line_hints(), print_warnings(lambda line: sys.stderr.write(line + "\n")):
             outcome = run_command(parse(arguments), signals)
     except HelpShown:
         return Outcome("")

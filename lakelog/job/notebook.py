@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import os
 import threading
-import warnings
 from datetime import timedelta
 
 from lakelog.api.base_lake import BaseLake
@@ -35,9 +34,6 @@ class _PythonCaller(Caller):
         converted = super().convert_error(error)
         self.failures.setdefault(converted.name, (converted, error))
         return converted
-
-    def warn(self, text: str) -> None:
-        warnings.warn(text, stacklevel=6)
 
     def show_cycle(self, cycle: Cycle) -> None:
         self.failures.clear()

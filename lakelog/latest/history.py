@@ -5,8 +5,6 @@
 
 from __future__ import annotations
 
-import warnings
-
 from lakelog.errors import IncompleteHistoryWarning
 from lakelog.latest.fresh import TopicState, build_records_sql, build_stored_sql
 from lakelog.latest.ordering_sql import build_below_offsets_sql, build_intervals_sql
@@ -15,6 +13,7 @@ from lakelog.model.derived import HAS_DERIVED_VERSION
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import warn
 
 
 def name_interval_columns(types: Types) -> dict[str, str]:
@@ -44,11 +43,10 @@ def warn_if_incomplete(log: TopicLog, state: TopicState) -> None:
         index, below = next(iter(removed.items()))
         others = f" (and in {len(removed) - 1} more)" if len(removed) > 1 else ""
         advice = "" if log.config.flag("history.keep") else " Set history.keep=true to keep it from now on."
-        warnings.warn(
+        warn(
             f"{log.name}: the history is incomplete: the log was compacted, truncated or erased below offset {below}"
             f" in partition {index}{others}.{advice}",
             IncompleteHistoryWarning,
-            stacklevel=2,
         )
 
 

@@ -15,13 +15,13 @@ import errno
 import os
 import threading
 import time
-import warnings
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from lakelog.errors import TABLE_LOCKED, Conflict, InvalidRequest
 from lakelog.model.names import TableRef
 from lakelog.model.waiting import wait_in_steps
+from lakelog.model.warning import warn
 from lakelog.storage import commit_cache
 from lakelog.storage.location import locate_schema, resolve_local_path
 from lakelog.storage.mounts import describe_host_only_locks
@@ -134,6 +134,7 @@ class _TableLock:
         try:
             import fcntl
         except ImportError:  # Windows
+            self._warn_of_no_lock("operating system")
             return None
         while True:
             descriptor = self._open_file()
@@ -158,20 +159,21 @@ class _TableLock:
                     ) from error
                 if error.errno not in UNSUPPORTED_ERRNOS:
                     raise self._build_access_error(error) from error
-                warnings.warn(
-                    f"{self.file}: this file system does not support locks, so concurrent writers can lose commits."
-                    " Let only one process write at a time.",
-                    stacklevel=2,
-                )
+                self._warn_of_no_lock("file system")
                 return None
             os.close(descriptor)
 
+    def _warn_of_no_lock(self, system: str) -> None:
+        warn(
+            f"{os.path.dirname(self.file)}: this {system} does not support locks, so concurrent writers can lose"
+            " commits. Let only one process write at a time."
+        )
+
     def _warn_if_host_only(self) -> None:
         if not self.is_mount_checked and (mount := describe_host_only_locks(self.file)):
-            warnings.warn(
+            warn(
                 f"{os.path.dirname(self.file)} is {mount}, where locks may exclude only the processes of this host."
-                " Writers on two hosts can lose commits. Write from one host only.",
-                stacklevel=2,
+                " Writers on two hosts can lose commits. Write from one host only."
             )
         self.is_mount_checked = True
 

@@ -12,11 +12,11 @@ from __future__ import annotations
 
 import os
 import re
-import warnings
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from lakelog.model.names import TableRef, get_scheme
+from lakelog.model.warning import warn
 from lakelog.storage.local_spark.log_store import LOG_STORE
 from lakelog.storage.local_spark.prerequisites import get_hadoop_version
 from lakelog.storage.location import is_connect_session, locate_schema
@@ -148,4 +148,4 @@ def warn_if_single_writer(spark: SparkSession, table: TableRef) -> None:
         risk = describe_unconditional_commits(path, problem)
     if risk:
         _warned.add(bucket)
-        warnings.warn(f"{bucket}: {risk}", stacklevel=2)
+        warn(f"{bucket}: {risk}")

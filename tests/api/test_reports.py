@@ -9,7 +9,7 @@ import pytest
 from deltalake import CommitProperties, DeltaTable
 
 from lakelog import InvalidRequest, Lake
-from lakelog.api.warning_log import silence_warnings
+from lakelog.api.warning_log import print_warnings
 from lakelog.errors import Damaged
 from tests.compatibility.release_8a4dbb1 import ARCHIVE, list_sources
 from tests.tables import unpack_lake
@@ -70,7 +70,7 @@ def test_a_lost_snapshot_is_listed_as_lost(root, cli):
 
 def test_warnings_are_logged_unless_the_caller_prints_them(root, caplog):
     topic, rows = Lake(root).topic("orders"), pyarrow.table({"id": [1], "revision": [9]})
-    with silence_warnings():
+    with print_warnings(print):
         assert topic.append(rows).warnings
     topic.append(rows)
     assert [(record.name, record.levelname, record.getMessage()) for record in caplog.records] == [

@@ -41,6 +41,8 @@ def describe(value):
         "calls": {name: describe_parameters(member) for name, member in members.items() if inspect.isroutine(member)},
         "attributes": [name for name, member in members.items() if isinstance(member, property)],
     }
+    if issubclass(value, Warning):
+        return description
     if issubclass(value, Exception):
         bases = [base.__name__ for base in value.__mro__]
         description["error"] = {"name": value.name, "exit": value.exit_code, "retry": value.retryable, "bases": bases}

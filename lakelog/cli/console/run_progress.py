@@ -64,10 +64,6 @@ class TerminalCaller(Caller):
             (output.print_message if self.call.json else output.print_line)(text)
             sys.stdout.flush()
 
-    def warn(self, text: str) -> None:
-        """Print a warning."""
-        output.print_message(f"Warning: {text}")
-
     def show_cycle(self, cycle: Cycle) -> None:
         """Print one line, and the cycle's warnings and errors."""
         line = cycle.to_json() if self.call.json else "" if self.quiet else cycle.describe()

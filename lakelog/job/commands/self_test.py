@@ -9,7 +9,6 @@ import re
 import tempfile
 import traceback
 import uuid
-import warnings
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,6 +25,7 @@ from lakelog.model.checks import Check
 from lakelog.model.config import SETTINGS
 from lakelog.model.names import TableRef, quote_schema, resolve_folder
 from lakelog.model.retry import retry_on_conflict
+from lakelog.model.warning import omit_warnings
 from lakelog.publishing.target import DEFAULT_NAME
 from lakelog.sources.jdbc.connection import JdbcConnection
 from lakelog.sources.jdbc.source import JdbcSource
@@ -363,9 +363,8 @@ class SelfTest:
         """Copy the topic with a renamed column and another partition count."""
         name = f"{self.name}_copy"
         self.other_topics.append(name)
-        with warnings.catch_warnings():
-            # The quarantined records stay behind.
-            warnings.simplefilter("ignore", UserWarning)
+        # The quarantined records stay behind.
+        with omit_warnings(starting_with=(f"{self.name}: ",)):
             copied = self.lake.copy_topic(self.name, name, select="id, name AS label, revision", partitions=2)
         _expect_rows(copied.latest().withColumnRenamed("label", "name"), self.rows)
         return "copied the topic with a renamed column and two partitions"

@@ -26,6 +26,7 @@ from lakelog.model.arguments import is_int
 from lakelog.model.durations import parse_duration_ms
 from lakelog.model.snapshot_id import check_name
 from lakelog.model.text import choose_hint
+from lakelog.model.warning import warn
 from lakelog.sources.protocol import Source
 from lakelog.storage.local_spark.log_store import LOCAL_LOG_STORE
 from lakelog.storage.session import has_launcher, is_running
@@ -102,7 +103,7 @@ class Caller:
 
     def warn(self, text: str) -> None:
         """Show a warning about the configuration."""
-        sys.stderr.write(f"Warning: {text}\n")
+        warn(text)
 
     def show_cycle(self, cycle: Cycle) -> None:
         """Show a cycle of a continuous run that did something."""

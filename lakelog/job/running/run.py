@@ -11,7 +11,6 @@ import logging
 import threading
 import time
 import uuid
-import warnings
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
@@ -32,6 +31,7 @@ from lakelog.job.running.provenance import get_versions, has_versions, hash_conf
 from lakelog.job.running.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext, StepResult
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, Result, Run, Step
+from lakelog.model.warning import record_warnings, warn
 from lakelog.publishing import state as publishing
 from lakelog.sources.configured import Lookup
 from lakelog.sources.protocol import ProgressCallback, Source
@@ -106,6 +106,7 @@ class _RunState:
     counts: Counter[str] = field(default_factory=Counter)
     octets: dict[str, int] = field(default_factory=dict)
     retries: list[dict[str, str]] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
     step: str = ""
     lease: Lease | None = None
 
@@ -121,7 +122,7 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
     error: LakelogError | None = None
     try:
         try:
-            with _collect_retries(state):
+            with _collect_retries(state), record_warnings(state.warnings):
                 _run_steps(engines, request, state, signals)
         finally:
             if defers:
@@ -156,6 +157,7 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
         config=request.lookup.file,
         schedule={} if work is None else _pass_on(work, state.before, after),
         published=published,
+        warnings=state.warnings,
     )
     if work is not None and not signals.session_ended():
         result = replace(
@@ -350,6 +352,6 @@ def write_files(
                 report_files.write_metrics(file, topic_runs)
         except ImportError as error:
             # spark-submit --py-files ships lakelog without its dependencies.
-            warnings.warn(f"{file} was not written: {error}. Install prometheus-client on the driver.", stacklevel=2)
+            warn(f"{file} was not written: {error}. Install prometheus-client on the driver.")
         except OSError as error:
             LOGGER.warning("cannot write the %s to %s: %s", label, file, error)

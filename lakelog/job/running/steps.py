@@ -9,7 +9,6 @@ from __future__ import annotations
 import hashlib
 import json
 import logging
-import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -23,6 +22,7 @@ from lakelog.metadata.progress import COUNTS, read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import DONE, FAILED, NOTHING, SKIPPED, Cleaned, Merged, Published, PublishedStatus
 from lakelog.model.text import format_count
+from lakelog.model.warning import warn
 from lakelog.publishing import target
 from lakelog.publishing.state import read_status as read_published_status
 from lakelog.quality import findings, suite_loader
@@ -339,11 +339,10 @@ def _prove_published(work: RunContext, *, is_compared: bool) -> Published | None
             repair = publishing.repair_published(work.start_spark()._context, version=work.audited)
     work.schedule["compared_at"] = now
     if repair is not None and (wrong := _count_rows(repair)):
-        warnings.warn(
+        warn(
             f"{repair.topic}: the published table {repair.table} had {format_count(wrong, 'wrong row')}"
             f" ({repair.inserted:,} missing, {repair.deleted:,} extra, {repair.updated:,} different). They were"
-            " repaired. Its history does not show the change, so look for something that edits its files.",
-            stacklevel=2,
+            " repaired. Its history does not show the change, so look for something that edits its files."
         )
     return repair
 

@@ -115,6 +115,7 @@ class Run(Result):
             source that could not be measured is left out. A JDBC source adds its ``verified_at``, and a replication
             slot its ``retained_bytes``.
         max_staleness_ms: The topic's ``max.staleness.ms``, or None if it has no limit.
+        warnings: The text of each `LakelogWarning` of the steps. Warnings about records are in the step's report.
     """
 
     _SHOWN = ("topic", "outcome", "exit_code", "seconds", "counts", "error")
@@ -143,6 +144,7 @@ class Run(Result):
     published: dict[str, Any] | None = None
     backlog: list[dict[str, Any]] = field(default_factory=list)
     max_staleness_ms: int | None = None
+    warnings: list[str] = field(default_factory=list)
 
     @property
     def is_idle(self) -> bool:

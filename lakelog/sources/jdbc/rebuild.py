@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-import warnings
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -24,6 +23,7 @@ from lakelog.maintenance.delete import read_topic_uuid
 from lakelog.model.hints import copy_hint
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import format_ddl
+from lakelog.model.warning import omit_warnings
 from lakelog.model.widening import build_struct
 from lakelog.publishing import target
 from lakelog.publishing.ownership import build_succession
@@ -167,9 +167,8 @@ def _finish(lake: BaseLake, temporary: str) -> None:
 
 
 def _copy(lake: BaseLake, old: str, new: str, **options: Any) -> Topic:
-    with warnings.catch_warnings():
-        # They are about what stays with the old name, such as the quality suites.
-        warnings.simplefilter("ignore", UserWarning)
+    # They are about what stays with the old name, such as the quality suites.
+    with omit_warnings(starting_with=(f"{old}: ",)):
         return copying.copy_topic(lake._context, old, new, **options)
 
 

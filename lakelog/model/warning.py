@@ -1,0 +1,63 @@
+"""Issue a warning that belongs to no result, so that it reaches the user of any entry point.
+
+A Python caller gets a `LakelogWarning`. The CLI and the jobs print it, and a run also lists it in its report. They
+listen through context variables, because `warnings.catch_warnings` would mix up topics that run in parallel.
+"""
+
+from __future__ import annotations
+
+import inspect
+import warnings
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from contextvars import ContextVar
+
+from lakelog.errors import LakelogWarning
+
+Listener = Callable[[LakelogWarning], None]
+
+
+def _issue_python_warning(warning: LakelogWarning) -> None:
+    """Issue the warning at the line of the user's code that called lakelog."""
+    frame = inspect.currentframe()
+    level = 1
+    while frame is not None and frame.f_globals.get("__name__", "").partition(".")[0] in ("lakelog", "contextlib"):
+        frame = frame.f_back
+        level += 1
+    warnings.warn(warning, stacklevel=level)
+
+
+_listener: ContextVar[Listener] = ContextVar("warning_listener", default=_issue_python_warning)
+
+
+def warn(text: str, category: type[LakelogWarning] = LakelogWarning) -> None:
+    """Warn the user. The text starts with the topic or table that it is about, and ends with what to do."""
+    _listener.get()(category(text))
+
+
+@contextmanager
+def redirect_warnings(listener: Listener) -> Iterator[None]:
+    """Pass the block's warnings to ``listener``, and to nobody else."""
+    token = _listener.set(listener)
+    try:
+        yield
+    finally:
+        _listener.reset(token)
+
+
+def record_warnings(texts: list[str]) -> AbstractContextManager[None]:
+    """Add each distinct warning of the block to ``texts``, and still show it."""
+    show = _listener.get()
+
+    def record(warning: LakelogWarning) -> None:
+        if str(warning) not in texts:
+            texts.append(str(warning))
+            show(warning)
+
+    return redirect_warnings(record)
+
+
+def omit_warnings(*, starting_with: tuple[str, ...]) -> AbstractContextManager[None]:
+    """Drop the block's warnings about the given subjects, which the caller reports in its own way."""
+    show = _listener.get()
+    return redirect_warnings(lambda warning: None if str(warning).startswith(starting_with) else show(warning))
