@@ -24,15 +24,10 @@ from lakelog.model.text import format_count, format_size
 from lakelog.storage import databricks_connect, object_store
 from lakelog.storage.deltars import stores
 from lakelog.storage.local_spark import class_archive, log_store, prerequisites
+from lakelog.storage.local_spark.startup import can_archive_classes
 from lakelog.storage.location import is_connect_session
 from lakelog.storage.object_store import LOG_STORE_PREFIXES, S3_SCHEMES
-from lakelog.storage.session import (
-    can_archive_classes,
-    get_launcher_session,
-    has_launcher,
-    is_running,
-    read_store_settings,
-)
+from lakelog.storage.session import get_launcher_session, has_launcher, is_running, read_store_settings
 from lakelog.storage.stopping import stop_session
 from lakelog.storage.versions import TESTED_VERSIONS, require_supported_spark
 

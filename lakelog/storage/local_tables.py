@@ -19,8 +19,9 @@ from lakelog.storage.deltars.mirror import Mirror
 from lakelog.storage.deltars.stores import READER_VARIABLE as READER_VARIABLE
 from lakelog.storage.deltars.stores import connect, explain_unreadable, is_object_store
 from lakelog.storage.deltars.table import MAX_COPIED_BYTES, Table
+from lakelog.storage.local_spark.startup import READS_COPIES
 from lakelog.storage.location import resolve_local_path
-from lakelog.storage.session import READS_COPIES, get_conf
+from lakelog.storage.session import get_conf
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession

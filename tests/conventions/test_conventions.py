@@ -22,7 +22,7 @@ BANNED_CALLS = {
     "foreachPartition": "the DataFrame API, or collect a bounded result",
     "accumulator": "a commit metric",
     "newSession": "the caller's session (Spark Connect has no newSession)",
-    "setLogLevel": "log4j2.properties, as in session.py",
+    "setLogLevel": "log4j2.properties, as in local_spark/startup.py",
     "setJobGroup": "spark.addTag, which Spark Connect supports",
     "registerTempTable": "createOrReplaceTempView with a unique name",
     "createGlobalTempView": "createOrReplaceTempView in the caller's session",
@@ -39,6 +39,7 @@ CLASSIC = {
     ("storage.session", "_jvm"),
     ("sources.kafka.compaction", "_jvm"),
     ("storage.local_spark.class_path", "_jvm"),
+    ("storage.local_spark.startup", "_jvm"),
     ("storage.session", "_jsparkSession"),
     ("storage.object_store", "sparkContext"),
 }

@@ -8,8 +8,8 @@ from lakelog.model.names import TableRef
 from lakelog.storage import history
 from lakelog.storage.deltars import mirror, stores
 from lakelog.storage.deltars.table import Table
+from lakelog.storage.local_spark.startup import READS_COPIES
 from lakelog.storage.local_tables import READER_VARIABLE, scan_files
-from lakelog.storage.session import READS_COPIES
 from tests.cluster.servers import BUCKET, run_moto
 
 ROWS = "SELECT int(id % 2 - 1) AS part, id, named_struct('n', int(id)) AS value FROM range(4)"

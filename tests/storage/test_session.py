@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from lakelog.storage import session
+from lakelog.storage.local_spark import startup
 from tests.sessions import create_session
 
 if TYPE_CHECKING:
@@ -45,22 +45,22 @@ def test_local_session_has_small_pages(spark):
     ("memory", "is_small"), [("512m", True), ("32G", True), ("33g", False), ("40000mb", False), ("1t", False)]
 )
 def test_large_heap_keeps_large_pages(memory, is_small):
-    assert bool(session._build_page_conf(memory)) == is_small
+    assert bool(startup._build_page_conf(memory)) == is_small
 
 
 def test_jvm_log_is_rotated(tmp_path: Path) -> None:
     file, old = tmp_path / "spark.log", tmp_path / "spark.log.1"
-    assert session._rotate_log(tmp_path) == file
+    assert startup._rotate_log(tmp_path) == file
     assert not file.exists() and not old.exists()
     file.write_text("kept")
-    assert session._rotate_log(tmp_path).read_text() == "kept"
+    assert startup._rotate_log(tmp_path).read_text() == "kept"
     with file.open("r+b") as large:
-        large.truncate(session.MAX_LOG_BYTES + 1)
+        large.truncate(startup.MAX_LOG_BYTES + 1)
     old.write_text("older")
     with file.open("ab") as another:
-        assert session._rotate_log(tmp_path) == file and not file.exists()
+        assert startup._rotate_log(tmp_path) == file and not file.exists()
         another.write(b"of a process that began before")
-    assert old.stat().st_size == session.MAX_LOG_BYTES + 1 + len("of a process that began before")
+    assert old.stat().st_size == startup.MAX_LOG_BYTES + 1 + len("of a process that began before")
 
 
 def test_a_clone_resolves_names_in_the_current_catalog(spark: SparkSession) -> None:
@@ -72,7 +72,7 @@ def test_a_clone_resolves_names_in_the_current_catalog(spark: SparkSession) -> N
     own.conf.set(f"{prefix}.driver", "org.apache.hive.jdbc.HiveDriver")
     own.sql("USE other")
 
-    clone = session.clone_session(own)
+    clone = startup.clone_session(own)
 
     assert clone is not own
     assert clone.catalog.currentCatalog() == "other"

@@ -10,7 +10,8 @@ from lakelog.job.config.settings import Settings
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.storage import object_store, store_settings
 from lakelog.storage.local_spark.log_store import LOG_STORE
-from lakelog.storage.session import HADOOP_VERSION, build_s3_defaults
+from lakelog.storage.local_spark.startup import build_s3_defaults
+from lakelog.storage.session import HADOOP_VERSION
 from lakelog.storage.store_settings import build_storage_options, explain_spark_only
 
 S3, AZURE, GOOGLE = "s3a://bucket/lake", "abfss://box@shop.dfs.core.windows.net/lake", "gs://bucket/lake"

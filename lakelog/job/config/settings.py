@@ -61,9 +61,10 @@ from lakelog.storage import databricks_connect
 from lakelog.storage.deltars import stores
 from lakelog.storage.local_spark.metastore import place_metastore
 from lakelog.storage.local_spark.prerequisites import FETCHED_SCHEMES
+from lakelog.storage.local_spark.startup import build_s3_defaults
 from lakelog.storage.object_store import explain_foreign_commits, explain_spark_only_writes
 from lakelog.storage.schemas import require_unmoved_warehouse
-from lakelog.storage.session import build_s3_defaults, get_launcher_session, local_session
+from lakelog.storage.session import get_launcher_session, local_session
 
 if sys.version_info >= (3, 11):
     import tomllib

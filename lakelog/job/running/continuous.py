@@ -33,7 +33,8 @@ from lakelog.model.results import DONE, INTERRUPTED, Run
 from lakelog.model.waiting import wait_in_steps
 from lakelog.sources.files.directory_watch import watch_directory
 from lakelog.storage.local_spark.crashes import hide_py4j_logs
-from lakelog.storage.session import LASTING_SESSION, collect_java_garbage, has_launcher
+from lakelog.storage.local_spark.startup import LASTING_SESSION
+from lakelog.storage.session import collect_java_garbage, has_launcher
 
 # The pause after a failure doubles up to this many seconds.
 MAX_BACKOFF_SECONDS = 120.0

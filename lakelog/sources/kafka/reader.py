@@ -28,7 +28,8 @@ from lakelog.model.spark_functions import F
 from lakelog.model.waiting import wait_in_steps
 from lakelog.storage import filesystem, frames, scratch
 from lakelog.storage.errors import is_unsupported
-from lakelog.storage.session import SHARES_CONSUMERS, get_conf
+from lakelog.storage.local_spark.startup import SHARES_CONSUMERS
+from lakelog.storage.session import get_conf
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, DataFrameReader, Row, SparkSession

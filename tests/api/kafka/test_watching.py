@@ -7,7 +7,7 @@ from lakelog.sources.append import append_from
 from lakelog.sources.configured import DirectorySource
 from lakelog.sources.kafka import reader as kafka_reader
 from lakelog.sources.kafka.watch import WatchedKafkaSource
-from lakelog.storage.session import SHARES_CONSUMERS
+from lakelog.storage.local_spark.startup import SHARES_CONSUMERS
 from lakelog.storage.statement import override_conf
 from tests.api.kafka.broker import running
 from tests.api.kafka.topics import Message, create, produce, truncate
