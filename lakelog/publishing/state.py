@@ -155,7 +155,7 @@ def read_table_state(spark: SparkSession | None, table: TableRef) -> TableState 
         if isinstance(error, NotFound) or get_condition(error).startswith(NOT_DELTA_CONDITIONS):
             return None
         raise
-    others = [row for row in commits if row["version"] > checked and row is not last and not preserves_data(row)]
+    others = [row for row in commits if row["version"] > checked and row is not last and not keeps_live_rows(row)]
     foreign = [commit for commit in others if not get_metadata(commit)]
     return TableState(
         int(commits[0]["version"]),
@@ -183,6 +183,8 @@ class Pending:
         read_version: A version with the same live rows, which also has the tombstone of every unpublished delete.
         commits: The unpublished commits that may have changed live rows, oldest first, as far as they are known.
         is_known: Whether the published version is still in the history of the latest table.
+        merged: The merge progress at ``cursor``.
+        base: The latest table's commit whose live rows the published table has, or None if that is not certain.
     """
 
     cursor: Cursor
@@ -190,6 +192,8 @@ class Pending:
     read_version: int
     commits: Sequence[Any]
     is_known: bool
+    merged: Progress
+    base: Any
 
 
 def find_pending(log: TopicLog, state: TableState | None, version: int | None = None) -> Pending | None:
@@ -202,7 +206,7 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
     commits = _read_commits(log, published, version)
     first = commits[0]
     is_known = published is not None and first["version"] == published.version and _identify(first) == published.source
-    changes = [commit for commit in commits[is_known:] if not _keeps_live_rows(commit)]
+    changes = [commit for commit in commits[is_known:] if not keeps_live_rows(commit)]
     is_intact = is_known and state is not None and not state.diverged and not state.foreign
     if published and is_intact and not changes and published.has_columns_of(log):
         return None
@@ -210,9 +214,16 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
         log.silver, collect_control_rows(open_table(log.spark, log.silver, commits[-1]["version"]))
     )
     cursor = Cursor.at(log, commits[-1], progress.validate_progress(log, merged))
-    if published and is_intact and _are_merges(log, published, changes, commits):
-        return Pending(cursor, published.offsets, changes[-1]["version"] if changes else cursor.version, changes, True)
-    return Pending(cursor, None, cursor.version, changes, is_known)
+    since = published.offsets if published and is_intact and _are_merges(log, published, changes, commits) else None
+    return Pending(
+        cursor=cursor,
+        since=since,
+        read_version=changes[-1]["version"] if since is not None and changes else cursor.version,
+        commits=changes,
+        is_known=is_known,
+        merged=merged,
+        base=first if is_intact else None,
+    )
 
 
 def _read_commits(log: TopicLog, published: Cursor | None, version: int | None) -> list[Any]:
@@ -239,7 +250,8 @@ def _read_commits(log: TopicLog, published: Cursor | None, version: int | None) 
     return [commit for commit in reversed(commits) if first <= commit["version"] <= last] or commits[:1]
 
 
-def _keeps_live_rows(commit: Any) -> bool:
+def keeps_live_rows(commit: Any) -> bool:
+    """Return whether a commit leaves the live rows of the latest or the published table as they are."""
     return preserves_data(commit) or get_metadata(commit).get("lakelog") in ("clean", "maintain")
 
 
