@@ -17,6 +17,7 @@ from lakelog.ingest.files.tasks import escape_glob
 from lakelog.model.mapping import find_references
 from lakelog.model.names import TableRef
 from lakelog.storage import frames, history, tables
+from lakelog.storage.file_reader import create_reader
 from lakelog.storage.statement import override_conf, small_statement, use_writer_conf
 
 if TYPE_CHECKING:
@@ -184,7 +185,8 @@ def parse_create_statement(statement: str) -> dict[str, Computed]:
 def _read_computed_from_log(spark: SparkSession, location: str) -> dict[str, Computed]:
     """Read the newest schema in the Delta log, because Delta removes the column metadata from the one it reports."""
     commits, checkpoints = (
-        spark.read.schema("metaData STRUCT<schemaString: STRING>")
+        create_reader(spark)
+        .schema("metaData STRUCT<schemaString: STRING>")
         .options(pathGlobFilter=f"*.{kind}", ignoreMissingFiles="true")
         .load(f"{escape_glob(location)}/_delta_log", format=kind)
         .selectExpr("metaData.schemaString AS schema", "_metadata.file_name AS file")

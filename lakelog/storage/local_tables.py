@@ -19,6 +19,7 @@ from lakelog.storage.deltars.mirror import Mirror
 from lakelog.storage.deltars.stores import READER_VARIABLE as READER_VARIABLE
 from lakelog.storage.deltars.stores import connect, explain_unreadable, is_object_store
 from lakelog.storage.deltars.table import MAX_COPIED_BYTES, Table
+from lakelog.storage.file_reader import create_reader
 from lakelog.storage.local_spark.startup import READS_COPIES
 from lakelog.storage.location import resolve_local_path
 from lakelog.storage.session import get_conf
@@ -105,7 +106,7 @@ def _scan(spark: SparkSession, table: Table, choose: Callable[[Table], Iterable[
     if GLOB_CHARACTERS.search(root):
         return None
     schema = StructType.fromJson(json.loads(table.schema_json))
-    reader = spark.read.schema(schema).option("basePath", root)
+    reader = create_reader(spark).schema(schema).option("basePath", root)
     return reader.parquet(*(f"{root}/{path}" for path in sizes)).select(*map(quote_identifier, schema.names))
 
 

@@ -42,8 +42,16 @@ if TYPE_CHECKING:
 
 # The highest possible table version.
 MAX_VERSION = 2**63 - 1
-# Leases, snapshot names and guards rely on serializable commits. Databricks defaults to WriteSerializable.
-DEFAULT_PROPERTIES = {"delta.isolationLevel": "Serializable"}
+# These take the place of the session's defaults for new tables.
+DEFAULT_PROPERTIES = {
+    # Leases, snapshot names and guards rely on serializable commits. Databricks defaults to WriteSerializable.
+    "delta.isolationLevel": "Serializable",
+    "delta.appendOnly": "false",
+    # A deleted row must leave its file, and runs without Spark compact only tables without deletion vectors.
+    DELETION_VECTORS: "false",
+}
+# A dynamic overwrite would keep the partitions for which there is no new row.
+WRITER_OPTIONS = {"partitionOverwriteMode": "static"}
 LISTING_ATTEMPTS = 5
 
 
@@ -62,12 +70,13 @@ def create(
         Conflict: Another writer created the table first.
         NotFound: There is no table to replace.
     """
+    properties = {**DEFAULT_PROPERTIES, **properties}
     if replace and table.path is None:
         properties = keep_required(table_properties.read(rows.sparkSession, table) or {}, properties)
     writer = rows.writeTo(table.sql()).using("delta")
     if partitioned_by:
         writer = writer.partitionedBy(*[F.col(name) for name in partitioned_by])
-    for name, value in split_long_values(rows.sparkSession, table, {**DEFAULT_PROPERTIES, **properties}).items():
+    for name, value in split_long_values(rows.sparkSession, table, properties).items():
         writer = writer.tableProperty(name, value)
     spark, tag = rows.sparkSession, create_commit_tag(user_metadata)
     with (
@@ -132,7 +141,7 @@ def overwrite(
         return replace(rows, table, F.lit(True), user_metadata=user_metadata, conf=conf)
     tag = create_commit_tag(user_metadata)
     writer = rows.write.format("delta").mode("overwrite").partitionBy(*partitioned_by)
-    writer = writer.options(overwriteSchema="true", partitionOverwriteMode="static", userMetadata=tag)
+    writer = writer.options(**WRITER_OPTIONS, overwriteSchema="true", userMetadata=tag)
     with lock_for_commit(spark, table), translate_errors(table), override_conf(spark, conf or {}):
         clear_last_version(spark)
         writer.saveAsTable(table.sql())
@@ -142,7 +151,7 @@ def overwrite(
 def append(rows: DataFrame, table: TableRef) -> None:
     """Append rows in one unconditional commit."""
     with lock_for_commit(rows.sparkSession, table), translate_errors(table):
-        rows.writeTo(table.sql()).option("userMetadata", create_commit_tag(None)).append()
+        rows.writeTo(table.sql()).options(**WRITER_OPTIONS, userMetadata=create_commit_tag(None)).append()
 
 
 def replace(
@@ -170,7 +179,7 @@ def replace(
     spark, tag = rows.sparkSession, create_commit_tag(user_metadata)
     with lock_for_commit(spark, table), translate_errors(table), override_conf(spark, conf or {}):
         clear_last_version(spark)
-        rows.writeTo(table.sql()).options(**(options or {}), userMetadata=tag).overwrite(where)
+        rows.writeTo(table.sql()).options(**{**WRITER_OPTIONS, **(options or {})}, userMetadata=tag).overwrite(where)
         return resolve_commit_version(spark, table, tag)
 
 

@@ -37,6 +37,7 @@ from lakelog.ingest.files.tasks import (
 from lakelog.ingest.limits import MAX_RECORD_BYTES
 from lakelog.ingest.request import Request
 from lakelog.storage.errors import UNREADABLE_INPUT
+from lakelog.storage.file_reader import create_reader
 
 if TYPE_CHECKING:
     import pyarrow
@@ -56,7 +57,7 @@ def read_lines(spark: SparkSession, paths: Sequence[str], limit: int = MAX_RECOR
     Raises:
         InvalidRequest: A file is corrupt, or a record is longer than ``limit``. Reading the rows may raise it too.
     """
-    text = spark.read.text(list(paths))
+    text = create_reader(spark).text(list(paths))
     uris = list_input_files(text)
     local = resolve_local_files(spark, uris)
     states = read_states(spark, paths, uris)
@@ -108,7 +109,7 @@ def _inspect_remote(spark: SparkSession, paths: Sequence[str], uris: Sequence[st
     """Classify remote files like `_inspect_local`, by what precedes the first object in one of them."""
     if any(get_codec(uri) == "zstd" for uri in uris):
         return "unknown"
-    pieces = spark.read.option("lineSep", "{").text(list(paths)).filter("_metadata.file_block_start = 0")
+    pieces = create_reader(spark).option("lineSep", "{").text(list(paths)).filter("_metadata.file_block_start = 0")
     first = pieces.selectExpr("substring(binary(value), 1, 1000)").limit(1).collect()
     start = bytes(first[0][0]) if first else b""
     return "unknown" if start.strip() in (b"[", b"[]") or detect_encoding(start) != "utf-8" else "plain"

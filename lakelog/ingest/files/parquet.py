@@ -13,6 +13,7 @@ from lakelog.ingest.files import arrow, int96
 from lakelog.ingest.files.file_order import look_up_file
 from lakelog.ingest.files.tasks import escape_glob, resolve_local_files
 from lakelog.model.spark_functions import F
+from lakelog.storage.file_reader import create_reader
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession
@@ -32,7 +33,7 @@ def read_parquet(spark: SparkSession, paths: Sequence[str]) -> DataFrame | None:
     """
     try:
         # Without mergeSchema, Spark applies one file's schema to all of them.
-        rows = spark.read.option("mergeSchema", "true").parquet(*paths)
+        rows = create_reader(spark).option("mergeSchema", "true").parquet(*paths)
         # Spark Connect analyzes lazily, so trigger schema errors here.
         rows.schema  # noqa: B018
         return rows

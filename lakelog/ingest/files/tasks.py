@@ -13,6 +13,7 @@ from urllib.parse import unquote
 
 from lakelog.ingest.files import detection
 from lakelog.model.spark_functions import F
+from lakelog.storage.file_reader import create_reader
 from lakelog.storage.filesystem import to_volume_path
 from lakelog.storage.location import resolve_local_path
 
@@ -62,7 +63,7 @@ def read_states(spark: SparkSession, paths: Sequence[str], uris: Sequence[str]) 
     local = resolve_local_files(spark, uris)
     if local is not None:
         return dict(zip(uris, map(_read_local_state, local), strict=True))
-    files = spark.read.format("binaryFile").load(list(paths))
+    files = create_reader(spark).format("binaryFile").load(list(paths))
     rows = files.selectExpr("_metadata.file_path", "length", "unix_micros(modificationTime)").collect()
     return {uri: FileState(size, modified) for uri, size, modified in sorted(rows)}
 
@@ -81,7 +82,7 @@ def create_text_reader(spark: SparkSession, uris: Sequence[str]) -> DataFrameRea
     """
     names = map(os.path.split, resolve_local_files(spark, uris) or ())
     has_checksums = any(os.path.exists(f"{folder}/.{name}.crc") for folder, name in names)
-    return spark.read.options(**WITHOUT_CHECKSUMS) if has_checksums else spark.read
+    return create_reader(spark).options(**WITHOUT_CHECKSUMS) if has_checksums else create_reader(spark)
 
 
 def ship_modules(*names: str) -> None:
@@ -119,7 +120,7 @@ def map_files(
         schema: The output columns as DDL.
     """
     ship_modules(getattr(read, "func", read).__module__)
-    files = spark.read.format("binaryFile").load(list(paths))
+    files = create_reader(spark).format("binaryFile").load(list(paths))
     remote = not all(uri.startswith("file:") or to_volume_path(uri) for uri in list_input_files(files))
     content = F.col("content") if remote else F.lit(None).cast("binary").alias("content")
     frame = files.select("path", F.col("_metadata.file_path").alias("uri"), content)

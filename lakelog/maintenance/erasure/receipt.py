@@ -26,6 +26,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_struct
 from lakelog.publishing.ownership import find_owned
 from lakelog.storage import scratch, table_properties, tables
+from lakelog.storage.file_reader import create_reader
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -273,14 +274,15 @@ def count_commit_files(log: TopicLog, key: ParsedKey, at: int) -> dict[str, int]
 
 def _read_statistics(log: TopicLog, folder: str, file_columns: Sequence[Column]) -> list[DataFrame]:
     """Read the ``stats`` JSON from commit files, checksum files and checkpoints, along with ``file_columns``."""
-    texts = log.spark.read.options(pathGlobFilter="*.{json,crc}").text(folder).select("value", *file_columns)
+    texts = create_reader(log.spark).options(pathGlobFilter="*.{json,crc}").text(folder).select("value", *file_columns)
     added = texts.select(*FILE_COLUMNS, F.get_json_object("value", "$.add.stats").alias("stats"))
     listed = texts.select(
         *FILE_COLUMNS,
         F.explode(F.from_json("value", "allFiles ARRAY<STRUCT<stats: STRING>>")["allFiles"]["stats"]).alias("stats"),
     )
     checkpoints = (
-        log.spark.read.options(pathGlobFilter="*.checkpoint*.parquet")
+        create_reader(log.spark)
+        .options(pathGlobFilter="*.checkpoint*.parquet")
         .schema("add STRUCT<stats: STRING>")
         .parquet(folder)
     )
@@ -330,7 +332,7 @@ def _select_predicate_matches(log: TopicLog, folder: str, key: ParsedKey, at: in
     """Return the ``file`` of each commit whose predicate has every field of the key as a bound."""
     values = list(key.value) if key.kind.typeName() == "struct" else [key.value]
     patterns = [pattern for pattern in map(_build_bound_pattern, values) if pattern]
-    commits = log.spark.read.options(pathGlobFilter="*.json").text(folder).filter(F.lit(bool(patterns)))
+    commits = create_reader(log.spark).options(pathGlobFilter="*.json").text(folder).filter(F.lit(bool(patterns)))
     if any(isinstance(value, (str, bytes, bytearray)) and len(value) > STATS_PREFIX_LENGTH for value in values):
         commits = commits.filter(F.unix_millis("_metadata.file_modification_time") <= at)
     for pattern in patterns:

@@ -21,6 +21,7 @@ from lakelog.model.retry import retry_on_conflict
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, table_properties, tables
+from lakelog.storage.file_reader import create_reader
 from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
@@ -110,7 +111,7 @@ def count_files(log: TopicLog, quoted: Sequence[str], at: int) -> dict[str, int]
     def collect_rows(table: TableRef, schema: str, time: str, select: Callable[..., DataFrame]) -> Sequence[Any]:
         if table.path is None or table_properties.read(log.spark, table) is None:
             return []
-        reader = log.spark.read.options(recursiveFileLookup="true", pathGlobFilter="*.parquet")
+        reader = create_reader(log.spark).options(recursiveFileLookup="true", pathGlobFilter="*.parquet")
         rows = reader.schema(schema).parquet(table.path).filter(F.col(time) <= F.lit(as_datetime(at)))
         with tables.translate_errors(table):
             return select(rows, log).select("*", F.col("_metadata.file_path").alias("file")).collect()

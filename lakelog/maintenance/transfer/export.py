@@ -18,6 +18,7 @@ from lakelog.model.positions import SnapshotPosition, find_usable_snapshots
 from lakelog.model.results import Exported
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import history, table_properties
+from lakelog.storage.file_reader import create_reader
 from lakelog.storage.statement import use_writer_conf
 from lakelog.storage.table_properties import COMMENTS, PREFIX
 
@@ -74,7 +75,7 @@ def export(
     with use_writer_conf(log.spark):
         rows.write.mode("overwrite").parquet(f"{root}/{SILVER}")
         records.write.mode("overwrite").parquet(f"{root}/{LOG}")
-    written = log.spark.read.schema(rows.schema).parquet(f"{root}/{SILVER}")
+    written = create_reader(log.spark).schema(rows.schema).parquet(f"{root}/{SILVER}")
     counts = (written.filter("control IS NULL").count(), records.filter("control IS NULL").count())
     settings = {
         setting.name: format_setting(setting.value) for setting in log.config.effective() if setting.origin != "default"

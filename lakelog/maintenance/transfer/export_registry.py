@@ -24,6 +24,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames
 from lakelog.storage.errors import summarize_error
+from lakelog.storage.file_reader import create_reader
 from lakelog.storage.lock import table_lock
 from lakelog.storage.reader import select_if_exists
 from lakelog.storage.small_table import SmallTable
@@ -95,7 +96,7 @@ def _visit_exports(log: TopicLog, action: Callable[[str, Manifest], int]) -> Exp
 
 
 def _read_part(log: TopicLog, directory: str, part: str) -> DataFrame:
-    return log.spark.read.parquet(f"{directory.rstrip('/')}/{part}")
+    return create_reader(log.spark).parquet(f"{directory.rstrip('/')}/{part}")
 
 
 def _build_key_condition(log: TopicLog, digest: str) -> str:

@@ -25,6 +25,7 @@ from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import table_properties, tables
+from lakelog.storage.file_reader import create_reader
 from lakelog.storage.lock import table_lock
 from lakelog.storage.table_properties import ORIGINAL, PREFIX
 
@@ -68,7 +69,7 @@ def load(
             )
             for index, exported_state in metadata.states.items()
         }
-        records = spark.read.schema(build_log_schema(log.types)).parquet(f"{directory.rstrip('/')}/{LOG}")
+        records = create_reader(spark).schema(build_log_schema(log.types)).parquet(f"{directory.rstrip('/')}/{LOG}")
         records = erased.exclude_erased(records, metadata.uuid, erasures)
         properties = {
             **create.build_identity(log.uuid, metadata.partitions, metadata.types),
@@ -93,7 +94,9 @@ def _create_silver(
 ) -> int:
     """Create silver, replacing one left by an interrupted import. Return its version."""
     # Older exports have no ``control`` column. It is read as NULL.
-    latest = log.spark.read.schema(silver.build_latest_schema(log)).parquet(f"{directory.rstrip('/')}/{SILVER}")
+    latest = (
+        create_reader(log.spark).schema(silver.build_latest_schema(log)).parquet(f"{directory.rstrip('/')}/{SILVER}")
+    )
     rows = erased.exclude_erased(latest, metadata.uuid, erasures).unionAll(silver.build_progress_frame(log, state, now))
     exists = table_properties.read(log.spark, log.silver) is not None
     return tables.create(
