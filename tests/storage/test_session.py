@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog.storage.local_spark import startup
+from lakelog.storage.session import clone_session
 from tests.sessions import create_session
 
 if TYPE_CHECKING:
@@ -72,7 +73,7 @@ def test_a_clone_resolves_names_in_the_current_catalog(spark: SparkSession) -> N
     own.conf.set(f"{prefix}.driver", "org.apache.hive.jdbc.HiveDriver")
     own.sql("USE other")
 
-    clone = startup.clone_session(own)
+    clone = clone_session(own)
 
     assert clone is not own
     assert clone.catalog.currentCatalog() == "other"
