@@ -25,6 +25,7 @@ from lakelog.model.snapshot_id import Keep
 from lakelog.snapshots import time_travel
 from lakelog.snapshots.plan import TRUNCATE
 from lakelog.storage.deltars.stores import require_native
+from lakelog.storage.query_errors import hide_own_query_errors
 from lakelog.storage.versions import require_supported_spark
 
 if TYPE_CHECKING:
@@ -67,6 +68,7 @@ class BaseLake:
             require_native(location)
         else:
             require_supported_spark(str(getattr(session, "version", "")))
+            hide_own_query_errors()
         self._context = LakeContext(session, location, clock)
 
     def __repr__(self) -> str:

@@ -1,4 +1,4 @@
-"""`Lake`, the entry point for Python programs: `BaseLake` and the commands that read lakelog.toml.
+"""`Lake`, the entry point for Python programs: `BaseLake` and the commands that work with a configuration.
 
 The commands are imported on first use, so that a program that only reads a topic starts quickly.
 """
@@ -8,7 +8,8 @@ from __future__ import annotations
 import datetime
 import os
 import threading
-from typing import TYPE_CHECKING
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.warning_log import log_result_warnings
@@ -27,7 +28,7 @@ class Lake(BaseLake):
 
     Without a Spark session, as in ``Lake("./lake")``, the lake starts no JVM. This requires the ``native`` extra. It
     supports `topics`, `topic`, `describe`, `snapshots`, `sql` with DuckDB, small appends of Python records or Arrow
-    tables on a local disk, and the read methods of topics, which then return `Rows` instead of DataFrames. Every other
+    tables, and the read methods of topics, which then return `Rows` instead of DataFrames. Every other
     method raises `NotReady` (NEEDS_SPARK) before it validates its arguments. With ``dry_run``, a method reports what it
     would do and changes nothing.
 
@@ -48,24 +49,111 @@ class Lake(BaseLake):
 
     Methods by task:
         Manage topics: topics, topic, create_topic, adopt, copy_topic, import_topic, delete_topic
-        Run from a configuration file: apply, run, compare
+        Follow sources: init, apply, run, compare
         Query: sql, reading
         Snapshot and restore: snapshot, snapshots, restore
         Configure: describe, configure, upgrade, is_lake, has_session, spark
     """
 
-    def apply(self, config: str | os.PathLike[str] | None = None, *, dry_run: bool = False) -> Applied:
-        """Create or update topics to match a configuration file, as ``lakelog apply`` does.
+    def init(
+        self,
+        topic: str,
+        source: str | os.PathLike[str],
+        *,
+        key_columns: str | Sequence[str] | None = None,
+        order_by: str | Sequence[str] | None = None,
+        delete_when: str | None = None,
+        sync: bool | None = None,
+        types: str | None = None,
+        pattern: str | None = None,
+        recursive: bool = False,
+        decode: str | Mapping[str, Any] | None = None,
+        where: str | None = None,
+        yes: bool = False,
+        replace: bool = False,
+        dry_run: bool = False,
+        **file_options: Any,
+    ) -> dict[str, Any]:
+        """Set up a published table that follows a directory of files or a Kafka topic, as ``lakelog init`` does.
+
+        The first call infers the columns and creates the topic. It loads nothing and writes no configuration file. A
+        repeated call keeps the stored types and settings, and also the key, the order, ``delete_when`` and ``sync``
+        if it leaves them out. Changed options of the source apply to what is loaded from then on.
 
         Args:
-            config: The file. Defaults to LAKELOG_CONFIG or the nearest lakelog.toml. Its root and session are ignored.
+            topic: The topic's name.
+            source: A directory, or ``kafka://HOST:PORT/TOPIC``.
+            key_columns: The columns that identify a row, as a list or separated by commas.
+            order_by: The columns that decide which change is the newest. With ``"none"``, the last to arrive wins.
+            delete_when: The SQL condition that marks a row as deleted, or ``"none"``.
+            sync: Whether each file is a full dump, so that the rows that it lacks are deleted.
+            types: Types to use in place of inferred ones, such as ``"zip STRING, price DECIMAL(18,4)"``.
+            pattern: Load only files whose names match, such as ``"*.csv"``.
+            recursive: Also load the files in subdirectories.
+            decode: The format of messages, such as ``"debezium"``, as in `Topic.append`.
+            where: Load only the rows that match this SQL condition.
+            yes: Accept what the data suggests for the key, the order, the deletes and ``sync``, where they are left
+                out. Otherwise the call raises an error that shows the suggestions.
+            replace: Delete the topic and its published rows without asking, so that the source is loaded again.
+            dry_run: Return the configuration, with any suggestions, and change nothing.
+            file_options: How the files are written, as in `Topic.append`: ``format``, ``delimiter``, ``encoding``,
+                ``null``, ``skip_lines``, ``columns``, ``date_format``, ``timestamp_format``, ``decimal_comma`` and
+                ``thousands_separator``.
+
+        Returns:
+            A mapping in the shape of lakelog.toml, for `run` and `apply`. The topic is under ``["topics"][topic]``.
+
+        Raises:
+            InvalidRequest: The source is empty, a choice is missing or does not fit the data, or the topic exists
+                with another key, order or type (TOPIC_ALREADY_EXISTS).
+
+        Example::
+
+            config = lake.init("orders", "./in", key_columns="order_id", order_by="updated_at", delete_when="op = 'D'")
+            lake.run(config)
+        """
+        self._context.require_session("init")
+        from lakelog.job.config.init import Choices
+        from lakelog.job.config.keywords import check_types, join_names, parse_location
+        from lakelog.job.config.python_init import init_topic
+
+        check_types(delete_when=delete_when, sync=sync, types=types, yes=yes, replace=replace, dry_run=dry_run)
+        return init_topic(
+            self,
+            topic,
+            location=parse_location(source),
+            choices=Choices(
+                join_names("key_columns", key_columns), join_names("order_by", order_by), delete_when, sync
+            ),
+            source_keywords={
+                "pattern": pattern,
+                "recursive": recursive,
+                "decode": decode,
+                "where": where,
+                **file_options,
+            },
+            types=types,
+            accept=yes,
+            start_over=replace,
+            dry_run=dry_run,
+        )
+
+    def apply(
+        self, config: str | os.PathLike[str] | Mapping[str, Any] | None = None, *, dry_run: bool = False
+    ) -> Applied:
+        """Create or update topics to match a configuration, as ``lakelog apply`` does.
+
+        Args:
+            config: The path of a lakelog.toml, or a mapping in its shape, such as the result of `init`. Defaults to
+                LAKELOG_CONFIG or the nearest lakelog.toml. Its root and session are ignored. In a mapping, relative
+                paths start at the working directory.
             dry_run: Only report what would change.
 
         Returns:
             The changes to each declared topic. Nothing is ever deleted.
 
         Raises:
-            InvalidConfig: The file or a declaration is invalid. Nothing was changed.
+            InvalidConfig: The configuration or a declaration is invalid. Nothing was changed.
         """
         self._context.require_session("apply")
         from lakelog.job import notebook
@@ -74,7 +162,7 @@ class Lake(BaseLake):
 
     def run(
         self,
-        config: str | os.PathLike[str] | None = None,
+        config: str | os.PathLike[str] | Mapping[str, Any] | None = None,
         *,
         topic: str | None = None,
         parallel: int | None = None,
@@ -84,8 +172,8 @@ class Lake(BaseLake):
         """Append from the configured sources and run every other step that is due, as ``lakelog run`` does.
 
         Args:
-            config: The configuration file, as in `apply`.
-            topic: The topic to run. Defaults to every topic in the file.
+            config: The configuration file or mapping, as in `apply`.
+            topic: The topic to run. Defaults to every topic in the configuration.
             parallel: How many topics run at a time. By default, one for each core of the session, and at most 8.
             every: Keep running, and repeat the run this often, such as ``"10 seconds"``. A topic that fails is logged
                 and retried. The call returns after an interrupt, or once ``stop`` is set.
@@ -110,7 +198,7 @@ class Lake(BaseLake):
 
     def compare(
         self,
-        config: str | os.PathLike[str] | None = None,
+        config: str | os.PathLike[str] | Mapping[str, Any] | None = None,
         *,
         topic: str | None = None,
         repair: bool = False,
@@ -121,8 +209,8 @@ class Lake(BaseLake):
         """Compare topics with their source tables over JDBC, as ``lakelog compare`` does.
 
         Args:
-            config: The configuration file, as in `apply`.
-            topic: The topic to compare. Defaults to every topic that has a table in the file.
+            config: The configuration file or mapping, as in `apply`.
+            topic: The topic to compare. Defaults to every topic that has a table in the configuration.
             repair: Append the differences.
             confirm: Let the repair delete more than ``sync.max.delete.ratio`` of the rows.
             load: Load the pending changes first. Otherwise they count as differences.

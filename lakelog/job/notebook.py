@@ -5,13 +5,15 @@ from __future__ import annotations
 import logging
 import os
 import threading
+from collections.abc import Mapping
 from datetime import timedelta
+from typing import Any
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.errors import InvalidConfig, LakelogError, extend_message
 from lakelog.job.commands.compare import compare_topics
 from lakelog.job.commands.flags import CompareFlags as CompareFlags
-from lakelog.job.config.settings import Settings, load
+from lakelog.job.config.settings import Settings, load, parse_mapping
 from lakelog.job.reporting.cycles import Cycle
 from lakelog.job.running.databases import apply_settings
 from lakelog.job.running.preparation import Caller, RunOptions
@@ -20,6 +22,8 @@ from lakelog.job.running.start import list_runs, start_run
 from lakelog.model.databases import Compared
 from lakelog.model.declarations import Applied
 from lakelog.model.results import Run
+
+Config = str | os.PathLike[str] | Mapping[str, Any] | None
 
 
 class _PythonCaller(Caller):
@@ -49,7 +53,7 @@ class _PythonCaller(Caller):
 
 def run(
     lake: BaseLake,
-    config: str | os.PathLike[str] | None,
+    config: Config,
     topic: str | None,
     parallel: int | None,
     *,
@@ -72,14 +76,12 @@ def run(
     raise error from (error.__cause__ if original is error else original)
 
 
-def apply(lake: BaseLake, config: str | os.PathLike[str] | None, *, dry_run: bool) -> Applied:
+def apply(lake: BaseLake, config: Config, *, dry_run: bool) -> Applied:
     """Create or update the declared topics."""
     return apply_settings(lake, _load(lake, config), None, dry_run=dry_run)
 
 
-def compare(
-    lake: BaseLake, config: str | os.PathLike[str] | None, topic: str | None, options: CompareFlags
-) -> list[Compared]:
+def compare(lake: BaseLake, config: Config, topic: str | None, options: CompareFlags) -> list[Compared]:
     """Compare one topic or all, and return the results or raise the first error other than a difference."""
     _reject_topic_as_config(lake, config)
     outcomes = compare_topics(lake, _load(lake, config), topic, options)
@@ -90,7 +92,7 @@ def compare(
     return [result for result in outcomes.results if isinstance(result, Compared)]
 
 
-def _reject_topic_as_config(lake: BaseLake, config: str | os.PathLike[str] | None) -> None:
+def _reject_topic_as_config(lake: BaseLake, config: Config) -> None:
     """Catch ``lake.run("orders")``, which is natural for someone who knows ``lakelog run orders``."""
     if isinstance(config, str) and not os.path.isfile(config) and config in lake.topics():
         raise InvalidConfig(
@@ -99,5 +101,12 @@ def _reject_topic_as_config(lake: BaseLake, config: str | os.PathLike[str] | Non
         )
 
 
-def _load(lake: BaseLake, config: str | os.PathLike[str] | None) -> Settings:
+def _load(lake: BaseLake, config: object) -> Settings:
+    if isinstance(config, Mapping):
+        return parse_mapping(config, lake.root)
+    if not isinstance(config, (str, os.PathLike, type(None))):
+        raise InvalidConfig(
+            f"config is of type {type(config).__name__}.",
+            fix="Pass the path of a lakelog.toml, or one mapping in its shape, such as the result of lake.init().",
+        )
     return load(root=lake.root, config=None if config is None else os.fspath(config))

@@ -26,6 +26,7 @@ from lakelog.model.hints import quote_argument
 from lakelog.model.mapping import RowMapping, find_references
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types, list_nested_types
+from lakelog.model.text import choose_hint
 from lakelog.model.widening import build_struct
 from lakelog.publishing.state import read_table_state
 from lakelog.publishing.target import DEFAULT_NAME, SETTING
@@ -69,10 +70,12 @@ class Choices:
     sync: bool | None = None
 
     def format_options(self) -> str:
-        """Format the decided choices as command-line options."""
+        """Format the decided choices as command-line options, or as the keywords of a Python call."""
+        keywords = ", ".join(f"{name}={value!r}" for name, value in vars(self).items() if value is not None)
         given = {name.replace("_", "-"): text for name, text in vars(self).items() if text is not None}
         flag = {True: ["--sync"], False: ["--no-sync"], None: []}[given.pop("sync", None)]
-        return " ".join([*(f"--{name} {quote_argument(text)}" for name, text in given.items()), *flag])
+        options = " ".join([*(f"--{name} {quote_argument(text)}" for name, text in given.items()), *flag])
+        return choose_hint(keywords, options)
 
 
 def split_names(text: str | None) -> list[str]:
@@ -80,8 +83,8 @@ def split_names(text: str | None) -> list[str]:
     return [] if text in (None, NONE) else [name.strip() for name in str(text).split(",") if name.strip()]
 
 
-def describe_source(location: str, options: Mapping[str, Any], folder: Path) -> dict[str, Any]:
-    """Return a source's table for a lakelog.toml in ``folder``. A directory below that folder stays relative."""
+def describe_source(location: str, options: Mapping[str, Any], folder: Path | None) -> dict[str, Any]:
+    """Return a source's table for a lakelog.toml in ``folder``, if any. A directory below that stays relative."""
     if location.startswith("kafka:"):
         source = parse_uri(location)
         return {"kafka": source.topic, "bootstrap_servers": source.bootstrap_servers, **options}
@@ -91,7 +94,7 @@ def describe_source(location: str, options: Mapping[str, Any], folder: Path) -> 
         raise InvalidRequest(
             f"{location} is a file. Nothing was written. Name its directory, and select files in it with --pattern."
         )
-    if local is not None and Path(local).is_relative_to(folder.resolve()):
+    if local is not None and folder is not None and Path(local).is_relative_to(folder.resolve()):
         relative = Path(local).relative_to(folder.resolve()).as_posix()
         if relative == "." and "pattern" not in options:
             raise InvalidRequest(

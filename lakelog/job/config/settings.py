@@ -78,6 +78,8 @@ if TYPE_CHECKING:
     from lakelog.api.topic import Topic
 
 CONFIG_FILE = "lakelog.toml"
+# What messages call a configuration that was passed as a mapping.
+MAPPING_NAME = "config"
 FILE_TYPES = {"root": str, "session": dict, "defaults": dict, "topics": dict, "databases": dict, "alerts": dict}
 SESSION_TYPES = {"master": str, "memory": str, "config": dict}
 TOPIC_TYPES: Mapping[str, SettingType] = {
@@ -89,6 +91,17 @@ TOPIC_TYPES: Mapping[str, SettingType] = {
     "settings": dict,
     "compare": dict,
 }
+
+
+@dataclass(frozen=True)
+class _Origin:
+    """Where a configuration comes from: its name in messages, and the base of its relative paths."""
+
+    name: str
+    folder: Path
+
+    def __str__(self) -> str:
+        return self.name
 
 
 @dataclass(frozen=True)
@@ -108,6 +121,7 @@ class Settings:
         compared: The database table that a declared topic is compared with.
         webhook: The reference to the URL that receives alerts, such as ``env:NAME``.
         s3: Whether the session needs the S3 connector for its input.
+        is_mapping: Whether a Python caller passed the settings as a mapping instead of a file.
     """
 
     root: str | None = None
@@ -124,6 +138,15 @@ class Settings:
     compared: Mapping[str, JdbcSource] = field(default_factory=dict)
     webhook: str | None = None
     s3: bool = False
+    is_mapping: bool = False
+
+    @property
+    def _name(self) -> str:
+        return MAPPING_NAME if self.is_mapping else str(self.file)
+
+    @property
+    def _apply_hint(self) -> str:
+        return f"lake.apply({MAPPING_NAME})" if self.is_mapping else "`lakelog apply`"
 
     def lake_root(self) -> str:
         """Return the lake root. Raises `InvalidRequest` if it is not set."""
@@ -174,13 +197,15 @@ class Settings:
 
     def lookup(self, topic: str) -> Lookup:
         """Describe where a topic's sources were looked up, for use in error messages."""
+        hint = did_you_mean(topic, self.sources)
+        if self.is_mapping:
+            return Lookup(None, None if topic in self.sources else f'{self._name}["topics"] has no {topic!r}.{hint}')
         if self.file is None:
             return Lookup(
                 None, f"No {CONFIG_FILE} was found in {Path.cwd()} or above. Run from its directory, or pass --config."
             )
         if topic in self.sources:
             return Lookup(str(self.file))
-        hint = did_you_mean(topic, self.sources)
         return Lookup(str(self.file), f"{self.file} has no [topics.{topic}] section.{hint}")
 
     def select_topics(self, name: str | None = None) -> Mapping[str, TopicDeclaration]:
@@ -192,11 +217,13 @@ class Settings:
 
     def suggest_apply(self, topic: str | None = None) -> str:
         """Return the advice to append to the error for a missing topic or lake, or "" if the file cannot create it."""
+        config = MAPPING_NAME if self.is_mapping else CONFIG_FILE
         if self.databases and topic not in self.topics:
-            return f" `lakelog run --all` creates the topics of the databases in {CONFIG_FILE}."
+            run = f"lake.run({config})" if self.is_mapping else "`lakelog run --all`"
+            return f" {run} creates the topics of the databases in {config}."
         if not any(declared.key for name, declared in self.topics.items() if topic in (None, name)):
             return ""
-        return f" Run `lakelog apply` to create the topics that {CONFIG_FILE} declares."
+        return f" Run {self._apply_hint} to create the topics that {config} declares."
 
     def check_configured_topics(self, lake: BaseLake) -> list[str]:
         """Return a warning for each configured topic that does not exist. Reads the lake table if any is configured."""
@@ -209,8 +236,8 @@ class Settings:
         missing = [name for name in self.sources if name not in known]
         declared = {name for name, declaration in self.topics.items() if declaration.key}
         return [
-            f"{self.file}: there is no topic {name} in {self.root}."
-            + (" Create it with `lakelog apply`." if name in declared else did_you_mean(name, known))
+            f"{self._name}: there is no topic {name} in {self.root}."
+            + (f" Create it with {self._apply_hint}." if name in declared else did_you_mean(name, known))
             for name in missing
         ]
 
@@ -221,10 +248,11 @@ class Settings:
         try:
             declared = parse(self.topics[topic.name].settings)
         except InvalidConfig as error:
-            return f"{self.file}: topics.{topic.name}: {error}"
+            return f"{self._name}: topics.{topic.name}: {error}"
         wanted, actual = TopicConfig(declared), topic.config
         stale = ", ".join(f"{name}={actual.text(name)}" for name in declared if actual.text(name) != wanted.text(name))
-        return stale and f"{topic.name} runs with {stale}, unlike {self.file}. Run `lakelog apply`, or edit the file."
+        fix = f"Run {self._apply_hint}, or edit the {'mapping' if self.is_mapping else 'file'}."
+        return stale and f"{topic.name} runs with {stale}, unlike {self._name}. {fix}"
 
     def open_session(self) -> SparkSession:
         """Return the Databricks, spark-submit or active session, or start a local one with these settings."""
@@ -298,24 +326,56 @@ def load(
     base = folder or Path.cwd()
     config_path = config or environment.get("LAKELOG_CONFIG")
     file = base / config_path if config_path else find_config_file(base)
-    content = _read(file, text) if file else {}
+    override = get_root_override(root, base, environment) or None
+    if file is None:
+        return Settings(root=override)
+    content = _read(file, text)
+    # Relative paths start at the file's directory, even if the file itself is a symlink. Symlinked directories are
+    # resolved, as they are in the working directory's path, so a source has the same identity however it is reached.
+    settings = _parse_content(content, _Origin(str(file), file.parent.resolve()))
+    if override is None and "root" in content:
+        return replace(settings, file=file, root=resolve_root(content["root"], file.absolute().parent))
+    return replace(settings, file=file, root=override)
+
+
+def parse_mapping(content: Mapping[str, Any], root: str) -> Settings:
+    """Parse a mapping in the shape of lakelog.toml. Its relative paths start at the working directory.
+
+    Raises:
+        InvalidConfig: The mapping has an unknown key or a value of the wrong type.
+    """
+    settings = _parse_content(_to_toml_types(content), _Origin(MAPPING_NAME, Path.cwd()))
+    return replace(settings, root=root, is_mapping=True)
+
+
+def _to_toml_types(value: Any) -> Any:
+    """Copy a Python value as TOML would have it: with lists for tuples, text for paths, and no entry for None."""
+    if isinstance(value, Mapping):
+        return {str(name): _to_toml_types(item) for name, item in value.items() if item is not None}
+    if isinstance(value, (list, tuple)):
+        return [_to_toml_types(item) for item in value]
+    # Without a slash, a path would be taken for the name of a catalog table.
+    return os.path.abspath(value) if isinstance(value, os.PathLike) else value
+
+
+def _parse_content(content: Mapping[str, Any], origin: _Origin) -> Settings:
+    validate_table(content, FILE_TYPES, file=origin)
     session = content.get("session", {})
+    validate_table(session, SESSION_TYPES, "session", file=origin)
+    validate_table(content.get("defaults", {}), {"settings": dict}, "defaults", file=origin)
     return Settings(
-        root=get_root_override(root, base, environment)
-        or (resolve_root(content["root"], file.absolute().parent) if file and "root" in content else None),
         master=session.get("master", Settings.master),
         memory=session.get("memory", Settings.memory),
         spark={
             name: str(value).lower() if isinstance(value, bool) else str(value)
             for name, value in session.get("config", {}).items()
         },
-        file=file,
-        sources=_parse_sources(file, content.get("topics", {})) if file else {},
-        topics=_parse_declarations(file, content) if file else {},
-        databases=_parse_databases(file, content.get("databases", {})) if file else {},
-        defaults=_parse_topic_settings(file, content.get("defaults", {}), "defaults") if file else {},
-        compared=_parse_compared(file, content.get("topics", {})) if file else {},
-        webhook=_parse_webhook(file, content.get("alerts", {})) if file else None,
+        sources=_parse_sources(origin, content.get("topics", {})),
+        topics=_parse_declarations(origin, content),
+        databases=_parse_databases(origin, content.get("databases", {})),
+        defaults=_parse_topic_settings(origin, content.get("defaults", {}), "defaults"),
+        compared=_parse_compared(origin, content.get("topics", {})),
+        webhook=_parse_webhook(origin, content.get("alerts", {})),
     )
 
 
@@ -334,93 +394,85 @@ def find_config_file(folder: Path) -> Path | None:
 
 def _read(file: Path, text: str | None) -> dict[str, Any]:
     try:
-        content = tomllib.loads(file.read_text(encoding="utf-8") if text is None else text)
+        return tomllib.loads(file.read_text(encoding="utf-8") if text is None else text)
     except OSError as error:
         raise InvalidConfig(f"{file} cannot be read: {error.strerror}.", file=str(file)) from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise InvalidConfig(f"{file} is not valid TOML: {error}.", file=str(file)) from error
-    validate_table(content, FILE_TYPES, file=file)
-    validate_table(content.get("session", {}), SESSION_TYPES, "session", file=file)
-    validate_table(content.get("defaults", {}), {"settings": dict}, "defaults", file=file)
-    return content
 
 
-def _parse_sources(file: Path, topics: Mapping[str, Any]) -> dict[str, tuple[Source, ...]]:
-    """Parse the sources of each topic.
-
-    Relative paths start at the file's directory, even if the file itself is a symlink. Symlinked directories are
-    resolved, as they are in the working directory's path, so a source has the same identity however it is reached.
-    """
+def _parse_sources(origin: _Origin, topics: Mapping[str, Any]) -> dict[str, tuple[Source, ...]]:
+    """Parse the sources of each topic."""
     sources = {}
     for name, section in topics.items():
-        validate_table(section, TOPIC_TYPES, f"topics.{name}", file=file)
+        validate_table(section, TOPIC_TYPES, f"topics.{name}", file=origin)
         sources[name] = parse_sources(
-            section.get("sources", []), where=f"{file}: topics.{name}.sources", folder=file.parent.resolve()
+            section.get("sources", []), where=f"{origin}: topics.{name}.sources", folder=origin.folder
         )
     return sources
 
 
-def _parse_databases(file: Path, sections: Mapping[str, Any]) -> dict[str, Database]:
-    parse_settings = functools.partial(_parse_topic_settings, file)
+def _parse_databases(origin: _Origin, sections: Mapping[str, Any]) -> dict[str, Database]:
+    parse_settings = functools.partial(_parse_topic_settings, origin)
     return {
-        name: parse_database(name, section, file, file.parent.resolve(), parse_settings)
-        for name, section in sections.items()
+        name: parse_database(name, section, origin, origin.folder, parse_settings) for name, section in sections.items()
     }
 
 
-def _parse_webhook(file: Path, section: Mapping[str, Any]) -> str | None:
-    validate_table(section, {"webhook": str}, "alerts", file=file)
+def _parse_webhook(origin: _Origin, section: Mapping[str, Any]) -> str | None:
+    validate_table(section, {"webhook": str}, "alerts", file=origin)
     webhook: str | None = section.get("webhook")
     if webhook is not None and not REFERENCE.fullmatch(webhook):
         raise InvalidConfig(
-            f"{file}: alerts.webhook is a secret and must be a reference.",
+            f"{origin}: alerts.webhook is a secret and must be a reference.",
             fix='Use "env:NAME" for an environment variable or "file:/path" for a file. On Databricks, use'
             ' "secret:SCOPE/KEY".',
             setting="alerts.webhook",
-            file=str(file),
+            file=str(origin),
         )
     return webhook
 
 
-def _parse_compared(file: Path, topics: Mapping[str, Any]) -> dict[str, JdbcSource]:
+def _parse_compared(origin: _Origin, topics: Mapping[str, Any]) -> dict[str, JdbcSource]:
     tables = {}
     for name, section in topics.items():
         if "compare" in section:
-            where = f"{file}: topics.{name}.compare"
-            table = parse_source(section["compare"], where, file.parent.resolve())
+            where = f"{origin}: topics.{name}.compare"
+            table = parse_source(section["compare"], where, origin.folder)
             if not isinstance(table, JdbcSource):
                 raise InvalidConfig(f'{where} must be like {{jdbc = "URL", table = "NAME"}}.', setting=where)
             tables[name] = table
     return tables
 
 
-def _parse_declarations(file: Path, content: Mapping[str, Any]) -> dict[str, TopicDeclaration]:
+def _parse_declarations(origin: _Origin, content: Mapping[str, Any]) -> dict[str, TopicDeclaration]:
     """Parse the declaration of each topic. Its types and settings are validated when it is applied."""
-    declarations, defaults = {}, _parse_topic_settings(file, content.get("defaults", {}), "defaults")
+    declarations = {}
+    defaults = _parse_topic_settings(origin, content.get("defaults", {}), "defaults")
     for name, section in content.get("topics", {}).items():
         partitions = section.get("partitions")
         if partitions is not None and not 1 <= partitions <= 10_000:
             raise InvalidConfig(
-                f"{file}: topics.{name}.partitions={partitions} must be from 1 to 10000.", file=str(file)
+                f"{origin}: topics.{name}.partitions={partitions} must be from 1 to 10000.", file=str(origin)
             )
-        own = _parse_topic_settings(file, section, f"topics.{name}")
+        own = _parse_topic_settings(origin, section, f"topics.{name}")
         try:
             settings = defaults | add_order_by(own, section.get("order_by"))
         except InvalidConfig as error:
-            raise InvalidConfig(f"{file}: topics.{name}: {error}", file=str(file)) from error
+            raise InvalidConfig(f"{origin}: topics.{name}: {error}", file=str(origin)) from error
         declarations[name] = TopicDeclaration(section.get("key"), section.get("value"), partitions, settings)
     return declarations
 
 
-def _parse_topic_settings(file: Path, section: Mapping[str, Any], where: str) -> dict[str, Any]:
+def _parse_topic_settings(origin: _Origin, section: Mapping[str, Any], where: str) -> dict[str, Any]:
     """Return a section's ``settings`` by their dotted names, with directories relative to the file."""
     settings = {}
     for setting, value in flatten_table(section.get("settings", {})):
         if isinstance(value, list):
             value = ",".join(map(str, value))
         if setting in settings:
-            raise InvalidConfig(f"{file}: {where}.settings has {setting} twice.", fix="Remove one.", file=str(file))
+            raise InvalidConfig(f"{origin}: {where}.settings has {setting} twice.", fix="Remove one.", file=str(origin))
         if setting in SETTINGS and (SETTINGS[setting].folder or SETTINGS[setting].table):
-            value = SETTINGS[setting].resolve(str(value), file.parent.resolve())
+            value = SETTINGS[setting].resolve(str(value), origin.folder)
         settings[setting] = value
     return settings

@@ -17,6 +17,7 @@ from importlib import metadata
 from pathlib import Path
 
 from lakelog.errors import NotReady
+from lakelog.storage.query_errors import QUERY_LOGGERS
 from lakelog.storage.versions import build_delta_coordinates, require_supported_spark
 
 JAVA_MAJORS = (17, 21)
@@ -328,5 +329,5 @@ def disable_query_error_logging() -> None:
     """Stop PySpark from logging query errors to stderr as JSON in addition to raising them."""
     from pyspark.logger import PySparkLogger
 
-    for name in ("SQLQueryContextLogger", "DataFrameQueryContextLogger"):
+    for name in QUERY_LOGGERS:
         PySparkLogger.getLogger(name).disabled = True

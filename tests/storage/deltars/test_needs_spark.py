@@ -22,6 +22,7 @@ from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY, P
 NEEDS_SPARK: dict[str, list[Callable[[Any], Any]]] = {
     "configure": [lambda lake: lake.configure({"log.roll.ms": 1}), lambda lake: lake.configure({"no.such.name": 1})],
     "apply": [lambda lake: lake.apply("no/such.toml")],
+    "init": [lambda lake: lake.init("orders", "no/such")],
     "run": [lambda lake: lake.run("no/such.toml")],
     "compare": [lambda lake: lake.compare("no/such.toml")],
     "upgrade": [lambda lake: lake.upgrade()],

@@ -1,0 +1,61 @@
+"""The questions and messages of ``lakelog init``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
+from dataclasses import replace
+from typing import Any
+
+import typer
+
+from lakelog.cli.console import output
+from lakelog.cli.console.context import CommandContext
+from lakelog.job.config.init import NONE, Choices, find_dumps
+from lakelog.job.config.sampling import Sample
+from lakelog.job.config.topic_setup import Dialog, SetupRequest, format_columns
+
+QUESTIONS = {
+    "key_columns": "Which columns identify a row?",
+    "order_by": "Which column says which change of a row is the newest? With none, the last to arrive wins.",
+    "delete_when": "Which SQL condition marks a row as deleted?",
+}
+
+
+class TerminalDialog(Dialog):
+    """Prints to stderr, and asks if there is a terminal."""
+
+    def __init__(self, call: CommandContext) -> None:
+        self._call = call
+
+    def inform(self, text: str) -> None:
+        """Print a message."""
+        output.print_message(text)
+
+    def warn(self, text: str) -> None:
+        """Print a warning."""
+        output.print_message(f"Warning: {text}")
+
+    def confirm_deletion(self, text: str) -> None:
+        """Ask for confirmation, unless --yes gives it."""
+        self._call.confirm(f"{text} Continue")
+
+    def show_progress(self, text: str) -> AbstractContextManager[object]:
+        """Show a spinner."""
+        return output.show_spinner(text)
+
+    def ask(self, request: SetupRequest, sample: Sample, proposals: Mapping[str, Any]) -> Choices | None:
+        """Prompt for each open choice, with its proposal as the default."""
+        if not self._call.will_prompt:
+            return None
+        given = request.choices
+        needs_key = not (given.key_columns or sample.key_columns)
+        unsettled = [name for name in QUESTIONS if (needs_key if name == "key_columns" else vars(given)[name] is None)]
+        if unsettled:
+            self.inform(f"Columns: {format_columns(sample)}")
+        defaults = {"order_by": NONE, "delete_when": NONE, **proposals}
+        answers = {name: typer.prompt(QUESTIONS[name], default=defaults.get(name), err=True) for name in unsettled}
+        answered = replace(given, **answers)
+        if reason := find_dumps(request.source, sample, answered):
+            return replace(answered, sync=typer.confirm(f"{reason} Delete the rows that a file lacks?", True, err=True))
+        return answered

@@ -1,0 +1,205 @@
+"""`Lake.init`, which has no lakelog.toml to remember its choices, and reads them from the topic when it is repeated."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from lakelog.api.declarations import apply_declarations
+from lakelog.api.lake_table import LakeTable
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError, edit_message
+from lakelog.ingest.columns import fold_name
+from lakelog.ingest.inputs.tabular import flatten_type
+from lakelog.job.config.init import NONE, Choices, describe_source, split_names
+from lakelog.job.config.keywords import parse_source_keywords, spell_as_keywords
+from lakelog.job.config.settings import parse_mapping
+from lakelog.job.config.topic_setup import Dialog, SetupRequest, derive_section, has_topic, make_room
+from lakelog.model.names import check_topic_name, quote_identifier
+from lakelog.model.ordering import add_order_by
+from lakelog.model.records import format_ddl
+from lakelog.model.warning import warn
+from lakelog.sources.configured import parse_source
+from lakelog.storage import frames, table_properties
+
+if TYPE_CHECKING:
+    from pyspark.sql.types import DataType
+
+    from lakelog.api.base_lake import BaseLake
+    from lakelog.api.context import TopicContext
+
+# The log's property with the source's kind and the settings that the first call settled, such as its delete condition.
+SETTLED = f"{table_properties.PREFIX}topic.init"
+
+
+class _WarningDialog(Dialog):
+    """Issues warnings, which a notebook shows without any setup."""
+
+    def __init__(self, topic: str) -> None:
+        self._topic = topic
+
+    def warn(self, text: str) -> None:
+        warn(f"{self._topic}: {spell_as_keywords(text)}")
+
+    def inform(self, text: str) -> None:
+        self.warn(text)
+
+    def confirm_deletion(self, text: str) -> None:
+        self.warn(f"--replace: {text}")
+
+
+def init_topic(
+    lake: BaseLake,
+    topic: str,
+    location: str,
+    choices: Choices,
+    source_keywords: Mapping[str, Any],
+    *,
+    types: str | None,
+    accept: bool,
+    start_over: bool,
+    dry_run: bool,
+) -> dict[str, Any]:
+    """Create the topic unless it exists, and return its configuration. See `Lake.init` and `SetupRequest`."""
+    check_topic_name(topic)
+    try:
+        request = SetupRequest(
+            topic=topic,
+            source_table=describe_source(location, parse_source_keywords(source_keywords), None),
+            folder=Path.cwd(),
+            choices=choices,
+            types=types,
+            accept=accept,
+            start_over=start_over,
+            dry_run=dry_run,
+        )
+        is_repeated = not start_over and has_topic(lake, topic)
+        section = _repeat(lake, request) if is_repeated else _create(lake, request)
+    except LakelogError as error:
+        edit_message(error, spell_as_keywords)
+        raise
+    return {"root": lake.root, "topics": {topic: section}}
+
+
+def _create(lake: BaseLake, request: SetupRequest) -> dict[str, Any]:
+    dialog = _WarningDialog(request.topic)
+    section = derive_section(request, dialog, lambda: lake.spark, LakeTable(lake.spark, lake.root).defaults())
+    declarations = parse_mapping({"topics": {request.topic: section}}, lake.root).topics
+    if request.dry_run:
+        return section
+    succession = make_room(lake, request, dialog)
+    apply_declarations(lake, declarations, dry_run=False)
+    context = lake.topic(request.topic)._context
+    (source,) = section["sources"]
+    table_properties.change(lake.spark, context.bronze, {**succession, SETTLED: _format_settled(request, source)})
+    return _describe_topic(context, source)
+
+
+def _repeat(lake: BaseLake, request: SetupRequest) -> dict[str, Any]:
+    """Return the section of an existing topic. The source may be empty by now, or have a bad file."""
+    context = lake.topic(request.topic)._context
+    _require_same_choices(context, request)
+    source = _recall_source(context, request) or _sample_source(context, request)
+    parse_source(source, "init", request.folder)
+    settled = _format_settled(request, source)
+    if not request.dry_run and settled != context.properties.get(SETTLED):
+        table_properties.require_writable(context.name, context.properties)
+        table_properties.change(lake.spark, context.bronze, {SETTLED: settled})
+    return _describe_topic(context, source)
+
+
+def _format_settled(request: SetupRequest, source: Mapping[str, Any]) -> str:
+    """Serialize what the choices and the sample added to a source. Its location and credentials are not among that."""
+    added = {name: value for name, value in source.items() if name not in request.source_table}
+    if "decode" in source:
+        given = request.source_table.get("decode", {})
+        added["decode"] = {name: value for name, value in source["decode"].items() if name not in given}
+    return json.dumps({request.source.KIND: added}, sort_keys=True)
+
+
+def _recall_source(context: TopicContext, request: SetupRequest) -> dict[str, Any] | None:
+    """Complete a source with what an earlier call settled, or return None if there was no such call."""
+    settled = json.loads(context.properties.get(SETTLED, "{}")).get(request.source.KIND)
+    if settled is None:
+        return None
+    source = {**settled, **request.source_table}
+    if decode := settled.get("decode", {}) | source.pop("decode", {}):
+        source["decode"] = decode
+    if request.choices.sync is not None:
+        source["sync"] = request.choices.sync
+    if request.choices.delete_when in (NONE, ""):
+        source.pop("delete_when", None)
+    elif request.choices.delete_when is not None:
+        source["delete_when"] = request.choices.delete_when
+    return source
+
+
+def _sample_source(context: TopicContext, request: SetupRequest) -> dict[str, Any]:
+    """Settle the source of a topic that was created in another way."""
+    choices = replace(
+        request.choices,
+        key_columns=",".join(flatten_type("key", context.types.key)),
+        order_by=",".join(context.rule.columns) or NONE,
+    )
+    section = derive_section(replace(request, choices=choices), _WarningDialog(context.name), lambda: context.spark, ())
+    return dict(section["sources"][0])
+
+
+def _require_same_choices(context: TopicContext, request: SetupRequest) -> None:
+    """Reject a key, an order or a type that the topic does not have. A choice that was left open is the topic's."""
+
+    def reject(stored: str, given: str) -> InvalidRequest:
+        return InvalidRequest(
+            f"{context.name} already exists with {stored}, not {given}.",
+            effect=NOTHING_WRITTEN,
+            fix="Correct the call or choose another name. Or pass replace=True once, which deletes the topic and its"
+            " published rows, so that the next run loads the source again.",
+            name="TOPIC_ALREADY_EXISTS",
+        )
+
+    keys = flatten_type("key", context.types.key)
+    given_keys = split_names(request.choices.key_columns)
+    if given_keys and set(map(fold_name, given_keys)) != set(map(fold_name, keys)):
+        raise reject(f"the key {', '.join(keys)}", ", ".join(given_keys))
+
+    order = context.rule.columns
+    given_order = split_names(request.choices.order_by)
+    if request.choices.order_by is not None and list(map(fold_name, given_order)) != list(map(fold_name, order)):
+        raise reject(f"ordering by {', '.join(order) or context.rule}", ", ".join(given_order) or "arrival")
+
+    if request.types:
+        columns = keys | flatten_type("value", context.types.value)
+        stored_types = {fold_name(name): data_type.simpleString() for name, data_type in columns.items()}
+        for name, data_type in flatten_type(
+            "value", frames.parse_type(context.spark, request.types, what="types")
+        ).items():
+            # The column that marks deletes can have a type without being stored.
+            given_type = data_type.simpleString()
+            stored_type = stored_types.get(fold_name(name), given_type)
+            # `init` stores every timestamp as an instant.
+            if stored_type not in (given_type, given_type.replace("timestamp_ntz", "timestamp")):
+                raise reject(f"{name} of type {stored_type}", given_type)
+
+
+def _describe_topic(context: TopicContext, source: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the section that declares a topic as it is stored."""
+    order = list(context.rule.columns)
+    ordering = add_order_by({}, order)
+    return {
+        "key": _format_declaration(context.types.key),
+        "value": _format_declaration(context.types.value),
+        **({"order_by": order} if order else {}),
+        "settings": {name: text for name, text in context.settings.items() if name not in ordering},
+        "sources": [source],
+    }
+
+
+def _format_declaration(data_type: DataType) -> str:
+    """Format a struct as a list of columns, to which a user can append another."""
+    from pyspark.sql.types import StructType
+
+    if not isinstance(data_type, StructType):
+        return format_ddl(data_type)
+    return ", ".join(f"{quote_identifier(field.name)} {format_ddl(field.dataType)}" for field in data_type)

@@ -1,0 +1,205 @@
+"""The steps that ``lakelog init`` and `Lake.init` share: sample the source, settle the choices, make room."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.job.config import init, sampling
+from lakelog.job.config.init import NONE, Choices
+from lakelog.job.config.sampling import Sample
+from lakelog.model.names import TableRef
+from lakelog.publishing import ownership, target
+from lakelog.sources.configured import parse_source
+from lakelog.sources.files.directory import DirectorySource
+from lakelog.sources.files.dumps import ADVICE
+from lakelog.sources.kafka.source import KafkaSource
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+    from lakelog.api.base_lake import BaseLake
+    from lakelog.sources.protocol import Source
+
+
+@dataclass(frozen=True)
+class SetupRequest:
+    """What the user asked ``init`` for.
+
+    Attributes:
+        source_table: The source's settings, from `init.describe_source`.
+        folder: The base of the relative paths in them.
+        types: The columns whose types replace the inferred ones, as DDL.
+        accept: Accept the proposals for the open choices.
+        start_over: Delete the topic if it exists.
+    """
+
+    topic: str
+    source_table: Mapping[str, Any]
+    folder: Path
+    choices: Choices
+    types: str | None
+    accept: bool
+    start_over: bool
+    dry_run: bool
+
+    @property
+    def source(self) -> Source:
+        """The source. Raises `InvalidConfig` if one of its settings is invalid."""
+        sync = {} if self.choices.sync is None else {"sync": self.choices.sync}
+        return parse_source({**self.source_table, **sync}, "init", self.folder)
+
+
+class Dialog(ABC):
+    """How ``init`` talks to its user. By default, it asks nothing."""
+
+    @abstractmethod
+    def inform(self, text: str) -> None:
+        """Show a choice that was made for the user."""
+
+    @abstractmethod
+    def warn(self, text: str) -> None:
+        """Show a doubt about the source."""
+
+    @abstractmethod
+    def confirm_deletion(self, text: str) -> None:
+        """Announce what will be deleted, and raise an error if the user declines."""
+
+    def ask(self, request: SetupRequest, sample: Sample, proposals: Mapping[str, Any]) -> Choices | None:
+        """Let the user settle the open choices, or return None if nobody can answer."""
+        return None
+
+    def show_progress(self, text: str) -> AbstractContextManager[object]:
+        """Show that a slow step is running."""
+        return nullcontext()
+
+
+def derive_section(
+    request: SetupRequest, dialog: Dialog, start_spark: Callable[[], SparkSession], defaults: Collection[str]
+) -> dict[str, Any]:
+    """Sample the source, and return the topic's section of lakelog.toml without the settings in ``defaults``.
+
+    Raises:
+        InvalidRequest: The source cannot be sampled, a choice does not fit it, or a proposal was not accepted.
+    """
+    source = request.source
+    choices = request.choices
+    keys = init.split_names(choices.key_columns)
+    if isinstance(source, KafkaSource):
+        with dialog.show_progress(f"reading {source}"):
+            sample = sampling.sample_kafka(start_spark(), source, keys)
+    else:
+        assert isinstance(source, DirectorySource)
+        sample = sampling.sample_directory(start_spark, source, keys)
+    if request.types:
+        sample = init.declare_types(start_spark(), sample, request.types)
+    needs_spark = not request.dry_run
+    if isinstance(sample, Sample):
+        choices = _settle_choices(request, dialog, sample)
+        needs_spark |= init.has_unknown_names(sample, choices.delete_when, request.source_table.get("where"))
+    spark = start_spark() if needs_spark else None
+    section, warnings = init.build_section(spark, sample, choices, request.source_table, defaults)
+    for warning in warnings:
+        dialog.warn(warning)
+    return section
+
+
+def format_columns(sample: Sample) -> str:
+    """Format the names and types of a sample's columns."""
+    return ", ".join(f"{column.name} {column.dataType.simpleString().upper()}" for column in sample.schema)
+
+
+def _settle_choices(request: SetupRequest, dialog: Dialog, sample: Sample) -> Choices:
+    """Settle the open choices by asking, or else by accepting the proposals. Nothing is guessed silently."""
+    given = request.choices
+    proposed = init.propose(request.topic, sample, given)
+    proposals = {name: text for name, text in vars(proposed).items() if text is not None}
+    if answered := dialog.ask(request, sample, proposals):
+        return answered
+    if not (given.key_columns or sample.key_columns or proposed.key_columns):
+        raise InvalidRequest(
+            "Name the columns that identify a row with --key-columns.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Columns: {format_columns(sample)}.",
+        )
+    is_accepted = request.accept or request.dry_run
+    reason = init.find_dumps(request.source, sample, replace(given, **proposals))
+    if reason and (proposals or is_accepted):
+        dialog.inform(reason)
+        proposals["sync"] = True
+    elif reason:
+        # A command that has made every other choice is not stopped.
+        dialog.warn(f"{reason} {ADVICE} To delete them, repeat the command with --replace and --sync.")
+    options = Choices(**proposals).format_options()
+    if proposals and not is_accepted:
+        refusals: dict[str, Any] = {"order_by": NONE, "delete_when": NONE, "sync": False}
+        declined = Choices(**{name: refusals[name] for name in proposals if name in refusals}).format_options()
+        alternative = f" To do without, add {declined}." if declined else ""
+        raise InvalidRequest(
+            f"The data suggests {options}.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Add that to the command, or --yes to accept it.{alternative}",
+            proposed=proposals,
+        )
+    if proposals:
+        dialog.inform(f"Using {options}.")
+    return replace(given, **proposals)
+
+
+def has_topic(lake: BaseLake, topic: str) -> bool:
+    """Return whether a topic exists, in a lake that may not exist yet."""
+    return lake._context.is_lake() and topic in lake.topics()
+
+
+def make_room(
+    lake: BaseLake, request: SetupRequest, dialog: Dialog, sections: Sequence[str] = ()
+) -> dict[str, str | None]:
+    """Delete what an earlier attempt left, if the user asked for that, and otherwise refuse to touch it.
+
+    A published table that the user has named stays, with its grants and history.
+
+    Args:
+        sections: Describes the sections of lakelog.toml that the caller would replace.
+
+    Returns:
+        The properties with which the new topic replaces the rows of a named table.
+    """
+    topic = request.topic
+    source = request.source
+    exists = has_topic(lake, topic)
+    owned = ownership.find_owned(lake.topic(topic).log) if exists else None
+    is_default = owned == TableRef.of(lake.root, topic, target.DEFAULT_NAME)
+    published = owned if is_default else init.find_published(lake, topic)
+    named = None if owned == published else owned
+    found = [
+        *sections,
+        *([f"the topic {topic} with all its records"] if exists else []),
+        *([f"the published table {published}"] if published else []),
+        *([f"the rows of {named}"] if named else []),
+    ]
+    if not found:
+        return {}
+    if not request.start_over:
+        raise InvalidRequest(
+            f"{topic} is set up differently already.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Choose another name, or add --replace to delete {' and '.join(found)}, and load the source again.",
+            name="TOPIC_ALREADY_EXISTS",
+        )
+    if exists and isinstance(source, DirectorySource):
+        if names := init.list_reverted_files(lake.topic(topic), source):
+            dialog.warn(
+                f"The next run would load what you reverted: {', '.join(names)}. Move that out of {source} first."
+            )
+    dialog.confirm_deletion(f"Delete {' and '.join(found)}. Only what the source still has will be loaded again.")
+    succession = ownership.build_succession(lake.topic(topic).log, {}) if named else {}
+    if exists:
+        lake.delete_topic(topic)
+    if published:
+        init.drop_published(lake, published)
+    return succession
