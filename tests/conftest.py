@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
     from lakelog import Lake
 
+pytest_plugins = ["tests.resume", "tests.stack_traces"]
+
 NOON = 1_700_000_000_000
 
 

@@ -14,6 +14,7 @@ from lakelog import Lake
 from lakelog.maintenance import maintain
 from lakelog.model.config import TopicConfig
 from tests.storage.deltars.damages import list_commits
+from tests.table_sizes import set_table_size
 
 UTC = datetime.timezone.utc
 AT = datetime.datetime(2026, 5, 6, 12, 0, 0, 1, UTC)
@@ -200,7 +201,10 @@ def _add_layout_topics(lake: Lake, clock: Any) -> None:
             [{"key": n, "value": {"x": f"turn {turn}"}} for n in range(turn * 10, turn * 10 + 5)]
             + [{"key": 150 + turn, "tombstone": True}]
         )
-        vectors.merge()
+        with pytest.MonkeyPatch.context() as patch:
+            # A tiny table would be overwritten.
+            set_table_size(patch, "small")
+            vectors.merge()
     assert any(
         '"deletionVector":{' in file.read_text() for file in list_commits(Path(lake.root, "vectors", "silver"))
     ), "it has deletion vectors"

@@ -1,0 +1,39 @@
+"""A selection of tests can be run in pieces."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.conventions.modules import ROOT
+
+SUITE = """
+import os, pytest
+
+@pytest.mark.parametrize("name", "abcd")
+def test_it(name):
+    with open("started", "a") as file:
+        file.write(name)
+    if name == "c":
+        pytest.skip("no server")
+    assert name != "b" or os.path.exists("fixed")
+"""
+
+
+@pytest.mark.parametrize("workers", ["0", pytest.param("2", marks=pytest.mark.long)])
+def test_pieces_run_each_test_once_and_repeat_only_failures(tmp_path, workers):
+    (tmp_path / "test_suite.py").write_text(SUITE)
+    environment = os.environ | {"PYTHONPATH": str(ROOT), "PYTEST_ADDOPTS": "", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    command = [sys.executable, *f"-m pytest -p xdist -p tests.resume -n {workers} --dist loadfile --resume=log".split()]
+    for options, code, started, summary in [
+        (["--budget=1e-9"], 2, "a", "0 failed, 0 skipped, 1 passed, 3 to go"),
+        ([], 1, "abcd", "SKIPPED [1] no server"),
+        (["--budget=0"], 1, "abcd", "FAILED test_suite.py::test_it[b]"),
+        (["--repeat=failed"], 0, "abcdb", "0 failed, 1 skipped, 3 passed, 0 to go"),
+    ]:
+        piece = subprocess.run([*command, *options], cwd=tmp_path, env=environment, capture_output=True, text=True)
+        assert summary in piece.stdout
+        assert (piece.returncode, (tmp_path / "started").read_text()) == (code, started)
+        if code == 1:
+            (tmp_path / "fixed").touch()
