@@ -113,6 +113,12 @@ class BaseLake:
     def topic(self, name: str) -> Topic:
         """Open an existing topic.
 
+        Args:
+            name: The topic's name.
+
+        Returns:
+            The topic, with its current types and settings.
+
         Raises:
             TopicNotFound: The topic does not exist. The message lists the existing topics.
             Damaged: The topic is registered, but its log cannot be read.
@@ -147,6 +153,9 @@ class BaseLake:
                 the database's log position.
             order_by: The value columns that decide which record of a key is the latest, such as ``updated_at``. Short
                 for ``compaction.strategy=column`` on them. By default, the last record appended wins.
+
+        Returns:
+            The new, empty topic.
 
         Raises:
             InvalidRequest: The name is invalid or taken. An interrupted creation of that topic is completed first.
@@ -197,6 +206,9 @@ class BaseLake:
             partitions: The number of log partitions.
             config: Other settings of the topic.
             dry_run: Check the table and its keys, and write nothing.
+
+        Returns:
+            The topic's types and ordering rule, the number of ``rows``, and ``notes`` about the table.
 
         Raises:
             InvalidRequest: A key is repeated or NULL (INVALID_KEYS), a column is unknown, or the name is taken.
@@ -292,7 +304,11 @@ class BaseLake:
         raises `InvalidRequest` on a local disk, or raises `Conflict` elsewhere.
 
         Args:
+            directory: The export's path or URI.
             name: The new topic's name. Defaults to the exported topic's name.
+
+        Returns:
+            The new topic.
 
         Raises:
             NotFound: The directory is not a complete export (NOT_AN_EXPORT).
@@ -317,6 +333,13 @@ class BaseLake:
 
         The deletion is recorded in the log first, so that running appends fail and the next write completes an
         interrupted deletion. If another process deletes and recreates the topic meanwhile, the new topic is kept.
+
+        Args:
+            name: The topic's name.
+            dry_run: Only report what would happen.
+
+        Returns:
+            The deleted ``tables``, and the ``published`` table, which is kept.
 
         Raises:
             TopicNotFound: The topic does not exist.
@@ -378,7 +401,9 @@ class BaseLake:
         an error from `Topic.snapshot`, repeat the call. Topics that already have the snapshot keep it.
 
         Args:
-            name: The snapshot name. See `Topic.snapshot` for it, ``keep`` and ``note``.
+            name: The snapshot name.
+            keep: How long to keep the snapshots, such as ``90 days`` or ``forever``.
+            note: A free-text description.
             at: A time. Snapshot the state of that time instead of merging. A topic that did not exist then is skipped
                 with a warning.
 
@@ -415,6 +440,7 @@ class BaseLake:
         Args:
             name: The snapshot name, or a time (a datetime or ISO 8601 text, UTC unless it has a zone).
             log: What to do with log records after the snapshot. See `Topic.restore`.
+            dry_run: Only report what would happen.
 
         Returns:
             One result per topic that was not skipped. ``repeated`` is True for those that were left alone.
@@ -465,6 +491,9 @@ class BaseLake:
 
         A lake in an older format is read-only until it is upgraded. Stop writers that run an older lakelog first,
         because they reject an upgraded lake. The call is idempotent and resumes an interrupted upgrade.
+
+        Returns:
+            The lake's ``format``, and what was ``done``.
 
         Raises:
             NotFound: The root is not a lake.

@@ -84,6 +84,9 @@ class CommitLog:
         Args:
             records: Record dicts as `Topic.append` takes them, without partition and expected offset.
 
+        Returns:
+            The offsets of the records, as from `Topic.append`.
+
         Raises:
             InvalidRequest: `bootstrap` was not called, the topic no longer checks expected offsets, or ``records`` is
                 not a list of dicts.

@@ -271,6 +271,9 @@ class Topic(Discoverable):
             value: The new value type: the current one with added fields or wider types. Existing records read NULL
                 for added fields. A wider type enables Delta type widening, which some readers do not support.
 
+        Returns:
+            The topic's types and settings after the change.
+
         Raises:
             InvalidConfig: A setting is unknown, invalid or fixed, or the type is not a widening.
             LogIncomplete: The ordering rule would change, but the log no longer contains every record.
@@ -330,7 +333,6 @@ class Topic(Discoverable):
 
         Times without a zone are UTC. The default partition is ``pmod(xxhash64(key), partitions)`` and the default
         timestamp is now. The topic's ``unknown.columns`` setting decides what happens to columns that it lacks.
-        The arguments that are not listed say how files are written, like the same options of ``lakelog append``.
 
         An append runs four to six small Spark jobs, plus a sort if it touches several partitions. Lists, cached
         DataFrames, Parquet files and simple selections from them are read twice. A file that grows or becomes invalid
@@ -344,8 +346,18 @@ class Topic(Discoverable):
         reads the batch once more (twice without a token) and runs one MERGE.
 
         Args:
+            source: The records, in one of the forms above.
+            format: ``ndjson``, ``csv`` or ``parquet``. By default, the file's extension decides.
+            delimiter: The CSV delimiter. It is detected unless you pass one.
+            encoding: The CSV encoding, such as ``cp1252``. By default, that of the byte order mark, or UTF-8.
             null: The unquoted CSV text that means NULL. By default an empty field is NULL and ``""`` is an empty
                 string, but an empty field is not accepted as the whole value unless the row is flagged as a delete.
+            skip_lines: The number of lines above the CSV header. By default, it is detected.
+            columns: The column names of CSV files that have no header, as a list or separated by commas.
+            date_format: The Spark pattern of dates in text, such as ``dd/MM/yyyy``.
+            timestamp_format: The Spark pattern of timestamps in text, such as ``dd/MM/yyyy HH:mm:ss``.
+            decimal_comma: Numbers have a decimal comma, as in ``19,90``.
+            thousands_separator: The character that groups digits, such as the comma in ``1,250.50``.
             file_order: ``"given"`` loads files in the order of ``source``, and ``"path"`` sorts them by path. The
                 default is by path, with a warning if that changes their order.
             expected_offset: Partition to its required log end offset (KIP-27); -1 is unconditional. Records may also
@@ -438,15 +450,21 @@ class Topic(Discoverable):
         """Treat the source as the whole table: append its new and changed rows, and delete the keys that it lacks.
 
         The differences from the latest table and the unmerged records are written in one commit, which the next merge
-        applies. The same dump again writes nothing. The dump and the table are each read and sorted once. The arguments
-        that are not listed are those of `append`.
+        applies. The same dump again writes nothing. The dump and the table are each read and sorted once.
 
         Args:
             source: One row per key, in any form that `append` accepts except messages.
             confirm: Accept a dump that is empty or deletes more than ``sync.max.delete.ratio`` of the rows.
             dry_run: Only count the differences.
+            token: A name for the batch, so that it is written at most once.
+            epoch: The log epoch that the writer expects.
+            select: Spark SQL expressions that rename, cast or drop input columns.
             where: As in `append`. The keys of other rows are deleted.
+            delete_when: A Spark SQL condition on the input columns. Matching rows are deletes.
             **file_options: ``format``, ``delimiter`` and the other options of `append` for reading files.
+
+        Returns:
+            The numbers of keys ``inserted``, ``updated``, ``deleted`` and ``unchanged``, and the append.
 
         Raises:
             Refused: The dump needs ``confirm`` (SYNC_UNCONFIRMED).
@@ -495,16 +513,29 @@ class Topic(Discoverable):
     ) -> Loaded:
         """Write large ordered files in chunks. An interrupted load resumes and writes each record exactly once.
 
-        The files are read once and cached in memory or on local disk. Each chunk is one commit. The arguments that are
-        not listed are those of `append`.
+        The files are read once and cached in memory or on local disk. Each chunk is one commit.
 
         Args:
             source: A path or a list of paths.
+            format: ``ndjson``, ``csv`` or ``parquet``. By default, the file's extension decides.
+            delimiter: The CSV delimiter. It is detected unless you pass one.
+            encoding: The CSV encoding, such as ``cp1252``. By default, that of the byte order mark, or UTF-8.
+            null: The unquoted CSV text that means NULL, as in `append`.
+            skip_lines: The number of lines above the CSV header. By default, it is detected.
+            columns: The column names of CSV files that have no header, as a list or separated by commas.
+            date_format: The Spark pattern of dates in text, such as ``dd/MM/yyyy``.
+            timestamp_format: The Spark pattern of timestamps in text, such as ``dd/MM/yyyy HH:mm:ss``.
+            decimal_comma: Numbers have a decimal comma, as in ``19,90``.
+            thousands_separator: The character that groups digits, such as the comma in ``1,250.50``.
+            file_order: ``"path"`` (the default) sorts the files by path, and ``"given"`` keeps their order.
             identity: Identifies the input across attempts, for example by name, size and digest. The result of
                 `lakelog.ingest.identity.identify_files` also detects files that change while they are read.
             chunk: Records per commit.
             tell: Called with (records done, total records) after each chunk.
+            problems: The number of invalid records that an error lists.
             select: As in `append`. Use the same mapping in every attempt.
+            where: A Spark SQL condition on the input columns. Other rows are skipped.
+            delete_when: A Spark SQL condition on the input columns. Matching rows are deletes.
 
         Returns:
             The offsets and chunk counts of the whole load, including earlier attempts.
@@ -559,6 +590,10 @@ class Topic(Discoverable):
             if_due: Merge only if the unmerged records have reached ``merge.due.records`` or ``merge.due.ms``.
                 Otherwise the result has no version, and counts them as ``remaining``.
 
+        Returns:
+            The numbers of keys ``inserted``, ``updated`` and ``deleted``, the ``late`` records, and the latest table's
+            new ``version``, which is None if nothing was merged.
+
         Raises:
             Refused: The latest table was built under another ordering rule. Merge with ``rebuild=True``.
             LogIncomplete: A rebuild needs records that are no longer in the log.
@@ -569,7 +604,7 @@ class Topic(Discoverable):
             >>> merged = orders.merge()
             >>> print(merged.inserted, merged.updated, merged.deleted, merged.late)
 
-        Cost: reads the new part of the log, scans the keys of the affected buckets once and runs one MERGE. Late
+        Cost: reads the new part of the log, scans the keys of the affected buckets once and makes one commit. Late
         records rewrite no data file. A merge suite adds one Spark job for its row rules, one to three for each
         aggregate expectation, and a small commit for the verdict.
         """
@@ -593,6 +628,9 @@ class Topic(Discoverable):
 
         Args:
             overwrite: Compare all rows, and discard the changes that other writers made to the table.
+
+        Returns:
+            The ``table``, its ``version``, and the numbers of rows ``inserted``, ``updated`` and ``deleted``.
 
         Raises:
             InvalidConfig: ``publish.table`` is not set.
@@ -636,7 +674,12 @@ class Topic(Discoverable):
         return self._backend.read_latest(at, fresh=fresh, deleted=False)
 
     def deleted(self, at: Point = None, *, fresh: bool = False) -> DataFrame:
-        """Return the tombstones with their payload, in the columns of `latest`."""
+        """Return the tombstones with their payload, in the columns of `latest`.
+
+        Args:
+            at: A snapshot, version or time, as in `latest`.
+            fresh: Include unmerged records, as in `latest`.
+        """
         return self._backend.read_latest(at, fresh=fresh, deleted=True)
 
     def get(
@@ -675,6 +718,11 @@ class Topic(Discoverable):
     def get_many(self, keys: Iterable[Any], at: Point = None, *, fresh: bool = False) -> DataFrame:
         """Return the rows of `latest` for up to 10,000 keys, unordered. See `get`.
 
+        Args:
+            keys: The keys, each as in `get`.
+            at: A snapshot, version or time, as in `latest`.
+            fresh: Include unmerged records, as in `latest`.
+
         Example:
             >>> orders.get_many([17, 18], at="friday").show()
         """
@@ -705,13 +753,20 @@ class Topic(Discoverable):
 
     @_requires_spark
     def rows(self, at: Point = None) -> DataFrame:
-        """Return the latest table as stored: one row per partition and key, tombstones included, unordered."""
+        """Return the latest table as stored: one row per partition and key, tombstones included, unordered.
+
+        Args:
+            at: A snapshot, version or time, as in `latest`.
+        """
         self.refresh()
         return time_travel.read_rows(self.log, at)
 
     @contextmanager
     def reading(self, *points: Point) -> Iterator[None]:
         """Translate Spark's errors while evaluating the lazy results of `latest`, `deleted` or `diff` at ``points``.
+
+        Args:
+            points: The snapshots, versions or times that the block reads.
 
         Raises:
             NotFound: Files of that version were removed (SNAPSHOT_NOT_FOUND).
@@ -721,17 +776,40 @@ class Topic(Discoverable):
             yield
 
     def to_arrow(self, at: Point = None, *, fresh: bool = False) -> pyarrow.Table:
-        """Collect `latest` into an Arrow table. For the log, use ``topic.read().toArrow()``."""
+        """Collect `latest` into an Arrow table. For the log, use ``topic.read().toArrow()``.
+
+        Args:
+            at: A snapshot, version or time, as in `latest`.
+            fresh: Include unmerged records, as in `latest`.
+
+        Returns:
+            All live rows, in this process's memory.
+        """
         rows = self.latest(at, fresh=fresh)
         with self.reading(at):
             return rows.toArrow()
 
     def to_pandas(self, at: Point = None, *, fresh: bool = False) -> pandas.DataFrame:
-        """Collect `latest` into a pandas DataFrame, with nullable integer and boolean types."""
+        """Collect `latest` into a pandas DataFrame, with nullable integer and boolean types.
+
+        Args:
+            at: A snapshot, version or time, as in `latest`.
+            fresh: Include unmerged records, as in `latest`.
+
+        Returns:
+            All live rows, in this process's memory.
+        """
         return to_pandas(self.to_arrow(at, fresh=fresh))
 
     def to_polars(self, at: Point = None, *, fresh: bool = False) -> polars.DataFrame:
         """Collect `latest` into a polars DataFrame.
+
+        Args:
+            at: A snapshot, version or time, as in `latest`.
+            fresh: Include unmerged records, as in `latest`.
+
+        Returns:
+            All live rows, in this process's memory.
 
         Raises:
             NotReady: polars is not installed.
@@ -744,6 +822,9 @@ class Topic(Discoverable):
 
         Without ``at``, also register ``orders_fresh`` and ``orders_history``, unless those names are in use. Register
         again after changing the topic's settings.
+
+        Args:
+            at: A snapshot, version or time, as in `latest`.
         """
         spark_backend.register_views(self._context, at)
 
@@ -880,8 +961,13 @@ class Topic(Discoverable):
         """Validate the fetch position of a replica of one partition, as in KIP-630.
 
         Args:
+            partition: The partition's number.
             offset: The next offset the replica would read.
             epoch: The epoch of the last record it read.
+
+        Returns:
+            The ``answer``: VALID to continue, DIVERGING with the position to rewind to, or SNAPSHOT with the snapshot
+            to load first.
 
         Raises:
             InvalidRequest: The partition does not exist, or the epoch is newer than the topic's.
@@ -899,6 +985,13 @@ class Topic(Discoverable):
         A consumer needs a snapshot if a tombstone at or after its position has expired. Under a versioned ordering
         rule that also applies at the log start, because a late record that lost to the tombstone may remain.
 
+        Args:
+            position: The consumer's position, such as a batch's ``next`` or the result of `committed`.
+
+        Returns:
+            The ``answer``: VALID to continue, DIVERGING with the position to rewind to, or SNAPSHOT with the snapshot
+            to load first.
+
         Raises:
             InvalidRequest: The position belongs to another topic, lacks partitions, or has a newer epoch.
         """
@@ -909,7 +1002,8 @@ class Topic(Discoverable):
     def bootstrap(self, snapshot: Point = None) -> Bootstrap:
         """Return the starting state for a new consumer.
 
-        ``snapshot`` is a snapshot name, version or time, and defaults to the current latest table.
+        Args:
+            snapshot: A snapshot name, version or time. Defaults to the current latest table.
 
         Raises:
             Conflict: The topic is being restored or repaired. Retry later.
@@ -931,6 +1025,9 @@ class Topic(Discoverable):
             group: The group name, 1 to 255 printable characters.
             position: A readable position that covers every partition.
 
+        Returns:
+            The stored position, and when it expires.
+
         Raises:
             OffsetOutOfRange: The position is beyond the log end, or the log no longer contains all later changes.
             FencedEpoch: A restore removed records that the group has read.
@@ -941,7 +1038,11 @@ class Topic(Discoverable):
 
     @_requires_spark
     def committed(self, group: str) -> Position | None:
-        """Return a group's last committed position, even if it has expired, or None if there is none."""
+        """Return a group's last committed position, even if it has expired, or None if there is none.
+
+        Args:
+            group: The consumer group's name.
+        """
         self.refresh()
         return next(
             (consumer.position for consumer in positions.read_groups(self.log) if consumer.group == group), None
@@ -949,7 +1050,14 @@ class Topic(Discoverable):
 
     @_requires_spark
     def forget(self, group: str) -> bool:
-        """Remove a group's position, so that it no longer holds back truncation. Return whether there was one."""
+        """Remove a group's position, so that it no longer holds back truncation.
+
+        Args:
+            group: The consumer group's name.
+
+        Returns:
+            Whether the group had a position.
+        """
         self.refresh()
         return positions.unregister(self.log, group)
 
@@ -958,6 +1066,9 @@ class Topic(Discoverable):
 
         Args:
             cleaning: Also report the cleaner's backlog, as `status` does. This costs more than the lag itself.
+
+        Returns:
+            The log's end offsets, and an entry in ``groups`` for each consumer group.
         """
         end = self._context.read_end()
         return read_lag(self.log, end, cleaning=cleaning, now=self.clock())
@@ -973,6 +1084,9 @@ class Topic(Discoverable):
             directory: A path, or a URI that both Spark and pyarrow can open. It must be new, empty, or contain an
                 interrupted export.
             snapshot: A snapshot name, version or time. Defaults to the current latest table.
+
+        Returns:
+            The directory, the exported offsets, and the numbers of rows, records and files.
 
         Raises:
             InvalidRequest: The directory contains other files (NOT_EMPTY).
@@ -997,18 +1111,21 @@ class Topic(Discoverable):
         name.
 
         Args:
-            name: a letter followed by letters, digits, ``.``, ``_`` or ``-``. Unnamed snapshots expire according to
+            name: A letter followed by letters, digits, ``.``, ``_`` or ``-``. Unnamed snapshots expire according to
                 ``snapshot.retention.ms`` and ``snapshot.retention.count``. The newest snapshot never expires.
-            keep: how long to keep a named snapshot, regardless of Delta's retention: ``90 days``, ``12 hours``,
+            keep: How long to keep a named snapshot, regardless of Delta's retention: ``90 days``, ``12 hours``,
                 ``2 weeks``, ``forever``, a timedelta or milliseconds. Defaults to ``snapshot.retention.ms``.
-            note: a free-text description.
-            at: a version of the latest table, or a time. Snapshot that state instead of merging.
+            note: A free-text description.
+            at: A version of the latest table, or a time. Snapshot that state instead of merging.
+
+        Returns:
+            The snapshot, with its ``id`` and the latest table's ``version``. ``created`` is False if it existed.
 
         Raises:
             InvalidRequest: ``name`` or ``keep`` is invalid. Nothing was merged.
-            Refused: the name is in use (SNAPSHOT_EXISTS), or the state is below the log start offset
+            Refused: The name is in use (SNAPSHOT_EXISTS), or the state is below the log start offset
                 (SNAPSHOT_BELOW_LOG_START).
-            Damaged: the version belongs to another topic.
+            Damaged: The version belongs to another topic.
             LakelogError: `merge` failed. No snapshot was taken.
 
         Example:
@@ -1025,6 +1142,9 @@ class Topic(Discoverable):
 
     def loads(self, *, limit: int | None = None) -> list[Load]:
         """List up to ``limit`` appends in the log, newest first, with their files and the versions that merged them.
+
+        Args:
+            limit: The maximum number of loads. By default, all are listed.
 
         Cost: one read of the log's control rows, and the history of the latest table.
         """
@@ -1044,6 +1164,9 @@ class Topic(Discoverable):
             loads: Ids or unique prefixes of ids, names of loaded files, or results of `append` or `loads`. A file name
                 reverts only that file, even if its load had others.
             dry_run: Return the counts and sample rows without changing anything.
+
+        Returns:
+            The number of ``records`` taken out, and the numbers of keys ``added``, ``changed`` and ``removed``.
 
         Raises:
             NotFound: The log has no such load or file (LOAD_NOT_FOUND).
@@ -1076,7 +1199,7 @@ class Topic(Discoverable):
         """Return one snapshot.
 
         Args:
-            name: a snapshot name or id, or ``latest`` or ``earliest`` for the last or first of `snapshots`.
+            name: A snapshot name or id, or ``latest`` or ``earliest`` for the last or first of `snapshots`.
 
         Cost: one read of the snapshot registry.
         """
@@ -1088,8 +1211,9 @@ class Topic(Discoverable):
         """Delete a snapshot. Its version of the latest table stays readable for as long as Delta retains it.
 
         Args:
-            name: a snapshot name or id, ``latest`` or ``earliest``. Pass a `Snapshot` to delete exactly that one, and
+            name: A snapshot name or id, ``latest`` or ``earliest``. Pass a `Snapshot` to delete exactly that one, and
                 never a newer snapshot with the same name or end offsets.
+            dry_run: Only report what would happen.
 
         Returns:
             The deleted snapshot. ``warning`` is set if no other snapshot covers the records removed from the log.
@@ -1105,6 +1229,12 @@ class Topic(Discoverable):
 
         Named snapshots expire when their ``keep`` period ends, others according to ``snapshot.retention.ms`` and
         ``snapshot.retention.count``. The `latest_snapshot` is always kept. The log start offset does not move.
+
+        Args:
+            dry_run: Only report what would happen.
+
+        Returns:
+            One result for each deleted snapshot.
 
         Cost: that of `latest_snapshot`, plus one small commit if any snapshot has expired.
         """
@@ -1143,15 +1273,15 @@ class Topic(Discoverable):
         A key that was rewritten with an equal value does not count as changed.
 
         Args:
-            before: a snapshot, a version of the latest table, or a time.
-            after: the point to compare with. Defaults to the current state.
+            before: A snapshot, a version of the latest table, or a time.
+            after: The point to compare with. Defaults to the current state.
 
         Returns:
             An unordered DataFrame with the columns ``partition``, ``key``, ``change`` (added, changed or removed),
             ``before`` and ``after`` (the values, NULL if the key was absent), ``before_offset`` and ``after_offset``.
 
         Raises:
-            NotFound: a point is no longer readable (SNAPSHOT_NOT_FOUND). Missing files are only detected when the
+            NotFound: A point is no longer readable (SNAPSHOT_NOT_FOUND). Missing files are only detected when the
                 DataFrame is evaluated; evaluate it inside `reading` to get this error.
 
         Example:
@@ -1175,16 +1305,22 @@ class Topic(Discoverable):
         The restore is atomic. If it is interrupted, `status` shows it as pending and the next write finishes it.
 
         Args:
-            to: a `Snapshot`, a snapshot name or id, a version of the latest table, or a time.
-            unless_there: do nothing, and set ``repeated`` in the result, if the topic was already restored to this
+            to: A `Snapshot`, a snapshot name or id, a version of the latest table, or a time.
+            log: ``"truncate"`` takes the later records out of the log, and ``"keep"`` leaves them to be merged again.
+            dry_run: Only report what would happen.
+            unless_there: Do nothing, and set ``repeated`` in the result, if the topic was already restored to this
                 target and nothing has been appended since.
 
+        Returns:
+            The restored state, and the log's ``epoch`` and ``ends``. A dry run also counts the ``records`` that would
+            leave the log, and the keys that would be ``added``, ``changed`` and ``removed``.
+
         Raises:
-            Refused: the snapshot was built with a different ordering rule (RULE_CHANGED).
-            OffsetOutOfRange: with ``keep``, the log starts after the snapshot's end.
-            LogIncomplete: with ``keep``, later deletes were removed from the log, or it diverges from the snapshot.
-            Damaged: the log was modified outside lakelog. Only ``truncate`` recovers from a manual RESTORE or DELETE.
-            Conflict: every attempt hit a commit conflict. The message states whether the restore is pending.
+            Refused: The snapshot was built with a different ordering rule (RULE_CHANGED).
+            OffsetOutOfRange: With ``keep``, the log starts after the snapshot's end.
+            LogIncomplete: With ``keep``, later deletes were removed from the log, or it diverges from the snapshot.
+            Damaged: The log was modified outside lakelog. Only ``truncate`` recovers from a manual RESTORE or DELETE.
+            Conflict: Every attempt hit a commit conflict. The message states whether the restore is pending.
 
         Example:
             topic.restore("before-backfill", dry_run=True)
@@ -1207,6 +1343,11 @@ class Topic(Discoverable):
         The merge and the segment roll that precede a clean are simulated, so the plan matches the real run. Arguments,
         result and errors are those of `clean`, with ``dry_run`` set in the result.
 
+        Args:
+            force: Ignore the dirty ratio, as in `clean`.
+            max_bytes: The maximum size of dirty segments to clean.
+            roll_idle: Treat active segments older than ``segment.ms`` as closed.
+
         Cost: the reads of a merge and of `clean`.
         """
         validate_int("max_bytes", max_bytes, least=1)
@@ -1228,10 +1369,11 @@ class Topic(Discoverable):
         version is retained for ``tombstone.version.retention.ms``.
 
         Args:
-            force: ignore the dirty ratio. The active segment and ``min.compaction.lag.ms`` are still respected.
-            max_bytes: the maximum size of dirty segments to clean, dirtiest partition first. At least one segment is
+            dry_run: Only report what would happen.
+            force: Ignore the dirty ratio. The active segment and ``min.compaction.lag.ms`` are still respected.
+            max_bytes: The maximum size of dirty segments to clean, dirtiest partition first. At least one segment is
                 cleaned. Previously cleaned segments do not count, but are rewritten if they have superseded records.
-            roll_idle: first close active segments older than ``segment.ms``. Otherwise, as in Kafka, only an append
+            roll_idle: First close active segments older than ``segment.ms``. Otherwise, as in Kafka, only an append
                 closes a segment, so an idle partition's last segment is never cleaned. The CLI and jobs enable this.
 
         Returns:
@@ -1239,7 +1381,7 @@ class Topic(Discoverable):
             partition has ``error`` set and does not stop the others; the next clean retries it.
 
         Raises:
-            Conflict: every attempt hit a commit conflict, or the ordering rule changed concurrently.
+            Conflict: Every attempt hit a commit conflict, or the ordering rule changed concurrently.
 
         Example:
             topic.roll()
@@ -1258,6 +1400,9 @@ class Topic(Discoverable):
     def roll(self) -> Rolled:
         """Close every non-empty active segment so that it can be cleaned. The next append starts a new segment.
 
+        Returns:
+            The base offset of the next segment, for each partition that was rolled.
+
         Cost: one commit with a small file per partition. Concurrent appends retry.
         """
         self._context.prepare_write()
@@ -1272,6 +1417,10 @@ class Topic(Discoverable):
 
         Args:
             to_snapshot: A snapshot name or id, ``latest`` or ``earliest``.
+            dry_run: Only report what would happen.
+
+        Returns:
+            The log start offsets before and after, and the number and size of the deleted records.
 
         Raises:
             OffsetOutOfRange: A restore removed records that the snapshot contains.
@@ -1290,14 +1439,19 @@ class Topic(Discoverable):
         New records are merged first. No rows are removed from the latest table.
 
         Args:
-            offset: the new log start offset, or -1 for the log end. An offset below the current start has no effect.
+            partition: The partition's number.
+            offset: The new log start offset, or -1 for the log end. An offset below the current start has no effect.
+            dry_run: Only report what would happen.
+
+        Returns:
+            The log start offset before and after, and the number of deleted records.
 
         Raises:
-            InvalidRequest: there is no such partition.
-            OffsetOutOfRange: the offset is below -1 or past the log end.
+            InvalidRequest: There is no such partition.
+            OffsetOutOfRange: The offset is below -1 or past the log end.
             Refused: ``cleanup.policy`` does not include ``delete`` (POLICY_VIOLATION), or a snapshot or consumer group
                 still needs the records (LOG_HELD).
-            Conflict: the log state changed concurrently, or every attempt hit a commit conflict.
+            Conflict: The log state changed concurrently, or every attempt hit a commit conflict.
 
         Cost: a merge and the removal of entire segments. Only the segment that contains the offset is rewritten.
         """
@@ -1330,15 +1484,19 @@ class Topic(Discoverable):
         rows (counted in ``unread``), and topics imported from this one earlier.
 
         Args:
-            key: the key as it appears in a record. For a STRUCT key, a dict of all fields.
+            key: The key as it appears in a record. For a STRUCT key, a dict of all fields.
+            dry_run: Only report what would happen.
+
+        Returns:
+            The receipt: the rows ``removed`` from each table, and the places where the key is still ``held``.
 
         Raises:
-            InvalidRequest: the key does not match the topic's key type.
-            Damaged: the latest table was modified or rolled back outside lakelog, or a snapshot is unreadable. Nothing
+            InvalidRequest: The key does not match the topic's key type.
+            Damaged: The latest table was modified or rolled back outside lakelog, or a snapshot is unreadable. Nothing
                 was erased.
-            Refused: the ordering rule has changed (RULE_CHANGED). Run ``merge(rebuild=True)`` first, since a rebuild
+            Refused: The ordering rule has changed (RULE_CHANGED). Run ``merge(rebuild=True)`` first, since a rebuild
                 needs the complete log.
-            Conflict: every attempt hit a commit conflict. If the erasure had started, the next write finishes it.
+            Conflict: Every attempt hit a commit conflict. If the erasure had started, the next write finishes it.
 
         Example:
             receipt = topic.erase("customer-42")
@@ -1354,16 +1512,16 @@ class Topic(Discoverable):
         """Explain a key's current row: which record won, why the others lost, and what the cleaner will do with each.
 
         Args:
-            key: the key as a Python value or in its NDJSON form. For a STRUCT key, a dict of all fields.
-            config: ordering settings to evaluate in place of the topic's own. The topic is not changed.
+            key: The key as a Python value or in its NDJSON form. For a STRUCT key, a dict of all fields.
+            config: Ordering settings to evaluate in place of the topic's own. The topic is not changed.
 
         Returns:
             The key's records (`ExplainedRecord`) by partition and offset, including unmerged ones. A delete that was
             cleaned from the log appears with ``in_log=False`` while its version is retained.
 
         Raises:
-            InvalidRequest: the key does not match the topic's key type, or a setting is not an ordering setting.
-            InvalidConfig: a setting has an invalid value.
+            InvalidRequest: The key does not match the topic's key type, or a setting is not an ordering setting.
+            InvalidConfig: A setting has an invalid value.
 
         Cost: one scan of the log, because keys are not indexed.
         """
@@ -1374,11 +1532,14 @@ class Topic(Discoverable):
         """Count the keys whose latest record would differ under other ordering settings. The topic is not changed.
 
         Args:
-            config: the settings to evaluate, such as ``{"compaction.strategy": "timestamp"}``.
+            config: The settings to evaluate, such as ``{"compaction.strategy": "timestamp"}``.
+
+        Returns:
+            The numbers of keys that would be ``changed``, ``deleted`` or ``live_again``, with examples.
 
         Raises:
-            InvalidRequest: a setting is not an ordering setting.
-            InvalidConfig: a setting has an invalid value.
+            InvalidRequest: A setting is not an ordering setting.
+            InvalidConfig: A setting has an invalid value.
 
         Cost: computes the latest records from the log under both rules, and joins the results.
         """
@@ -1395,8 +1556,11 @@ class Topic(Discoverable):
         even if the table's retention was changed. The lake's system tables (``_lakelog/runs`` and others) are also
         compacted once they have many files. Work that is already done is skipped.
 
+        Returns:
+            What was compacted, expired, copied and vacuumed, and which steps were ``skipped``.
+
         Raises:
-            Conflict: another writer changed the same files. Completed steps are kept; call again to continue.
+            Conflict: Another writer changed the same files. Completed steps are kept; call again to continue.
 
         Cost: rewrites the log's small files, scans the latest table's keys and sorts the buckets that need it, lists
         all files, and writes each snapshot copy in full.
@@ -1414,6 +1578,9 @@ class Topic(Discoverable):
         Args:
             sample: The share of keys to recompute, above 0 and at most 1. The same keys are chosen each time.
 
+        Returns:
+            The ``problems`` and the rows that differ. Finding them raises no error.
+
         Raises:
             Damaged: A table file is missing or corrupt.
 
@@ -1430,6 +1597,12 @@ class Topic(Discoverable):
         be detected, and the latest table is rebuilt. If only the latest table is wrong, it is rebuilt. A truncated log
         is replayed from the oldest usable snapshot. Interrupted operations are finished, except a restore whose
         snapshot is gone or whose log has changed: that restore is abandoned.
+
+        Args:
+            dry_run: Only report what would happen.
+
+        Returns:
+            The ``problems`` that were found, and what was ``done`` about them.
 
         Raises:
             Damaged: The log contains records from another writer, or a table file is missing or corrupt.
@@ -1489,6 +1662,9 @@ class Topic(Discoverable):
     def write_page(self, path: str) -> None:
         """Write the 100 most recent verdicts to a local file, as a self-contained HTML page that works offline.
 
+        Args:
+            path: The file to write.
+
         Raises:
             InvalidRequest: The file cannot be written.
 
@@ -1504,6 +1680,9 @@ class Topic(Discoverable):
 
         Args:
             path: A local directory. Defaults to the ``quality.suites`` setting.
+
+        Returns:
+            The ``files`` that were written, and those that were ``kept``.
 
         Raises:
             InvalidRequest: No directory is given or configured, or it is not local and writable.
@@ -1577,18 +1756,25 @@ class Topic(Discoverable):
         ``overwrite``.
 
         If the append fails, the records remain in quarantine. The next requeue recovers from an interruption, and no
-        record is lost or appended twice. The filters that are not listed are those of `quarantined`.
+        record is lost or appended twice.
 
         Args:
+            rule: Only records that violate this rule.
+            key: Only records with this key (a dict for a STRUCT key).
             partition: Only records of this partition.
             first: Only records that a restore removed from this offset or later.
             end: Only records that a restore removed from below this offset.
+            source: Only records with this ``source``.
+            token: Only records from the append with this idempotency token.
             fix: SQL expressions by target column: a key or value field, ``_timestamp``, ``_headers``, ``_tombstone``
                 or ``_partition``. Expressions can reference all of these and ``_raw``.
             corrected: Replacement records in any form that `append` accepts. Supply one per selected record, in the
                 order of ``lakelog quarantine list``.
             overwrite: Allow overwriting newer records of the same keys.
             dry_run: Only report the record count and the keys that would be overwritten.
+
+        Returns:
+            The number of records, their new offsets, and the ``overwritten`` keys.
 
         Raises:
             Refused: Newer records would be overwritten (WOULD_OVERWRITE). The error lists their keys.
@@ -1627,10 +1813,21 @@ class Topic(Discoverable):
         """Permanently discard quarantined records. Without filters, all records are dropped.
 
         Their content is cleared. The violated rules and the reason stay visible in ``quarantined(closed=True)``.
-        Records claimed by a concurrent requeue are skipped and not counted. The filters are those of `requeue`.
+        Records claimed by a concurrent requeue are skipped and not counted.
 
         Args:
             reason: Why the records are dropped. It is stored with them.
+            rule: Only records that violate this rule.
+            key: Only records with this key (a dict for a STRUCT key).
+            partition: Only records of this partition.
+            first: Only records that a restore removed from this offset or later.
+            end: Only records that a restore removed from below this offset.
+            source: Only records with this ``source``.
+            token: Only records from the append with this idempotency token.
+            dry_run: Only report what would happen.
+
+        Returns:
+            The number of dropped records.
 
         Raises:
             InvalidRequest: The reason is empty.
