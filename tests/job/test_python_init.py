@@ -6,7 +6,7 @@ from types import MappingProxyType
 
 import pytest
 
-from lakelog import InvalidConfig, InvalidRequest, LakelogWarning, TopicNotFound
+from lakelog import InvalidConfig, InvalidRequest, LakelogWarning, NotFound
 from lakelog.job.config.keywords import spell_as_keywords
 from lakelog.job.config.settings import load, parse_mapping
 
@@ -70,7 +70,7 @@ def test_wrong_first_attempt_is_replaced(lake):
 def test_topic_from_a_mapping_is_taken_over(lake):
     section = {"key": "order_id INT", "value": "amount DOUBLE, updated_at DATE", "order_by": "updated_at"}
     config = {"topics": {"orders": section}}
-    with pytest.raises(TopicNotFound, match=r"lake.apply\(config\)"):
+    with pytest.raises(NotFound, match=r"lake.apply\(config\)"):
         lake.run(config)
     with pytest.raises(InvalidConfig, match="of type list"):
         lake.run([config])

@@ -11,7 +11,7 @@ from os import PathLike
 from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.base_lake import BaseLake, system_clock
-from lakelog.errors import InvalidRequest, LakelogError, TopicNotFound, extend_message
+from lakelog.errors import InvalidRequest, LakelogError, NotFound, TopicNotFound, extend_message
 from lakelog.job.config.settings import Settings
 from lakelog.job.config.source_options import select_sources
 from lakelog.job.interrupt import Signals
@@ -160,7 +160,8 @@ def prepare_run(
 
 def explain_failure(settings: Settings, caller: Caller, topic: str | None, caught: BaseException) -> LakelogError:
     """Convert whatever ended a topic's run, and suggest `lakelog apply` if a declared topic is missing."""
-    if isinstance(caught, TopicNotFound) and not str(caught).endswith(advice := settings.suggest_apply(topic)):
+    is_missing = isinstance(caught, TopicNotFound) or (isinstance(caught, NotFound) and caught.name == "NOT_A_LAKE")
+    if is_missing and not str(caught).endswith(advice := settings.suggest_apply(topic)):
         extend_message(caught, after=advice.lstrip())
     return fill_topic_in_error(caller.convert_error(caught), topic)
 
