@@ -39,15 +39,16 @@ KEEP_ORDER_CONF = {
 }
 
 
-def compute_file_rows(config: TopicConfig, table_rows: int) -> int:
+def compute_file_rows(table_rows: int, *, has_vectors: bool) -> int:
     """Return the target number of rows per file for a table of the given size."""
     rows = max(ROW_GROUP_ROWS, FILE_ROWS_FACTOR * math.isqrt(table_rows))
-    return rows * DELETION_VECTOR_FACTOR if config.flag("deletion.vectors") else rows
+    return rows * DELETION_VECTOR_FACTOR if has_vectors else rows
 
 
 def count_files(config: TopicConfig, rows: int, size: int = 0, *, table_rows: int = 0) -> int:
     """Return the number of files for ``rows`` rows of about ``size`` bytes, which may be part of a larger table."""
-    return max(1, math.ceil(rows / compute_file_rows(config, max(rows, table_rows))), math.ceil(size / MAX_FILE_BYTES))
+    file_rows = compute_file_rows(max(rows, table_rows), has_vectors=config.flag("deletion.vectors"))
+    return max(1, math.ceil(rows / file_rows), math.ceil(size / MAX_FILE_BYTES))
 
 
 def list_key_order(key: DataType) -> list[str]:

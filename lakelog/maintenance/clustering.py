@@ -48,7 +48,7 @@ class BucketLayout:
 
     def needs_sorting(self, config: TopicConfig, table_rows: int) -> bool:
         """Return whether a rewrite pays off. The limits allow for the uneven files that a rewrite produces."""
-        file_rows = layout.compute_file_rows(config, table_rows)
+        file_rows = layout.compute_file_rows(table_rows, has_vectors=config.flag("deletion.vectors"))
         needed = layout.count_files(config, self.rows, self.size, table_rows=table_rows)
         fits_one_file = table_rows <= file_rows and self.size * table_rows <= layout.MAX_FILE_BYTES * self.rows / 2
         return (

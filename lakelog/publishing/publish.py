@@ -9,14 +9,16 @@ from __future__ import annotations
 import contextlib
 import json
 import re
+import uuid
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Conflict, Damaged, NotFound, Refused
-from lakelog.latest import erased, evolution
+from lakelog.latest import erased, evolution, layout
 from lakelog.latest.erased import Erasure
+from lakelog.metadata.progress import parse_commit_progress
 from lakelog.model import limits
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.results import Published
@@ -24,15 +26,16 @@ from lakelog.model.retry import Attempts, raise_if_locked, retry_on_conflict
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing import alteration, columns, ownership, rewrite, rows, target
+from lakelog.publishing import alteration, columns, ownership, restored, rewrite, rows, target
 from lakelog.publishing.alteration import Alteration
+from lakelog.publishing.changes import Changes
 from lakelog.publishing.conversion import REJECTION_MARKER, Conversion, fold_name
 from lakelog.publishing.definition import Definition
+from lakelog.publishing.layout import Layout
 from lakelog.publishing.ownership import Predecessor
-from lakelog.publishing.rows import DELETED, Changes
+from lakelog.publishing.rows import DELETED
 from lakelog.publishing.state import Pending, TableState, find_pending, read_state
 from lakelog.storage import tables
-from lakelog.storage.catalog import DELETION_VECTORS
 from lakelog.storage.commits import create_commit_tag
 from lakelog.storage.local_tables import scan_files
 from lakelog.storage.lock import table_lock
@@ -42,8 +45,8 @@ from lakelog.storage.statement import lock_for_commit, plan_once, small_statemen
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-# The table of a topic with up to this many records is small enough to sort in a MERGE.
-SORTABLE_RECORDS = 500_000
+# Up to this many rows, one task can join the few percent that pass the filter on key hashes.
+MAX_FILTERED_ROWS = 20_000_000
 # Delta's errors for a write that a rule of the table forbids.
 REJECTED = re.compile(
     r"\[DELTA_(?:VIOLATE_CONSTRAINT|NOT_NULL_CONSTRAINT|EXCEED_CHAR|CANNOT_MODIFY_APPEND_ONLY|IDENTITY_COLUMNS"
@@ -65,8 +68,8 @@ def publish(
 
     With ``compare``, all rows are compared even if the histories show nothing to publish.
 
-    Cost: with nothing to publish, the newest commits of both tables. After merges, their rows and one MERGE. After any
-    other change, also a join of both tables.
+    Cost: with nothing to publish, the newest commits of both tables. After merges, their rows and one MERGE. After a
+    restore or revert, also scans of the latest table. After any other change, a join of both tables.
     """
     state = read_state(log, table)
     predecessor = predecessor or ownership.find_predecessor(log, state)
@@ -203,11 +206,12 @@ class _Write:
         return self._definition.rows
 
     @cached_property
+    def _layout(self) -> Layout:
+        return Layout.read(self._definition, self.state.version)
+
+    @cached_property
     def _conversion(self) -> Conversion:
-        # Only another writer can repartition the table, and all rows are compared after that.
-        known = self.state.cursor.partitioned_by if self.state.cursor and self.pending.since is not None else None
-        partitioned_by = self._definition.partitioned_by if known is None else known
-        return Conversion(self.log.types, self._definition.schema, partitioned_by)
+        return Conversion(self.log.types, self._definition.schema, self._layout.partitioned_by)
 
     @property
     def _is_untimed(self) -> bool:
@@ -294,35 +298,70 @@ class _Write:
         ownership.record(log, self._definition.detail["id"])
         retry_on_conflict(table, self._commit_cursor)
 
-    def _read_merged(self) -> Changes | None:
-        """Read the rows of the unpublished merges, or return None if all rows have to be compared."""
-        log = self.log
-        since = self.pending.since
-        version = self.pending.read_version
-        if since is None or self._is_untimed:
+    def _read_changes(self) -> Changes | None:
+        """Read the changes from the latest table, or return None if all rows have to be compared."""
+        if self._is_untimed:
             return None
         try:
-            with tables.translate_errors(log.silver):
-                merged = rows.read_merged(log, version, since, self.erasures)
-                if self._is_small and log.partitions == 1:
-                    return self._drop_applied_in_one_task(merged)
-                changes = Changes.compute(log, merged)
-                if rows.has_shared_keys(log, version, since, changes):
-                    return None
+            with tables.translate_errors(self.log.silver):
+                return self._read_restored() if self.pending.since is None else self._read_merged(self.pending.since)
         except (Damaged, NotFound):
             # That version has been vacuumed. The comparison reports any real damage.
             return None
-        if changes.is_empty or self._has_vectors:
+
+    def _read_merged(self, since: Sequence[int]) -> Changes | None:
+        """Read the rows of the unpublished merges."""
+        log = self.log
+        version = self.pending.read_version
+        merged = rows.read_merged(log, version, since, self.erasures)
+        may_repeat = not self._layout.has_vectors and not self._has_new_values
+        if may_repeat and self._is_small and log.partitions == 1:
+            return self._drop_applied_in_one_task(merged)
+        changes = Changes.compute(log, merged.coalesce(1) if self._is_small else merged, self._records)
+        if rows.has_shared_keys(log, version, since, changes):
+            return None
+        return self._drop_repeated(changes) if may_repeat else changes
+
+    def _read_restored(self) -> Changes | None:
+        """Read the rows that restores and reverts changed. A small table is cheaper to compare."""
+        log = self.log
+        cursor = self.pending.cursor
+        has_columns = self.state.cursor is not None and self.state.cursor.has_columns_of(log)
+        if not has_columns or self._table_bytes <= limits.SMALL_TABLE_BYTES:
+            return None
+        if not restored.is_traceable(log, self.pending):
+            return None
+        if (changed := restored.read_changes(log, self.pending, self.erasures)) is None:
+            return None
+        changes = Changes.compute(log, changed)
+        if rows.has_shared_keys(log, cursor.version, cursor.offsets, changes):
+            return None
+        return changes if self._layout.has_vectors else self._drop_repeated(changes)
+
+    @property
+    def _has_new_values(self) -> bool:
+        """Whether the merge counts show a new key, or a new value in the ordering column."""
+        before = parse_commit_progress(self.pending.base)
+        if before is None:
+            return False
+        added = {name: count - before.totals()[name] for name, count in self.pending.merged.totals().items()}
+        return added["inserted"] > 0 or (self.log.rule.strategy == "column" and added["updated"] > added["duplicates"])
+
+    def _drop_repeated(self, changes: Changes) -> Changes:
+        """Drop a delivery that repeats the published rows. A MERGE would rewrite their files and change nothing."""
+        conversion = self._conversion
+        if not changes.count or (changes.hashes is not None and rows.replaces_any(conversion, changes, self._stored)):
             return changes
-        candidates = self._stored.filter(changes.build_filter(self._conversion.list_key_sql()))
-        return rows.drop_applied(log, self._conversion, changes.rows, candidates)
+        candidates = changes.narrow(self._stored, conversion.list_key_sql())
+        return Changes.compute(self.log, rows.drop_applied(conversion, changes.rows, candidates), changes.count)
 
     def _drop_applied_in_one_task(self, merged: DataFrame) -> Changes:
         """Join the merged rows with all of a small table. Two single partitions need no shuffle or broadcast."""
         stored = scan_files(self.log.spark, self.table, self.state.version)
         stored = self._stored if stored is None else stored
+        differing = rows.drop_applied(self._conversion, merged.coalesce(1), stored.coalesce(1).hint("merge"))
         with plan_once(self.log.spark):
-            return rows.drop_applied(self.log, self._conversion, merged.coalesce(1), stored.coalesce(1).hint("merge"))
+            return Changes.compute(self.log, differing, self._records)
 
     def _write(self, plan: Alteration) -> str:
         """Write the columns and the rows, and return the method that was used."""
@@ -330,7 +369,7 @@ class _Write:
         if plan.rewrite:
             rewrite.rewrite(log, self._definition, plan, self._live, self._metadata)
             return "rewrite"
-        if (changes := self._read_merged()) is not None:
+        if (changes := self._read_changes()) is not None:
             self._merge(changes, self._alter(plan))
             return "incremental"
         live = self._live
@@ -350,7 +389,7 @@ class _Write:
     @cached_property
     def _table_bytes(self) -> int:
         """The size of the published table, or before its first publish that of the latest table."""
-        return open_table(self.log.spark, self.log.silver if self.state.is_new else self.table).size()
+        return open_table(self.log.spark, self.log.silver).size() if self.state.is_new else self._layout.size
 
     @cached_property
     def _is_small(self) -> bool:
@@ -360,9 +399,11 @@ class _Write:
             is_bounded and self._records <= limits.SMALL_MERGE_RECORDS and self._table_bytes <= limits.SMALL_TABLE_BYTES
         )
 
-    @cached_property
-    def _has_vectors(self) -> bool:
-        return open_table(self.log.spark, self.table).properties.get(DELETION_VECTORS, "").lower() == "true"
+    @property
+    def _table_rows(self) -> int:
+        """A low estimate of the live rows, from the merge counts."""
+        totals = self.pending.merged.totals()
+        return max(1, totals["inserted"] - totals["deleted"])
 
     def _alter(self, plan: Alteration) -> Conversion:
         """Change the table's columns and comments in place, and return the conversion for the new columns."""
@@ -376,14 +417,22 @@ class _Write:
         return replace(self._conversion, schema=definition.schema)
 
     def _fill(self, live: DataFrame, conversion: Conversion) -> None:
-        """Write the rows of an empty table."""
-        # Delta commits nothing if both sides are empty.
-        with tables.translate_errors(self.log.silver), small_statement(self.log.spark):
-            if live.isEmpty():
-                return
+        """Write the rows of an empty table. The latest table's files are in key order, so each is copied in a task."""
+        conf = self._layout.build_file_conf(self._table_rows)
+        if self._layout.is_by_key:
+            live = live.coalesce(1) if self._is_small else live
+            live = live.sortWithinPartitions(*columns.list_key_columns(self.log.types))
+            conf |= layout.build_rewrite_conf()
         values = conversion.build_assignments() | columns.build_time_assignment(self.log)
-        written = live.selectExpr(*[f"{value} AS {name}" for name, value in values.items()])
-        tables.replace(written, self.table, F.lit(True), user_metadata=self._metadata)
+        tables.replace(
+            live.selectExpr(*[f"{value} AS {name}" for name, value in values.items()]),
+            self.table,
+            F.lit(True),
+            user_metadata=self._metadata,
+            # Delta drops a write without rows unless it has a transaction id.
+            options={"txnAppId": f"lakelog-{uuid.uuid4().hex}", "txnVersion": "0"},
+            conf=conf,
+        )
 
     def _delete_duplicates(self) -> DataFrame:
         """Delete the keys that another writer repeated, and return the other rows. Those keep their own columns."""
@@ -403,25 +452,32 @@ class _Write:
         return self._stored.alias("t").join(repeated.alias("s"), F.expr(same_key), "left_anti")
 
     def _merge(self, changes: Changes, conversion: Conversion) -> None:
-        if changes.is_empty:
+        if not changes.count:
             return
         values = conversion.build_assignments("s.") | columns.build_time_assignment(self.log)
         assignments = ", ".join(f"{name} = {value}" for name, value in list(values.items())[len(changes.keys) :])
         same_value = "FALSE" if self._is_untimed else rows.build_same_value_sql(conversion)
         update = f" WHEN MATCHED AND NOT ({same_value}) THEN UPDATE SET {assignments}"
-        # With deletion vectors, only the rows that pass the filter are joined.
-        is_sortable = self._is_small or sum(self.pending.cursor.offsets) <= SORTABLE_RECORDS
-        joins_few_rows = is_sortable or (changes.hashes is not None and self._has_vectors)
+        key_sql = conversion.list_key_sql("t.")
+        conditions = [rows.build_same_key_sql(conversion)]
+        in_one_task = self._is_small
+        # Literals make Spark compile new code, which costs more than reading the keys of a small table.
+        if not self._is_small:
+            conditions.append(changes.build_range_filter(key_sql))
+            if self._layout.has_vectors:
+                # Delta then shuffles only the rows that pass this filter, and not their whole files.
+                conditions.append(changes.build_hash_filter(key_sql))
+                in_one_task = changes.count <= limits.SMALL_MERGE_RECORDS and self._table_rows <= MAX_FILTERED_ROWS
         tables.merge(
-            changes.rows if changes.hashes is None else F.broadcast(changes.rows),
+            changes.source,
             self.table,
-            on=f"{changes.build_filter(conversion.list_key_sql('t.'))} AND {rows.build_same_key_sql(conversion)}",
+            on=" AND ".join(conditions),
             clauses=f"WHEN MATCHED AND s.{DELETED} THEN DELETE{update if assignments else ''}"
             f" WHEN NOT MATCHED AND NOT s.{DELETED}"
             f" THEN INSERT ({', '.join(values)}) VALUES ({', '.join(values.values())})",
-            adaptive=not joins_few_rows,
+            adaptive=True,
             user_metadata=self._metadata,
-            conf=conversion.merge_conf,
+            conf=conversion.merge_conf | self._layout.build_merge_conf(self._table_rows, in_one_task=in_one_task),
         )
 
     def _commit_cursor(self) -> None:

@@ -6,13 +6,11 @@ A set of changes has one row per key, with the additional column `DELETED`.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Refused
 from lakelog.latest import erased, silver
 from lakelog.latest.erased import Erasure
-from lakelog.latest.offset_filters import build_bitmap_filter
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import format_json_key, quote_identifier
@@ -20,8 +18,9 @@ from lakelog.model.records import build_lookup
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import columns
+from lakelog.publishing.changes import Changes
 from lakelog.publishing.conversion import Conversion
-from lakelog.storage import frames, history
+from lakelog.storage import history
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.local_tables import scan_files
 
@@ -29,33 +28,6 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
 DELETED = "_lakelog_deleted"
-# Up to this many changes are broadcast, and narrow the scan of the published table to their keys.
-MAX_FILTERED_CHANGES = 100_000
-
-
-@dataclass(frozen=True)
-class Changes:
-    """Computed changes, and the hashes of their keys unless there are too many."""
-
-    rows: DataFrame
-    keys: Sequence[str]
-    hashes: Sequence[int] | None
-
-    @classmethod
-    def compute(cls, log: TopicLog, rows: DataFrame) -> Changes:
-        """Evaluate the rows once, because a MERGE reads its source several times."""
-        keys, rows = columns.list_key_columns(log.types), frames.checkpoint_lazily(rows)
-        hashes = rows.selectExpr(f"xxhash64({', '.join(keys)})").limit(MAX_FILTERED_CHANGES + 1).collect()
-        return cls(rows, keys, [row[0] for row in hashes] if len(hashes) <= MAX_FILTERED_CHANGES else None)
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether there are no changes."""
-        return self.hashes is not None and not self.hashes
-
-    def build_filter(self, keys: Sequence[str]) -> str:
-        """Build a condition on the expressions of a key that matches every changed key, and few others."""
-        return "TRUE" if self.hashes is None else build_bitmap_filter(f"xxhash64({', '.join(keys)})", self.hashes)
 
 
 def build_same_key_sql(conversion: Conversion) -> str:
@@ -80,7 +52,7 @@ def build_same_value_sql(conversion: Conversion) -> str:
     return " <=> ".join(f"struct({side})" for side in sides)
 
 
-def _read_stored(log: TopicLog, version: int | None, offset: int = 0) -> DataFrame:
+def read_stored(log: TopicLog, version: int | None, offset: int = 0) -> DataFrame:
     """Read the stored rows, or at least those from an offset on."""
 
     def choose_files(table: Table) -> Iterator[bool]:
@@ -94,7 +66,7 @@ def _read_stored(log: TopicLog, version: int | None, offset: int = 0) -> DataFra
 
 def read_live(log: TopicLog, version: int | None, erasures: Sequence[Erasure]) -> DataFrame:
     """Read the live rows of a version of the latest table, or of the current one."""
-    rows = erased.exclude_erased(_read_stored(log, version).filter("NOT tombstone"), log.uuid, erasures)
+    rows = erased.exclude_erased(read_stored(log, version).filter("NOT tombstone"), log.uuid, erasures)
     return rows.selectExpr(*columns.build_select_list(log.types))
 
 
@@ -102,7 +74,7 @@ def require_unique_keys(log: TopicLog, version: int) -> None:
     """Raise `Refused` if a key is live in several partitions, which explicit partition numbers make possible."""
     if log.partitions == 1:
         return
-    groups = _read_stored(log, version).filter("NOT tombstone").groupBy("key")
+    groups = read_stored(log, version).filter("NOT tombstone").groupBy("key")
     shared = groups.agg(F.min("partition").alias("first"), F.max("partition").alias("last")).filter("first < last")
     for key, first, last in shared.selectExpr("to_json(struct(key))", "first", "last").limit(1).collect():
         raise Refused(
@@ -115,7 +87,7 @@ def require_unique_keys(log: TopicLog, version: int) -> None:
 
 def read_merged(log: TopicLog, version: int, since: Sequence[int], erasures: Sequence[Erasure]) -> DataFrame:
     """Read the rows that merges wrote from the given offsets on, as changes. File statistics skip the others."""
-    rows = _read_stored(log, version, min(since)).filter(_is_merged_since(since))
+    rows = read_stored(log, version, min(since)).filter(_is_merged_since(since))
     rows = erased.mark_erased(rows, log.uuid, erasures)
     return rows.selectExpr(*columns.build_select_list(log.types), f"tombstone OR erased AS {DELETED}")
 
@@ -127,17 +99,24 @@ def _is_merged_since(since: Sequence[int]) -> Column:
 
 def has_shared_keys(log: TopicLog, version: int, since: Sequence[int], changes: Changes) -> bool:
     """Return whether a changed key is in several partitions, so that its row alone does not say what to publish."""
-    if log.partitions == 1 or changes.is_empty:
+    if log.partitions == 1 or not changes.count:
         return False
-    keys = _read_stored(log, version).filter(_is_merged_since(since) | ~F.col("tombstone"))
-    keys = keys.selectExpr(*columns.build_select_list(log.types)[: len(changes.keys)])
-    return not find_duplicate_keys(keys.filter(changes.build_filter(changes.keys)), changes.keys).isEmpty()
+    names = columns.list_key_columns(log.types)
+    keys = read_stored(log, version).filter(_is_merged_since(since) | ~F.col("tombstone"))
+    keys = keys.selectExpr(*columns.build_select_list(log.types)[: len(names)])
+    return not find_duplicate_keys(changes.narrow(keys, names), names).isEmpty()
 
 
-def drop_applied(log: TopicLog, conversion: Conversion, changes: DataFrame, published: DataFrame) -> Changes:
+def replaces_any(conversion: Conversion, changes: Changes, published: DataFrame) -> bool:
+    """Return whether a change updates or deletes a published row. For few changes, the scan ends at the first one."""
+    candidates = changes.narrow(published, conversion.list_key_sql())
+    pairs = candidates.alias("t").join(changes.source.alias("s"), F.expr(build_same_key_sql(conversion)))
+    return not pairs.filter(f"s.{DELETED} OR NOT ({build_same_value_sql(conversion)})").isEmpty()
+
+
+def drop_applied(conversion: Conversion, changes: DataFrame, published: DataFrame) -> DataFrame:
     """Drop the changes that the published table already reflects, so that the MERGE rewrites no file for them."""
-    same_value = build_same_value_sql(conversion)
-    return Changes.compute(log, _join_differences(conversion, changes, published, "left", same_value))
+    return _join_differences(conversion, changes, published, "left", build_same_value_sql(conversion))
 
 
 def compare(conversion: Conversion, live: DataFrame, published: DataFrame, *, every_row: bool = False) -> DataFrame:

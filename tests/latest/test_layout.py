@@ -25,7 +25,7 @@ KEY_SQL = {"STRING": "format_string('k%04d', n)", "shop INT, id BIGINT": "struct
 @pytest.fixture(autouse=True)
 def small_files(monkeypatch):
     """Scale the layout down to files of 100 rows, in row groups of 50."""
-    monkeypatch.setattr(layout, "compute_file_rows", lambda config, table_rows: 100)
+    monkeypatch.setattr(layout, "compute_file_rows", lambda table_rows, has_vectors: 100)
     monkeypatch.setattr(layout, "ROW_GROUP_ROWS", 50)
     monkeypatch.setitem(layout.LAYOUT_PROPERTIES, "parquet.block.row.count.limit", "50")
     set_table_size(monkeypatch, "large")

@@ -1,0 +1,108 @@
+"""The changes that a publish applies, and the conditions with which a scan finds their keys."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from lakelog.latest.key_ranges import ENCODINGS, KeyField, find_ranges
+from lakelog.latest.offset_filters import build_bitmap_filter
+from lakelog.model import limits
+from lakelog.model.spark_functions import F
+from lakelog.model.topic_log import TopicLog
+from lakelog.publishing import columns
+from lakelog.storage import frames
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+# Up to this many changes are broadcast, and their keys are collected.
+MAX_FILTERED_CHANGES = 100_000
+# More keys are hashed into a table of bitmaps. Each row has this many words of 64 bits, for about this many keys.
+BITMAP_WORDS = 8
+KEYS_PER_BITMAP = 8
+
+
+@dataclass(frozen=True)
+class Changes:
+    """Computed changes.
+
+    Attributes:
+        rows: One row per key, in the published columns and `rows.DELETED`.
+        keys: The key's columns.
+        count: The number of rows.
+        hashes: The hashes of the keys, or None if there are too many.
+        ranges: Ranges that cover the values of each key column, if its type can have any.
+    """
+
+    rows: DataFrame
+    keys: Sequence[KeyField]
+    count: int
+    hashes: Sequence[int] | None
+    ranges: Mapping[str, Sequence[tuple[Any, Any]]]
+
+    @classmethod
+    def compute(cls, log: TopicLog, rows: DataFrame, at_most: int | None = None) -> Changes:
+        """Evaluate the rows once, because a MERGE reads its source several times.
+
+        Cost: one Spark job if ``at_most`` says that they are few. Otherwise they are counted first.
+        """
+        fields = zip(columns.list_key_columns(log.types), columns.build_schema(log.types), strict=False)
+        keys = [KeyField(name, field.dataType) for name, field in fields]
+        ordered = [key for key in keys if key.data_type.typeName() in ENCODINGS]
+        rows = frames.checkpoint_lazily(rows)
+        if at_most is None or at_most > MAX_FILTERED_CHANGES:
+            bounds = [f"array(min({key.encoded}), max({key.encoded}))" for key in ordered]
+            totals = rows.selectExpr("count(*)", *bounds).collect()[0]
+            if totals[0] > MAX_FILTERED_CHANGES:
+                ranges = {key.path: find_ranges(totals[index], 1) for index, key in enumerate(ordered, 1)}
+                return cls(rows, keys, totals[0], None, ranges)
+        key_hash = _build_hash_sql([key.path for key in keys])
+        found = rows.selectExpr(key_hash, *[key.encoded for key in ordered]).collect()
+        ranges = {key.path: find_ranges(row[index] for row in found) for index, key in enumerate(ordered, 1)}
+        return cls(rows, keys, len(found), [row[0] for row in found], ranges)
+
+    @property
+    def source(self) -> DataFrame:
+        """The rows, with a broadcast hint if they are few."""
+        return self.rows if self.hashes is None else F.broadcast(self.rows)
+
+    def build_range_filter(self, key_sql: Sequence[str]) -> str:
+        """Build a condition on the expressions of a key that matches every changed key, and lets Delta skip files."""
+        conditions = [
+            KeyField(expression, key.data_type).build_filter(self.ranges[key.path])
+            for key, expression in zip(self.keys, key_sql, strict=True)
+            if key.path in self.ranges
+        ]
+        return " AND ".join(conditions) or "TRUE"
+
+    def build_hash_filter(self, key_sql: Sequence[str]) -> str:
+        """Build a condition on the expressions of a key that matches every changed key, and few others."""
+        return "TRUE" if self.hashes is None else build_bitmap_filter(_build_hash_sql(key_sql), self.hashes)
+
+    def narrow(self, rows: DataFrame, key_sql: Sequence[str]) -> DataFrame:
+        """Keep the rows of a table that have a changed key, and few others. The table is not shuffled."""
+        rows = rows.filter(self.build_range_filter(key_sql))
+        if self.hashes is not None:
+            return rows.filter(self.build_hash_filter(key_sql))
+        slots = 1 + min(self.count // KEYS_PER_BITMAP, limits.BROADCAST_MAX_ROWS)
+        changed = self.rows.selectExpr(f"{_build_bit_sql([key.path for key in self.keys], slots)} AS place")
+        words = [f"bit_or(if(place.word = {word}, shiftleft(1L, place.bit), 0L))" for word in range(BITMAP_WORDS)]
+        bitmaps = changed.groupBy("place.slot").agg(F.expr(f"array({', '.join(words)})"))
+        place = _build_bit_sql(key_sql, slots)
+        is_set = f"_lakelog_slot = {place}.slot AND getbit(_lakelog_words[{place}.word], {place}.bit) = 1"
+        return rows.join(F.broadcast(bitmaps.toDF("_lakelog_slot", "_lakelog_words")), F.expr(is_set), "left_semi")
+
+
+def _build_hash_sql(key_sql: Sequence[str]) -> str:
+    return f"xxhash64({', '.join(key_sql)})"
+
+
+def _build_bit_sql(key_sql: Sequence[str], slots: int) -> str:
+    """Locate a key's bit in a table of bitmaps, as a struct of its ``slot``, ``word`` and ``bit``."""
+    key_hash = _build_hash_sql(key_sql)
+    return (
+        f"struct(pmod(shiftright({key_hash}, 16), {slots}) AS slot,"
+        f" int(pmod(shiftright({key_hash}, 6), {BITMAP_WORDS})) AS word, int({key_hash} & 63) AS bit)"
+    )

@@ -1,0 +1,84 @@
+"""The file layout of a published table: like the latest table's, unless its owner chose another.
+
+A MERGE cannot sort its output, but a sort-merge join emits rows in key order. With a limit on the rows of a file, each
+task therefore writes consecutive key ranges. Those of different tasks overlap until maintenance sorts the table.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from lakelog.latest import layout
+from lakelog.publishing.definition import Definition
+from lakelog.storage.catalog import DELETION_VECTORS
+from lakelog.storage.deltars.table import Table
+from lakelog.storage.local_tables import try_read
+
+# With any of these, the owner has told Delta how to size the files.
+SIZING_PROPERTIES = ("delta.targetFileSize", "delta.autoOptimize.optimizeWrite", "delta.autoOptimize.autoCompact")
+# Sorting makes files of uneven sizes. This margin keeps a copy of one from being split.
+FILE_ROWS_MARGIN = 1.25
+SORTED_JOIN_CONF = {
+    "spark.sql.adaptive.maxShuffledHashJoinLocalMapThreshold": "0",
+    # The number of tasks then follows the rewritten bytes and not the cluster's cores, so fewer files overlap.
+    "spark.sql.adaptive.coalescePartitions.parallelismFirst": "false",
+}
+ONE_TASK_CONF = {"spark.sql.shuffle.partitions": "1", "spark.sql.adaptive.enabled": "false"}
+
+
+@dataclass(frozen=True)
+class Layout:
+    """How a published table is stored.
+
+    Attributes:
+        size: The bytes of its live files.
+        properties: Its table properties.
+        partitioned_by: Its partition columns.
+        is_clustered: Whether it has liquid clustering.
+    """
+
+    size: int
+    properties: Mapping[str, str]
+    partitioned_by: list[str]
+    is_clustered: bool
+
+    @classmethod
+    def read(cls, definition: Definition, version: int | None = None) -> Layout:
+        """Describe a table. ``version`` is its newest, if known. Cost: at most its DESCRIBE DETAIL."""
+
+        def describe(table: Table) -> Layout:
+            is_clustered = "clustering" in (table.protocol.writer_features or ())
+            return cls(table.size(), table.properties, list(table.partition_columns), is_clustered)
+
+        return try_read(definition.spark, definition.table, describe, version) or cls(
+            size=definition.detail["sizeInBytes"],
+            properties=definition.properties,
+            partitioned_by=definition.partitioned_by,
+            is_clustered="clustering" in definition.features,
+        )
+
+    @property
+    def has_vectors(self) -> bool:
+        """Whether a MERGE writes deletion vectors instead of rewriting files."""
+        return self.properties.get(DELETION_VECTORS, "").lower() == "true"
+
+    @property
+    def is_by_key(self) -> bool:
+        """Whether lakelog keeps the table in key order."""
+        is_sized = any(self.properties.get(name, "false").lower() != "false" for name in SIZING_PROPERTIES)
+        return not (self.partitioned_by or self.is_clustered or is_sized)
+
+    def build_file_conf(self, table_rows: int) -> dict[str, str]:
+        """Build the session settings under which a write cuts sorted rows into files."""
+        if not self.is_by_key:
+            return {}
+        file_rows = int(FILE_ROWS_MARGIN * layout.compute_file_rows(table_rows, has_vectors=self.has_vectors))
+        return {**layout.KEEP_ORDER_CONF, "spark.sql.files.maxRecordsPerFile": str(file_rows)}
+
+    def build_merge_conf(self, table_rows: int, *, in_one_task: bool) -> dict[str, str]:
+        """Build the session settings for a MERGE."""
+        conf = self.build_file_conf(table_rows)
+        if in_one_task:
+            return conf | ONE_TASK_CONF
+        return conf | SORTED_JOIN_CONF if self.is_by_key else conf

@@ -1,0 +1,89 @@
+"""The plans for a large published table: key order, key ranges, and the keys that a restore or revert changed."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from pathlib import Path
+
+import pyarrow
+import pytest
+from deltalake import DeltaTable
+
+from lakelog.latest import layout
+from lakelog.publishing import changes
+from lakelog.publishing.changes import Changes
+from tests.publishing.tables import create_customers, create_published, put, read_published, summarize
+from tests.table_sizes import set_table_size
+
+
+def list_key_ranges(path):
+    files = pyarrow.table(DeltaTable(path).get_add_actions(flatten=True)).to_pylist()
+    return sorted((file["min.id"], file["max.id"]) for file in files)
+
+
+def is_in_key_order(path):
+    return all(left[1] < right[0] for left, right in pairwise(list_key_ranges(path)))
+
+
+@pytest.fixture
+def small_files(monkeypatch):
+    """Give a table the plans of a large one, and files of about 20 rows."""
+    set_table_size(monkeypatch, "large")
+    monkeypatch.setattr(layout, "ROW_GROUP_ROWS", 20)
+    monkeypatch.setattr(layout, "FILE_ROWS_FACTOR", 0)
+
+
+def test_a_publish_keeps_key_order_and_reads_only_the_files_with_its_keys(lake, small_files):
+    customers = create_customers(lake)
+    put(customers, **{f"k{key * 37 % 100}": "old" for key in range(100)})
+    path = customers.publish().table
+    assert len(list_key_ranges(path)) == 5 and is_in_key_order(path)
+
+    put(customers, **{f"k{key}": "new" for key in range(90, 130)})
+    assert summarize(customers.publish()) == ("incremental", 30, 10, 0)
+    (commit,) = DeltaTable(path).history(1)
+    assert commit["operationMetrics"]["numTargetFilesRemoved"] == "1"
+    assert len(list_key_ranges(path)) == 6 and is_in_key_order(path)
+
+    files = pyarrow.table(DeltaTable(path).get_add_actions(flatten=True)).to_pylist()
+    (middle,) = [Path(path, file["path"]) for file in files if file["min.id"] <= 50 <= file["max.id"]]
+    hidden = middle.rename(middle.with_suffix(".hidden"))
+    put(customers, k0="newer", k129=None)
+    assert summarize(customers.publish()) == ("incremental", 0, 1, 1)
+    hidden.rename(middle)
+    expected = {key: "old" if key < 90 else "new" for key in range(129)} | {0: "newer"}
+    assert read_published(customers) == sorted(expected.items())
+
+
+def test_a_restore_publishes_the_keys_that_it_changed(lake, monkeypatch):
+    customers = create_published(lake)
+    bad = put(customers, k1="bad", k2=None, k5="bad")
+    customers.publish()
+    customers.restore(bad.version - 1)
+    # This record reuses the offset of the bad one for its key.
+    put(customers, k1="good")
+    set_table_size(monkeypatch, "large")
+    assert summarize(customers.publish()) == ("incremental", 1, 1, 1)
+    assert read_published(customers) == [(1, "good"), (2, "b"), (3, "c"), (4, "d")]
+
+
+@pytest.mark.long
+def test_a_restore_that_undoes_a_manual_edit_compares_all_rows(lake, monkeypatch):
+    customers = create_published(lake)
+    good = customers.status().published.source_version
+    set_table_size(monkeypatch, "large")
+    lake.spark.sql(f"UPDATE {customers.log.silver.sql()} SET value.email = 'edited' WHERE key.id = 1")
+    assert summarize(customers.publish()) == ("compare", 0, 1, 0)
+    customers.restore(good)
+    assert summarize(customers.publish()) == ("compare", 0, 1, 0)
+
+
+def test_many_changes_narrow_a_table_to_little_more_than_their_keys(lake, spark, monkeypatch):
+    log = create_published(lake).log
+    monkeypatch.setattr(changes, "MAX_FILTERED_CHANGES", 10)
+    many = Changes.compute(log, spark.range(0, 10_000, 20).unionAll(spark.sql("SELECT NULL")))
+    table = spark.range(20_000).unionAll(spark.sql("SELECT NULL"))
+    kept = {row.id for row in many.narrow(table, ["id"]).collect()}
+    assert many.hashes is None
+    assert kept >= {None, *range(0, 10_000, 20)}
+    assert len(kept) < 750
