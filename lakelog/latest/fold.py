@@ -101,8 +101,8 @@ def rank_range(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int],
         with small_statement(log.spark, size):
             return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, rows.coalesce(1))), size)
     if log.rule.versioned:
-        return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, rows)), size)
-    records = frames.checkpoint_lazily(rows)
+        return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, rows), ordered=False), size)
+    records = frames.checkpoint_lazily(rows, ordered=False)
     last = (
         records.filter("key IS NOT NULL")
         .groupBy("partition", "key")
@@ -111,12 +111,8 @@ def rank_range(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int],
     )
     last = F.broadcast(last) if size <= BROADCAST_MAX_ROWS else last
     winners = records.join(last, ["partition", "offset"], "left_semi")
-    return RankedRange(
-        log.types,
-        frames.checkpoint_lazily(winners.select("*", F.col("offset").alias("rank"), F.col("offset").alias("best"))),
-        size,
-        records,
-    )
+    ranked = winners.select("*", F.col("offset").alias("rank"), F.col("offset").alias("best"))
+    return RankedRange(log.types, frames.checkpoint_lazily(ranked, ordered=False), size, records)
 
 
 def read_with_versions(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int) -> DataFrame:

@@ -119,7 +119,7 @@ def _rank_repeated_keys(log: TopicLog, rows: DataFrame, by_hash: DataFrame, repe
         "partition", "offset", "key", "tombstone", "version", "bucket", *invalid, _hash_key().alias("hash")
     )
     narrow = narrow.join(keys, ["partition", "hash"], "left_semi").drop("hash")
-    return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, narrow)), size)
+    return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, narrow), ordered=False), size)
 
 
 def _select_winners(

@@ -45,13 +45,14 @@ from lakelog.model.changes import (
     build_header_sql,
 )
 from lakelog.model.config import LONG_MAX
+from lakelog.model.limits import BROADCAST_MAX_ROWS
 from lakelog.model.names import quote_identifier
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import format_ddl
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import frames, tables
+from lakelog.storage import frames, row_order, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -106,10 +107,10 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
         if by_position and REKEYED in events:
             rows = frames.checkpoint_lazily(rows)
             hazards += _describe_unordered_changes(rows)
-            rows = _break_ties(log, rows)
+            rows = _break_ties(log, rows, summary.records)
         by_timestamp = rule.strategy == "timestamp" and request.mirrored is None
         if (by_position and events & {SNAPSHOT, TOMBSTONE, UNPOSITIONED}) or (by_timestamp and TOMBSTONE in events):
-            rows = _inherit_versions(log, frames.checkpoint_lazily(rows))
+            rows = _inherit_versions(log, frames.checkpoint_lazily(rows), summary.records)
         if UNPOSITIONED_TRUNCATE in events:
             rows = _truncate_by_arrival(log, frames.checkpoint_lazily(rows), scope)
         if TRUNCATING in events:
@@ -185,7 +186,15 @@ def _read_history(log: TopicLog, rows: DataFrame) -> DataFrame:
     )
 
 
-def _inherit_versions(log: TopicLog, rows: DataFrame) -> DataFrame:
+def _join_in_order(rows: DataFrame, found: DataFrame, records: int) -> DataFrame:
+    """Left-join a batch of ``records`` rows by ``row_order``. Keep its order, because later steps number it again."""
+    if records <= BROADCAST_MAX_ROWS:
+        return rows.join(F.broadcast(found), "row_order", "left")
+    partitions = row_order.count_partitions(rows, "row_order")
+    return row_order.restore_partitions(rows.join(found, "row_order", "left"), "row_order", partitions)
+
+
+def _inherit_versions(log: TopicLog, rows: DataFrame, records: int) -> DataFrame:
     """Give unpaired tombstones, snapshot rows and changes without a position their key's greatest earlier version.
 
     Ties go to the later offset, so such a record beats everything before it and loses to every later change. A snapshot
@@ -215,8 +224,7 @@ def _inherit_versions(log: TopicLog, rows: DataFrame) -> DataFrame:
             f" {'least(highest, read_at)' if by_position else 'highest'}) AS inherited",
         )
     )
-    # A broadcast keeps the rows in their Spark partitions and in order, which staging relies on.
-    joined = rows.join(F.broadcast(inherited), "row_order", "left")
+    joined = _join_in_order(rows, inherited, records)
     if not by_position:
         # -1 is Kafka's "no timestamp". It is the lowest rank, and retention treats it as the time of the append.
         timestamp = f"if({inherits}, coalesce(inherited, timestamp_millis(-1)), timestamp)"
@@ -224,7 +232,7 @@ def _inherit_versions(log: TopicLog, rows: DataFrame) -> DataFrame:
     return _set_positions(joined, inherits, "coalesce(inherited, 0L)").drop("inherited")
 
 
-def _break_ties(log: TopicLog, rows: DataFrame) -> DataFrame:
+def _break_ties(log: TopicLog, rows: DataFrame, records: int) -> DataFrame:
     """Lower the position of each change that a later change of the same transaction and key shares.
 
     Offsets order such changes if they have the same message key. A topic with another key gets them from different
@@ -238,7 +246,7 @@ def _break_ties(log: TopicLog, rows: DataFrame) -> DataFrame:
         .filter("row_order IS NOT NULL AND logged_at < last_logged")
         .selectExpr("row_order", "position - 1 AS lowered")
     )
-    joined = rows.join(F.broadcast(overtaken), "row_order", "left")
+    joined = _join_in_order(rows, overtaken, records)
     return _set_positions(joined, "lowered IS NOT NULL", "lowered").drop("lowered")
 
 

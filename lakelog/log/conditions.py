@@ -16,6 +16,7 @@ from lakelog.errors import ExpectedOffsetMismatch
 from lakelog.ingest.staging.spark import Batch
 from lakelog.metadata.log_rows import read_log_rows
 from lakelog.model.expected_offsets import UNCONDITIONAL, ExpectedEnd
+from lakelog.model.limits import BROADCAST_MAX_KEYS
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
@@ -170,17 +171,15 @@ def _check_keys(log: TopicLog, batch: Batch, ends: Mapping[int, int]) -> None:
     rows = _add_offsets(batch, ends).withColumn("predecessor", F.max("offset").over(earlier))
     rows = rows.filter(F.col("expected_offset") > UNCONDITIONAL)
     keys = rows.select("partition", "key").distinct()
+    if batch.conditional <= BROADCAST_MAX_KEYS:
+        keys = F.broadcast(keys)
     table = read_log_rows(log)
     log_records = table.filter(
         F.col("partition").isin(sorted(batch.shares)) & (F.col("segment") >= 0) & F.col("control").isNull()
     )
     silver = tables.read(log.spark, log.silver).filter(F.col("bucket") >= 0)
     known = log_records.select("partition", "key", "offset").unionAll(silver.select("partition", "key", "offset"))
-    last = (
-        known.join(F.broadcast(keys), ["partition", "key"])
-        .groupBy("partition", "key")
-        .agg(F.max("offset").alias("last"))
-    )
+    last = known.join(keys, ["partition", "key"]).groupBy("partition", "key").agg(F.max("offset").alias("last"))
     compared = rows.join(last, ["partition", "key"], "left")
     actual = F.greatest(F.coalesce("last", F.lit(-1)), F.coalesce("predecessor", F.lit(-1)))
     with tables.translate_errors(log.table):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -14,6 +15,7 @@ from lakelog.log.state import build_state_metadata, build_state_row
 from lakelog.log.tokens import TOKEN_PARTITION, read_token_rows
 from lakelog.metadata.log_rows import WITHDRAWN_SEGMENT, build_control_frame, build_segment_filter, read_log_rows
 from lakelog.metadata.tail import LogEnd
+from lakelog.model import limits
 from lakelog.model.config import LONG_MAX
 from lakelog.model.log_state import PartitionState
 from lakelog.model.names import format_sql_list, quote_identifier
@@ -31,6 +33,8 @@ if TYPE_CHECKING:
 DeleteRange = tuple[int, int, int, int, int, str | None]
 # Partition, segment, first and last offset, batch, and whether the rows are control rows.
 RowRange = tuple[int, int, int, int, str, bool]
+# The most join keys that one range of offsets is divided into.
+MAX_STRIPES = 10_000
 
 
 @dataclass(frozen=True)
@@ -106,6 +110,7 @@ def truncate_tail(
         f" AND t.offset >= {min(truncation.drop for truncation in cuts.values())}"
         " AND t.partition = s.partition AND t.segment BETWEEN s.m_segment_low AND s.m_segment_high"
         " AND t.offset BETWEEN s.m_low AND s.m_high AND (s.m_batch IS NULL OR t.batch = s.m_batch)",
+        records=sum(end.tails[index].end - truncation.drop for index, truncation in cuts.items()),
         user_metadata=build_state_metadata("restore", states, checked=end.version, ends=ends),
     )
 
@@ -133,14 +138,32 @@ def replace_rows(
         f" AND t.offset >= {min(lows)} AND (t.partition = {TOKEN_PARTITION} OR t.offset <= {last_record})"
         " AND t.partition = s.partition AND t.segment = s.m_segment AND t.batch = s.m_batch"
         " AND t.offset BETWEEN s.m_low AND s.m_high AND (t.control IS NOT NULL) = s.m_control",
+        records=sum(high - low + 1 for _, _, low, high, _, is_control in removed if not is_control),
         user_metadata=user_metadata,
     )
 
 
 def _delete_and_insert(
-    log: TopicLog, known: Mapping[int, Tail], ranges: DataFrame, rows: DataFrame, *, on: str, user_metadata: str
+    log: TopicLog,
+    known: Mapping[int, Tail],
+    ranges: DataFrame,
+    rows: DataFrame,
+    *,
+    on: str,
+    records: int,
+    user_metadata: str,
 ) -> bool:
-    """Delete what matches ``ranges`` and insert ``rows``, unless the state rows no longer match ``known``."""
+    """Delete what matches ``ranges`` and insert ``rows``, unless the state rows no longer match ``known``.
+
+    ``records`` estimates how many rows match. A join by partition alone would give each partition's rows to one task,
+    so many rows are also joined by stripes of offsets.
+    """
+    size = limits.SINGLE_TASK_MAX_RECORDS
+    stripes = min(math.ceil(records / size), MAX_STRIPES)
+    if stripes > 1:
+        blocks = f"sequence(m_low DIV {size}, least(m_high DIV {size}, m_low DIV {size} + {stripes - 1}))"
+        ranges = ranges.selectExpr("*", f"explode(transform({blocks}, block -> pmod(block, {stripes}))) AS m_stripe")
+        on += f" AND pmod(t.offset DIV {size}, {stripes}) = s.m_stripe"
     source = rows.unionByName(ranges.coalesce(1), allowMissingColumns=True)
     columns = ", ".join(quote_identifier(name) for name in rows.columns)
     values = ", ".join(f"s.{quote_identifier(name)}" for name in rows.columns)
@@ -154,7 +177,10 @@ def _delete_and_insert(
             f"WHEN MATCHED THEN DELETE WHEN NOT MATCHED AND s.segment IS NOT NULL THEN INSERT ({columns})"  # noqa: S608
             f" VALUES ({values})"
         )
-        return tables.merge(guarded, log.table, on=on, clauses=clauses, user_metadata=user_metadata) is not None
+        version = tables.merge(
+            guarded, log.table, on=on, clauses=clauses, scatter=stripes <= 1, user_metadata=user_metadata
+        )
+        return version is not None
     except Conflict as error:
         raise_if_locked(error)
         return False

@@ -48,12 +48,14 @@ class ChangeSummary:
         origins: The origins of the records, each with the progress of its groups of records that have positions.
         filtered: A mapping may have dropped some of these origins.
         keeps_origins: A mapping stores the database, schema or table in a column, so tables are combined on purpose.
+        records: The number of decoded records.
     """
 
     settings: Mapping[str, str]
     origins: Mapping[str, Sequence[ServerProgress]]
     filtered: bool = False
     keeps_origins: bool = False
+    records: int = 0
 
 
 class Restart(NamedTuple):

@@ -7,14 +7,15 @@ import uuid
 import weakref
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence, Set
-from functools import reduce
 from typing import TYPE_CHECKING, Any
 
+from lakelog.model import limits
 from lakelog.model.comments import find_comments
 from lakelog.model.records import list_nested_types, parse_declared_type
 from lakelog.model.spark_functions import F
-from lakelog.storage import filesystem, scratch
+from lakelog.storage import filesystem, row_order, scratch
 from lakelog.storage.errors import is_unsupported
+from lakelog.storage.file_reader import create_reader
 from lakelog.storage.location import is_connect_session
 
 if TYPE_CHECKING:
@@ -27,8 +28,8 @@ if TYPE_CHECKING:
 _recent_plans: deque[object] = deque(maxlen=32)
 # The largest LIMIT that Spark accepts.
 MAX_LIMIT = 2**31 - 1
-# The column that holds the order of rows in temporary files, and the most tasks that read them back.
-POSITION, MAX_READ_TASKS = "position", 16
+# The column that holds the order of rows in temporary files.
+POSITION = "position"
 
 
 def create_local_frame(spark: SparkSession, ddl: str, rows: Sequence[tuple[Any, ...]]) -> DataFrame:
@@ -204,23 +205,26 @@ def is_cached(frame: DataFrame) -> bool:
     return level.useMemory or level.useDisk
 
 
-def checkpoint_lazily(frame: DataFrame, *, deserialized: bool = False) -> DataFrame:
+def checkpoint_lazily(frame: DataFrame, *, deserialized: bool = False, ordered: bool = True) -> DataFrame:
     """Checkpoint a DataFrame lazily to memory or local disk, so that it is evaluated only once.
 
     This ensures that the rows counted are the rows written. The first job that reads the entire DataFrame materializes
     it, which saves a separate job. If the session rejects local checkpoints, the rows are written to the topic's
-    scratch space at once. Their order is kept, but neighboring partitions may be combined. ``deserialized`` trades
-    memory for cheaper scans.
+    scratch space at once. Few rows then come back in one partition.
+
+    Args:
+        deserialized: Trade memory for cheaper scans.
+        ordered: Keep the order of the rows. For many rows in the scratch space, that costs a shuffle on each read.
     """
     try:
         return _checkpoint_locally(frame, deserialized)
     except Exception as error:
         if not is_unsupported(error):
             raise
-    return _checkpoint_to_files(frame)
+    return _checkpoint_to_files(frame, ordered)
 
 
-def _checkpoint_to_files(frame: DataFrame) -> DataFrame:
+def _checkpoint_to_files(frame: DataFrame, ordered: bool) -> DataFrame:
     """Write rows to temporary Parquet files and read them back. The files are removed when no plan needs them."""
     spark, fields = frame.sparkSession, frame.schema.fields
     directory = scratch.allocate(spark)
@@ -233,26 +237,19 @@ def _checkpoint_to_files(frame: DataFrame) -> DataFrame:
     )
     try:
         stored.write.parquet(directory)
-        rows: Any = spark.read.schema(stored.schema).parquet(directory)
+        rows: Any = create_reader(spark).schema(stored.schema).parquet(directory)
     except BaseException:
         scratch.discard(location)
         raise
     # Derived Spark Connect plans refer to this one. Classic plans live in the JVM, so their files stay until exit.
     weakref.finalize(rows._plan if is_connect_session(spark) else spark, scratch.discard, location)
-    restored = _restore_order(rows).select(*[F.lit(None) if name in void else F.col(name) for name in names])
+    # A mounted file system may not list new files yet.
+    if 0 < scratch.measure(location) <= limits.SINGLE_TASK_MAX_BYTES:
+        rows = row_order.restore_partitions(rows, POSITION, 1) if ordered else rows.coalesce(1)
+    elif ordered:
+        rows = row_order.restore_partitions(rows, POSITION, row_order.count_partitions(rows, POSITION))
+    restored: DataFrame = rows.select(*[F.lit(None) if name in void else F.col(name) for name in names])
     return restored.toDF(*frame.columns)
-
-
-def _restore_order(rows: DataFrame) -> DataFrame:
-    """Order rows by `POSITION`. Unlike a global sort, which samples, this gives the same partitions on every read."""
-    # The bits above the lowest 33 are the partition number.
-    partitions = ((rows.agg(F.max(POSITION)).collect()[0][0] or 0) >> 33) + 1
-    step = -(-partitions // MAX_READ_TASKS) << 33
-    parts = [
-        rows.filter(F.col(POSITION).between(start, start + step - 1)).coalesce(1).sortWithinPartitions(POSITION)
-        for start in range(0, partitions << 33, step)
-    ]
-    return reduce(lambda left, right: left.unionAll(right), parts)
 
 
 def _checkpoint_locally(frame: DataFrame, deserialized: bool) -> DataFrame:

@@ -103,6 +103,14 @@ def allocate(spark: SparkSession) -> str:
     return space.allocate(spark)
 
 
+def measure(location: str) -> int:
+    """Return the bytes in a directory given by `filesystem.resolve_client_location`, or 0 if it is missing."""
+    from pyarrow import fs
+
+    system, path = filesystem.open_filesystem(location)
+    return sum(entry.size or 0 for entry in system.get_file_info(fs.FileSelector(path, allow_not_found=True)))
+
+
 def discard(location: str) -> None:
     """Remove a directory given by `filesystem.resolve_client_location`. Safe in a finalizer: never calls Spark."""
     try:

@@ -191,7 +191,7 @@ def _summarize_origins(groups: Sequence[Row], options: DecodeOptions) -> ChangeS
     for group in groups:
         if group["event"] != SKIPPED and group["origin"] is not None:
             origins.setdefault(group["origin"], []).extend(list_progress(group) if group["valid"] else ())
-    return ChangeSummary(options.settings, origins)
+    return ChangeSummary(options.settings, origins, records=sum(group["records"] for group in groups))
 
 
 def _build_headers_sql() -> str:

@@ -9,7 +9,7 @@ from lakelog.ingest.files.file_order import build_repeated_file_error
 from lakelog.ingest.request import FILE_NOTES, REST_OF_FILE, list_warning_columns
 from lakelog.ingest.staging import screening
 from lakelog.ingest.staging.hazards import list_masks
-from lakelog.ingest.staging.screening import Group
+from lakelog.ingest.staging.numbering import Group
 from lakelog.model.expected_offsets import UNCONDITIONAL
 from lakelog.model.records import build_constant
 from lakelog.model.row_rules import RowRules

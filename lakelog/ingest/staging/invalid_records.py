@@ -9,7 +9,7 @@ from lakelog.errors import InvalidRecords
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.inputs.opening import ORDER
 from lakelog.ingest.request import Request
-from lakelog.ingest.staging.screening import Group
+from lakelog.ingest.staging.numbering import Group
 from lakelog.model.spark_functions import F
 
 if TYPE_CHECKING:

@@ -11,13 +11,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from lakelog.ingest.staging.numbering import SLICE, Group, Slices, add_group_columns
 from lakelog.model.row_rules import RowRules, parse_violation_counts
 from lakelog.model.spark_functions import F
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
 
-Group = tuple[Any, ...]
 # The error name of an invalid record. Its message is left out, because it may contain the time of the append.
 PROBLEM_NAME = "split(problem, '\\t')[0]"
 QUARANTINE_COLUMNS = ("partition", "key", "value", "headers", "timestamp", "tombstone", "src", "problem", "raw")
@@ -36,6 +36,7 @@ class Screening:
         rows: The request's rows with their rule results.
         positions: The position range of each group.
         good_before: The number of accepted records before each group.
+        slices: The division of the groups into tasks, by the records that are not quarantined.
         problems: The first rejected records and the rules they failed, if they cause the request to be rejected.
     """
 
@@ -47,6 +48,7 @@ class Screening:
     rows: DataFrame
     positions: Mapping[Group, tuple[int, int, int]]
     good_before: Mapping[Group, int]
+    slices: Slices
     problems: list[dict[str, Any]] = field(default_factory=list)
 
 
@@ -100,7 +102,9 @@ def summarize_rules(
         accepted += row["all"] - row["aside"]
     records, rejected = sum(row["all"] for row in groups), sum(row["aside"] for row in groups)
     invalid = sum(row["problems"] for row in groups)
-    return Screening(rules, records, invalid, failures, rejected, rows, positions, before)
+    return Screening(
+        rules, records, invalid, failures, rejected, rows, positions, before, Slices.of_request(groups, "records")
+    )
 
 
 def compute_renumbering(groups: Sequence[Row]) -> dict[Group, int]:
@@ -136,7 +140,7 @@ def select_quarantined(results: Screening, *, ordered: bool, partitions: int) ->
     * ``position``: the number of accepted records before it in its partition if ``ordered``, otherwise NULL.
 
     Cost when evaluated: the request is reread and the quarantined records are sorted. With ``ordered`` and several
-    partitions, the positions of all records are sorted by partition.
+    partitions, the positions of all records are sorted by partition and slice.
     """
     from pyspark.sql import Window
 
@@ -169,14 +173,11 @@ def select_quarantined(results: Screening, *, ordered: bool, partitions: int) ->
         )
     else:
         positions = rows.select("src", "block", "row_order", "partition", is_accepted(rules).alias("good"))
-        running = (
-            Window.partitionBy("partition")
-            .orderBy("src", "block", "row_order")
-            .rowsBetween(Window.unboundedPreceding, -1)
-        )
-        positions = positions.withColumn("position", F.coalesce(F.count_if("good").over(running), F.lit(0))).filter(
-            ~F.col("good")
-        )
+        slices = results.slices
+        positions = add_group_columns(positions, [SLICE], {key: [number] for key, number in slices.numbers.items()})
+        earlier = slices.build_window("src", "block", "row_order").rowsBetween(Window.unboundedPreceding, -1)
+        accepted_before = slices.build_start() + F.coalesce(F.count_if("good").over(earlier), F.lit(0))
+        positions = positions.withColumn("position", accepted_before).filter(~F.col("good"))
         positions = positions.select(
             F.col("row_order").alias("p_order"),
             F.col("src").alias("p_src"),

@@ -21,11 +21,11 @@ from lakelog.ingest.staging.groups import (
 )
 from lakelog.ingest.staging.hazards import check_hazards, list_masks, prepare_checks
 from lakelog.ingest.staging.invalid_records import list_problems, summarize_problems
-from lakelog.ingest.staging.screening import Group, Screening
+from lakelog.ingest.staging.numbering import SLICE, Group, Slices, add_group_columns
+from lakelog.ingest.staging.screening import Screening
 from lakelog.model.config import LONG_MAX, TopicConfig
 from lakelog.model.expected_offsets import UNCONDITIONAL
 from lakelog.model.records import (
-    build_lookup,
     build_not_null_sql,
     build_timestamp,
     measure_record,
@@ -139,8 +139,9 @@ class Batch:
     Attributes:
         rows: The records to write, without quarantined ones.
         shares: The statistics of each topic partition.
-        bases: Per group: src, block, Spark partition, the number to add to ``row_order`` to get the position in the
-            request, and the group's last position.
+        bases: For each group, the number to add to ``row_order`` to get the position in the request, and the group's
+            last position.
+        slices: The division of the groups into tasks, if the batch has several topic partitions.
         records: The number of records.
         conditional: The number of records with an expected offset.
         screening: The row rule results, if there are rules.
@@ -151,7 +152,8 @@ class Batch:
 
     rows: DataFrame
     shares: dict[int, PartitionBatch]
-    bases: list[tuple[Any, ...]]
+    bases: Mapping[Group, tuple[int, int]]
+    slices: Slices
     records: int
     conditional: int = 0
     screening: Screening | None = None
@@ -160,39 +162,22 @@ class Batch:
 
     def with_positions(self) -> DataFrame:
         """Return the rows with their position in the request (``record``) and in their partition (``position``)."""
-        from pyspark.sql import Window
-
-        task, by_task = F.shiftright("row_order", 33), {group[2]: group[3:] for group in self.bases}
-        if len(by_task) == len(self.bases):
-            rows = self.rows
-            base, last = (
-                build_lookup(
-                    [by_task.get(number, (0, -1))[index] for number in range(max(by_task, default=0) + 1)],
-                    task.cast("int"),
-                )
-                for index in (0, 1)
-            )
-        else:
-            ddl = "b_src STRING, b_block BIGINT, b_task BIGINT, b_base BIGINT, b_last BIGINT"
-            frame = frames.create_local_frame(self.rows.sparkSession, ddl, self.bases)
-            same_group = (
-                F.col("src").eqNullSafe(F.col("b_src"))
-                & (F.col("block") == F.col("b_block"))
-                & (task == F.col("b_task"))
-            )
-            rows, base, last = self.rows.join(F.broadcast(frame), same_group, "left"), F.col("b_base"), F.col("b_last")
+        added = ("group_base", "group_last", SLICE)
+        by_group = {group: (*bounds, self.slices.numbers[group]) for group, bounds in self.bases.items()}
+        rows = add_group_columns(self.rows, added, by_group)
         # If rereading the source yields extra or invalid rows, fail here, before anything is committed.
-        position = F.col("row_order") + base
+        position = F.col("row_order") + F.col("group_base")
         changed = F.raise_error(F.lit(tables.SOURCE_CHANGED)).cast("bigint")
-        unchanged = (position <= last) & F.col("problem").isNull()
+        unchanged = (position <= F.col("group_last")) & F.col("problem").isNull()
         if not self.conditional:
             unchanged = unchanged & (F.coalesce("expected_offset", F.lit(UNCONDITIONAL)) <= UNCONDITIONAL)
         rows = rows.withColumn("record", F.when(unchanged, position).otherwise(changed))
         if len(self.shares) == 1:
-            return rows.withColumn("position", F.col("record"))
-        return rows.withColumn(
-            "position", F.row_number().over(Window.partitionBy("partition").orderBy("record")).cast("bigint") - 1
-        )
+            return rows.withColumn("position", F.col("record")).drop(*added)
+        rows = rows.withColumn("position", self.slices.build_position("record"))
+        # A record that has moved to another partition would take a position of the next slice.
+        checked = F.when(F.col("position") < self.slices.build_end(), F.col("position")).otherwise(changed)
+        return rows.withColumn("position", checked).drop(*added)
 
 
 def stage_request(
@@ -295,10 +280,10 @@ def _build_batch(rows: DataFrame, groups: list[Row], renumbered: Mapping[Group, 
     """Build a batch from rows and their groups. Pass ``renumbered`` if ``rows`` has only the accepted records."""
     count_column = "all" if renumbered is None else "records"
     starts = renumbered or {}
-    bases = [
-        (*group, first - starts.get(group, min_order), last)
+    bases = {
+        group: (first - starts.get(group, min_order), last)
         for group, (first, min_order, last) in compute_positions(groups, count_column).items()
-    ]
+    }
     shares: dict[int, PartitionBatch] = {}
     files: dict[int, Counter[str]] = {}
     for row in groups:
@@ -318,6 +303,7 @@ def _build_batch(rows: DataFrame, groups: list[Row], renumbered: Mapping[Group, 
         rows,
         {index: replace(share, files=_list_files(files[index])) for index, share in shares.items()},
         bases,
+        Slices.of_request(groups, count_column),
         sum(row[count_column] for row in groups),
         sum(row["conditional"] for row in groups),
         warnings=count_warnings(rows, groups),

@@ -339,4 +339,4 @@ def load_winners(log: TopicLog, merge_progress: Progress, end: LogEnd, *, ahead:
     """Read the latest table for the cleaner. With ``ahead``, simulate a merge up to the log end first."""
     if ahead:
         return winners.simulate_winners(log, merge_progress, end.ends(), end.version)
-    return frames.checkpoint_lazily(winners.read_winners(log, merge_progress))
+    return frames.checkpoint_lazily(winners.read_winners(log, merge_progress), ordered=False)

@@ -28,7 +28,7 @@ from lakelog.metadata.log_rows import STATE_SEGMENT, any_of, build_segment_filte
 from lakelog.metadata.segments import query_with_fallback
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.cleaning_policy import Segment, merge_offset_ranges
-from lakelog.model.limits import SINGLE_TASK_MAX_BYTES
+from lakelog.model.limits import BROADCAST_MAX_ROWS, SINGLE_TASK_MAX_BYTES
 from lakelog.model.records import build_lookup, measure_record
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
@@ -177,7 +177,10 @@ def rewrite(
     """
     partition_segments = {index: [segment for partition, segment in run if partition == index] for index, _ in run}
     cleanable = build_lookup([to.get(index, -1) for index in range(log.partitions)], F.col("partition"))
-    latest = F.broadcast(_select_winners(log, rows, partition_segments, to, now))
+    latest = _select_winners(log, rows, partition_segments, to, now)
+    words = sum(min(segment.records, (segment.end - segment.base) // 64 + 2) for _, segment in run)
+    if words <= BROADCAST_MAX_ROWS:
+        latest = F.broadcast(latest)
     table = tables.read(log.spark, log.table)
     where = build_segment_filter(
         {index: [segment.base for segment in segments] for index, segments in partition_segments.items()}

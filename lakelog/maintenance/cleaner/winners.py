@@ -42,7 +42,7 @@ def simulate_winners(log: TopicLog, state: Progress, ends: Mapping[int, int], at
         F.lit(None).cast("timestamp").alias("delete_horizon"),
         F.lit(False).alias("remembered"),
     )
-    return frames.checkpoint_lazily(unchanged.unionAll(new))
+    return frames.checkpoint_lazily(unchanged.unionAll(new), ordered=False)
 
 
 def is_expired_tombstone(now: int) -> Column:

@@ -8,12 +8,14 @@ created in one commit, together with the tokens and the source ledger.
 from __future__ import annotations
 
 import json
+import math
 import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
+from lakelog.ingest.staging.numbering import SLICE, GroupCount, Slices
 from lakelog.ingest.staging.spark import assign_partition
 from lakelog.latest import adopted_keys, evolution, fresh
 from lakelog.latest.fresh import TopicState
@@ -25,7 +27,7 @@ from lakelog.maintenance import create
 from lakelog.maintenance.transfer import reshape
 from lakelog.maintenance.transfer.reshape import ORIGINAL, Reshaping
 from lakelog.metadata.log_rows import build_control_frame, build_control_row, build_log_schema
-from lakelog.model import derived
+from lakelog.model import derived, limits
 from lakelog.model.config import TopicConfig
 from lakelog.model.log_state import PartitionState
 from lakelog.model.ordering import OrderingRule
@@ -36,6 +38,10 @@ from lakelog.storage import frames, history, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
+
+# Compaction leaves offsets unevenly filled, so they are counted in more ranges than there will be tasks.
+RANGES_PER_TASK = 16
+MAX_RANGES = 10_000
 
 
 def copy_log(
@@ -68,7 +74,7 @@ def copy_log(
     original, mirror = F.col(ORIGINAL), next(iter(state.end.tails.values())).state.mirror
 
     with translate_mapping_errors(reshaping.mapping), tables.translate_errors(old.name):
-        rows = frames.checkpoint_lazily(reshape.convert_records(selected, new))
+        rows = frames.checkpoint_lazily(reshape.convert_records(selected, new), ordered=False)
         in_place = partitions == old.partitions and (
             partitions == 1
             or mirror is not None
@@ -77,6 +83,8 @@ def copy_log(
         rows = rows.withColumn("partition", original["partition"] if in_place else assign_partition(new, F.col("key")))
         reshape.validate_records(old, rows)
         summaries = _summarize_partitions(new, rows)
+        largest = max((summary["records"] for summary in summaries.values()), default=0)
+        rows = rows.withColumn("offset", original["offset"]) if in_place else _renumber(rows, largest, state)
 
     if in_place:
         spans = {index: (tail.state.origin, tail.end) for index, tail in state.end.tails.items()}
@@ -96,7 +104,7 @@ def copy_log(
         if end > first
     ]
     content = (
-        _build_log_rows(new, rows, spans, batch, in_place=in_place, now=now)
+        _build_log_rows(new, rows, spans, batch, now=now)
         .unionAll(build_control_frame(new.spark, types, batch_rows, now))
         .unionAll(_read_tokens(old, state, new, {index: (end, end) for index, (_, end) in spans.items()}))
     )
@@ -154,6 +162,26 @@ def _summarize_partitions(new: TopicLog, rows: DataFrame) -> dict[int, dict[str,
     return {row["partition"]: {name: row[name] for name in summaries.columns[1:]} for row in summaries.collect()}
 
 
+def _renumber(rows: DataFrame, largest: int, state: TopicState) -> DataFrame:
+    """Add each record's ``offset`` in its new partition. Each key's records keep their order.
+
+    Args:
+        largest: The number of records in the largest new partition. If it needs several tasks, one more Spark job
+            counts the records in each range of old offsets.
+    """
+    offset = F.col(ORIGINAL)["offset"]
+    ranges = min(math.ceil(largest / limits.SINGLE_TASK_MAX_RECORDS) * RANGES_PER_TASK, MAX_RANGES) or 1
+    first = min(tail.state.origin for tail in state.end.tails.values())
+    width = (max(state.end.ends().values()) - first) // ranges + 1
+    group = F.expr(f"int(greatest({ORIGINAL}.offset - {first}L, 0) DIV {width}L)")
+    is_large = largest > limits.SINGLE_TASK_MAX_RECORDS
+    counts = sorted(rows.groupBy(group, "partition").count().collect()) if is_large else []
+    slices = Slices.cut(GroupCount((number,), partition, records) for number, partition, records in counts)
+    numbers = [slices.numbers.get((number,), 0) for number in range(ranges)]
+    sliced = rows.withColumn(SLICE, build_lookup(numbers, group))
+    return sliced.withColumn("offset", slices.build_position(offset, F.col(ORIGINAL)["partition"]))
+
+
 def _build_batch_row(partition: int, first: int, end: int, summary: Mapping[str, Any], batch: str) -> tuple[Any, ...]:
     content = {"type": "batch", "after": -1, "octets": 0, "first": None, "records": 0, **summary}
     if holes := end - first - content["records"]:
@@ -162,19 +190,15 @@ def _build_batch_row(partition: int, first: int, end: int, summary: Mapping[str,
 
 
 def _build_log_rows(
-    new: TopicLog, rows: DataFrame, spans: Mapping[int, tuple[int, int]], batch: str, *, in_place: bool, now: int
+    new: TopicLog, rows: DataFrame, spans: Mapping[int, tuple[int, int]], batch: str, *, now: int
 ) -> DataFrame:
-    """Return the records as one batch, in one segment per partition. Each key's records keep their order."""
-    from pyspark.sql import Window
-
+    """Return the records as one batch, in one segment per partition."""
     original = F.col(ORIGINAL)
-    in_order = Window.partitionBy("partition").orderBy(original["offset"], original["partition"])
     columns = {
         **{name: original[name] for name in ("timestamp", "tombstone")},
         # The header of a partial update names the old columns.
         "headers": derived.remove_headers(original["headers"], derived.PARTIAL),
         "segment": build_lookup([spans[index][0] for index in range(new.partitions)], F.col("partition")),
-        "offset": original["offset"] if in_place else F.row_number().over(in_order) - 1,
         "epoch": F.lit(0),
         "batch": F.lit(batch),
         "appended_at": build_timestamp(now, "partition"),

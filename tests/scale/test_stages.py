@@ -1,0 +1,121 @@
+"""No stage that reads most of the data runs in a few tasks, according to Spark's own metrics."""
+
+from __future__ import annotations
+
+import contextlib
+import uuid
+
+import pytest
+
+from lakelog import Lake
+from lakelog.latest import layout
+from lakelog.publishing import rows as published_rows
+from tests.scale.sizes import CLUSTER_CONF, TASKS, lower_limits
+from tests.serverless import simulate_serverless
+
+pytestmark = pytest.mark.classic("Spark Connect has no stage metrics")
+ROWS = 8000
+# Hashing is uneven, but a plan with one task for each of two topic partitions gives them all rows.
+MAX_SHARE_OF_TWO_TASKS = 0.8
+
+
+def read_task_records(context, group):
+    """Return the records that each task read or wrote, for each stage of a job group."""
+    context._jsc.sc().listenerBus().waitUntilEmpty()
+    tracker = context.statusTracker()
+    store = context._jsc.sc().statusStore()
+    stages = {stage for job in tracker.getJobIdsForGroup(group) for stage in tracker.getJobInfo(job).stageIds}
+    records = {}
+    for stage in sorted(stages):
+        tasks = store.taskList(stage, 0, 1000)
+        metrics = [tasks.apply(index).taskMetrics().get() for index in range(tasks.size())]
+        records[f"{stage} {tracker.getStageInfo(stage).name}"] = [
+            max(
+                task.inputMetrics().recordsRead() + task.shuffleReadMetrics().recordsRead(),
+                task.outputMetrics().recordsWritten(),
+            )
+            for task in metrics
+        ]
+    return records
+
+
+class Stages:
+    """The records of each task in the stages that handled much of the data, by operation and stage."""
+
+    def __init__(self, context):
+        self.context = context
+        self.large = {}
+
+    def measure(self, operation, *arguments, **options):
+        group = uuid.uuid4().hex
+        self.context.setLocalProperty("spark.jobGroup.id", group)
+        try:
+            result = operation(*arguments, **options)
+        finally:
+            self.context.setLocalProperty("spark.jobGroup.id", None)
+        for stage, records in read_task_records(self.context, group).items():
+            if sum(records) >= ROWS // 2:
+                self.large[operation.__name__, stage] = sorted(records, reverse=True)
+        return result
+
+    def require_spread(self, *operations):
+        assert {name for name, _ in self.large} == set(operations)
+        narrow = [
+            f"{stage}: {tasks}"
+            for stage, tasks in self.large.items()
+            if sum(tasks[:2]) > MAX_SHARE_OF_TWO_TASKS * sum(tasks)
+        ]
+        assert not narrow, "\n".join(narrow)
+
+
+@pytest.fixture
+def topic(spark, tmp_path, clock, monkeypatch, partitions):
+    session = spark.newSession()
+    for name, value in CLUSTER_CONF.items():
+        session.conf.set(name, value)
+    lower_limits(monkeypatch)
+    monkeypatch.setattr(layout, "compute_file_rows", lambda *_: ROWS // TASKS)
+    monkeypatch.setattr(published_rows, "MAX_FILTERED_CHANGES", 0)
+    return Lake(session, str(tmp_path / "lake"), clock=clock).create_topic(
+        "t", key="id BIGINT", value="batch INT", partitions=partitions, config={"publish.table": True}
+    )
+
+
+def build_batch(topic, batch, first=0):
+    return topic.spark.range(first, first + ROWS, 1, TASKS).selectExpr("id", f"{batch} AS batch")
+
+
+@pytest.mark.parametrize("partitions", [2])
+def test_log_is_written_and_truncated_by_many_tasks(topic):
+    stages = Stages(topic.spark.sparkContext)
+    empty = topic.snapshot("empty")
+    with simulate_serverless(topic.spark):
+        stages.measure(topic.append, build_batch(topic, 1))
+    stages.measure(topic.restore, empty.name)
+    assert topic.read().count() == 0
+    stages.require_spread("append", "restore")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("partitions", [1, 2])
+@pytest.mark.parametrize("serverless", [False, True])
+def test_every_operation_uses_many_tasks(topic, serverless):
+    stages = Stages(topic.spark.sparkContext)
+
+    def load(rows):
+        stages.measure(topic.append, rows)
+        merged = stages.measure(topic.merge)
+        stages.measure(topic.publish)
+        return merged.version
+
+    with simulate_serverless(topic.spark) if serverless else contextlib.nullcontext():
+        load(build_batch(topic, 1))
+        version = load(build_batch(topic, 2, first=ROWS // 2))
+        topic.append(build_batch(topic, 3))
+        stages.measure(topic.restore, version)
+        stages.measure(topic.publish)
+        assert stages.measure(topic.clean, force=True).records == ROWS // 2
+
+    assert dict(topic.latest().groupBy("batch").count().collect()) == {1: ROWS // 2, 2: ROWS}
+    assert topic.read().count() == ROWS + ROWS // 2
+    stages.require_spread("append", "merge", "publish", "restore", "clean")
