@@ -9,7 +9,7 @@ import pytest
 
 from lakelog import Lake
 from lakelog.latest import layout
-from lakelog.publishing import rows as published_rows
+from lakelog.publishing import changes
 from tests.scale.sizes import CLUSTER_CONF, TASKS, lower_limits
 from tests.serverless import simulate_serverless
 
@@ -75,7 +75,7 @@ def topic(spark, tmp_path, clock, monkeypatch, partitions):
         session.conf.set(name, value)
     lower_limits(monkeypatch)
     monkeypatch.setattr(layout, "compute_file_rows", lambda *_: ROWS // TASKS)
-    monkeypatch.setattr(published_rows, "MAX_FILTERED_CHANGES", 0)
+    monkeypatch.setattr(changes, "MAX_FILTERED_CHANGES", 0)
     return Lake(session, str(tmp_path / "lake"), clock=clock).create_topic(
         "t", key="id BIGINT", value="batch INT", partitions=partitions, config={"publish.table": True}
     )
