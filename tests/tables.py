@@ -80,3 +80,15 @@ def write_lines(path: Path, *lines: str) -> str:
     """Write lines to a file and return its path as a string."""
     path.write_text("".join(line + "\n" for line in lines), encoding="utf-8")
     return str(path)
+
+
+def expire_history(table: Path) -> None:
+    """Describe a table with delta-rs, and remove all earlier commits, as Delta's log cleanup does after a month."""
+    from deltalake import DeltaTable
+
+    DeltaTable(table).alter.set_table_description("Looked after by the platform team")
+    DeltaTable(table).create_checkpoint()
+    newest = read_table_version(table)
+    for file in (table / "_delta_log").glob("0*"):
+        if int(file.name[:20]) < newest:
+            file.unlink()

@@ -77,7 +77,7 @@ def adopt(
         return result
     topic = topic or _create(context, name, existing, partitions, stored)
     published = state.read_state(topic.log, ref)
-    if published is not None and published.cursor is not None and ownership.is_owned(topic.log, ref, published):
+    if published and (published.cursor or not published.foreign) and ownership.is_owned(topic.log, ref, published):
         return result
     if result.rows and not any(topic.ends().values()):
         # The token keeps two adoptions at the same time from loading the rows twice.

@@ -11,8 +11,8 @@ from lakelog.api.quality import audit_topic
 from lakelog.errors import InvalidConfig
 from lakelog.model.results import Published, TopicStatus
 from lakelog.model.text import choose_hint
-from lakelog.publishing import publish, state, target
-from lakelog.publishing.ownership import Predecessor
+from lakelog.publishing import expiry, publish, state, target
+from lakelog.publishing.ownership import OWNED_TABLE, PUBLISHER, Predecessor
 from lakelog.publishing.target import SETTING
 from lakelog.publishing.verify import verify_published
 from lakelog.quality import findings, suite_loader
@@ -78,7 +78,8 @@ def require_audit(context: TopicContext) -> int | None:
 
 def add_status(context: TopicContext, status: TopicStatus) -> TopicStatus:
     """Add the published table's lag to a topic's status."""
-    return replace(status, published=state.read_status(context.log, now=context.clock()))
+    published = state.read_status(context.log, now=context.clock())
+    return replace(status, published=expiry.resolve_status(context.log, published))
 
 
 def take_over(
@@ -95,15 +96,17 @@ def take_over(
     table = target.locate(old.log)
     if table is None:
         return None
-    _store_setting(new, str(table))
+    # These show whose table it is if its history has expired.
+    recorded = {name: old.properties[name] for name in (OWNED_TABLE, PUBLISHER) if name in old.properties}
+    _store_setting(new, str(table), **recorded)
     result = publish_topic(new, version=version, predecessor=Predecessor.of(old.log, renames))
     # A blank value would fall back to the lake's default.
     _store_setting(old, "false")
     return result
 
 
-def _store_setting(context: TopicContext, value: str) -> None:
+def _store_setting(context: TopicContext, value: str, **properties: str) -> None:
     context.prepare_write()
     if context.settings.get(SETTING) != value:
-        table_properties.change(context.spark, context.bronze, {PREFIX + SETTING: value})
+        table_properties.change(context.spark, context.bronze, {PREFIX + SETTING: value, **properties})
         context.refresh()

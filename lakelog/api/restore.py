@@ -9,7 +9,8 @@ from lakelog.api.consumers import read_active_offsets
 from lakelog.api.context import TopicContext
 from lakelog.errors import Damaged
 from lakelog.log.state import require_writable
-from lakelog.metadata.commit_metadata import FULL_HISTORY_LIMIT, filter_since_repair, find_external_changes
+from lakelog.metadata.commit_effects import find_harmful_commits
+from lakelog.metadata.commit_metadata import FULL_HISTORY_LIMIT
 from lakelog.metadata.log_rows import open_log
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import LogEnd, read_log_end, scan_log_end
@@ -66,7 +67,7 @@ def _prepare_restore(context: TopicContext, log: str, *, dry_run: bool) -> tuple
         context.refresh()
         end = read_log_end(context.log, pin=True)
     except Damaged as error:
-        foreign = find_external_changes(filter_since_repair(open_log(context.log).history(FULL_HISTORY_LIMIT)))
+        foreign = find_harmful_commits(context.log, open_log(context.log).history(FULL_HISTORY_LIMIT))
         # A manual DELETE can be reconstructed from the remaining rows. Other external writes cannot.
         if log == plan.KEEP or any(row["operation"].upper() != "DELETE" for row in foreign):
             raise

@@ -12,11 +12,10 @@ from lakelog.latest import erased, evolution, merge, recompute, silver
 from lakelog.latest.erased import Erasure
 from lakelog.latest.recompute import SnapshotBase
 from lakelog.metadata import inspection
+from lakelog.metadata.commit_effects import find_harmful_commits
 from lakelog.metadata.commit_metadata import (
     FULL_HISTORY_LIMIT,
     describe_commit,
-    filter_since_repair,
-    find_external_changes,
 )
 from lakelog.metadata.control_rows import collect_control_rows
 from lakelog.metadata.log_rows import open_log
@@ -122,10 +121,7 @@ def verify(log: TopicLog, snapshots: Snapshots, share: float = 1.0) -> Verified:
     several partitions, one more shuffle of silver's keys.
     """
     commits = open_log(log).history(FULL_HISTORY_LIMIT)
-    problems = [
-        f"another writer changed the log: {describe_commit(row)}"
-        for row in find_external_changes(filter_since_repair(commits))
-    ]
+    problems = [f"another writer changed the log: {describe_commit(row)}" for row in find_harmful_commits(log, commits)]
     if not problems:
         # Report appends lost to a Delta RESTORE, with the error that the next writer would get.
         problems += find_commit_problems(log)

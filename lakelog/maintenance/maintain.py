@@ -26,6 +26,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.results import Maintained
 from lakelog.model.retry import MAX_ATTEMPTS
 from lakelog.model.topic_log import TopicLog
+from lakelog.publishing.expiry import renew_cursor
 from lakelog.publishing.ownership import find_owned
 from lakelog.publishing.vacuum import vacuum_published
 from lakelog.snapshots import retention, time_travel
@@ -82,6 +83,7 @@ def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int) ->
         with skip_if_restricted(skipped):
             vacuum_published(log.spark, published)
             vacuumed.append(str(published))
+        renew_cursor(log, published)
     with skip_if_restricted(skipped):
         compacted |= _compact_system_tables(log)
         _vacuum_runs(log)

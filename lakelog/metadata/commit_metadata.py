@@ -36,8 +36,7 @@ OLD_VERSION_ADVICE = (
 FULL_HISTORY_LIMIT = 100_000
 # The possible UTC offsets of a Java time zone.
 UTC_OFFSETS = tuple(datetime.timedelta(minutes=minutes) for minutes in range(-18 * 60, 18 * 60 + 1, 15))
-# Name prefixes of Delta operations that leave records unchanged. CREATE OR REPLACE (`saveAsTable` in overwrite mode) is
-# deliberately absent.
+# Name prefixes of Delta operations that always leave records unchanged, so that `commit_effects` need not examine them.
 NON_DATA_OPERATIONS = (
     "OPTIMIZE",
     "VACUUM",
@@ -60,6 +59,8 @@ NON_DATA_OPERATIONS = (
     "DROP CONSTRAINT",
     "CLUSTER BY",
     "ROW TRACKING",
+    "UPDATE TABLE METADATA",
+    "UPDATE FIELD METADATA",
 )
 
 
@@ -253,7 +254,10 @@ def describe_commit(row: Row) -> str:
 
 
 def read_latest_metadata(
-    table: object, history: Callable[[int], Sequence[Row]], is_intact: Callable[[Mapping[str, Any]], bool]
+    table: object,
+    history: Callable[[int], Sequence[Row]],
+    is_intact: Callable[[Mapping[str, Any]], bool],
+    is_harmless: Callable[[Row], bool] = preserves_data,
 ) -> tuple[int, dict[str, Any]]:
     """Return the log's version and latest lakelog metadata (possibly empty), checking for external changes.
 
@@ -262,6 +266,7 @@ def read_latest_metadata(
         history: Returns the given number of most recent commits.
         is_intact: Checks that the log is consistent and has the rows that the given metadata references. Called only
             after a RESTORE by timestamp.
+        is_harmless: Checks that an external commit changed no row or column.
 
     Raises:
         Damaged: An external commit changed records, or a RESTORE reverted lakelog commits.
@@ -283,7 +288,7 @@ def read_latest_metadata(
     restore_targets = [target for row in rows if is_restore(row) and (target := get_restore_target(row)) is not None]
     if restore_targets and min(restore_targets) < rows[-1]["version"]:
         rows = history(version - min(restore_targets))
-    _reject_external_changes(table, rows, history, is_intact)
+    _reject_external_changes(table, rows, history, is_intact, is_harmless)
     return version, metadata
 
 
@@ -292,10 +297,11 @@ def _reject_external_changes(
     rows: Sequence[Row],
     history: Callable[[int], Sequence[Row]],
     is_intact: Callable[[Mapping[str, Any]], bool],
+    is_harmless: Callable[[Row], bool],
 ) -> None:
     """Raise `Damaged` if the commits include an external data change or a RESTORE that reverted lakelog commits."""
     rows = filter_since_repair(rows)
-    external = find_external_changes(rows)
+    external = [row for row in find_external_changes(rows) if not is_harmless(row)]
     if external:
         last_good = int(external[-1]["version"]) - 1
         is_in_effect = external[-1] in filter_unreverted(rows, surely=True)

@@ -35,12 +35,17 @@ def walk_back(log: TopicLog) -> Iterator[VersionRange]:
         last = version if last is None else last
         if preserves_data(commit) or get_metadata(commit).get("lakelog") in ("clean", "maintain"):
             continue
-        progress = parse_commit_progress(commit)
-        if progress is None:
-            with contextlib.suppress(Damaged, NotFound):
-                progress = parse_control_rows(log.silver, collect_control_rows(silver.at_version(version)), version)
-        yield VersionRange(version, last, progress)
+        yield VersionRange(version, last, parse_commit_progress(commit) or _read_progress(silver, version))
         last = None
+    if last is not None:
+        # The commit that wrote the oldest state has expired.
+        yield VersionRange(version, last, _read_progress(silver, last))
+
+
+def _read_progress(silver: TableReader, version: int) -> Progress | None:
+    with contextlib.suppress(Damaged, NotFound):
+        return parse_control_rows(silver.ref, collect_control_rows(silver.at_version(version)), version)
+    return None
 
 
 def _read_commits(table: TableReader) -> Iterator[Any]:

@@ -29,7 +29,7 @@ from lakelog.publishing.conversion import (
     to_topic_type,
 )
 from lakelog.publishing.definition import DECLARED_TYPE, DEFAULT, Definition
-from lakelog.publishing.ownership import Predecessor
+from lakelog.publishing.ownership import Predecessor, list_time_columns
 from lakelog.publishing.state import Cursor
 from lakelog.publishing.target import SETTING, TIME_SETTING
 from lakelog.storage import table_properties, tables
@@ -110,6 +110,8 @@ def require_own_time_column(log: TopicLog, definition: Definition) -> None:
     """Raise `Refused` if the time of a publish would overwrite values that lakelog has not written."""
     name = log.config.text(TIME_SETTING)
     if (field := index_fields(definition.schema).get(fold_name(name))) is None:
+        return
+    if name in list_time_columns(log, definition.detail["id"]):
         return
     cursors = map(Cursor.parse, tables.read_history(log.spark, definition.table, WHOLE_HISTORY))
     if not any(cursor and cursor.time_column == name for cursor in cursors) and _is_used(definition, field.name):

@@ -23,8 +23,9 @@ from lakelog.storage.statement import lock_for_commit
 if TYPE_CHECKING:
     from pyspark.sql.types import StructType
 
-# A platform may turn deletion vectors on by default, and not every reader supports them.
-NEW_TABLE_PROPERTIES = {"delta.enableChangeDataFeed": "true", DELETION_VECTORS: "false"}
+# A platform may turn deletion vectors on by default, and not every reader supports them. A session may also
+# make new tables append-only.
+NEW_TABLE_PROPERTIES = {"delta.enableChangeDataFeed": "true", DELETION_VECTORS: "false", "delta.appendOnly": "false"}
 
 
 def build_schema(types: Types) -> StructType:
@@ -33,7 +34,7 @@ def build_schema(types: Types) -> StructType:
     return build_struct(
         {
             name: sides[side][field].dataType if field else sides[side]  # type: ignore[index]
-            for name, side, field in _list_columns(types)
+            for name, side, field in list_columns(types)
         }
     )
 
@@ -59,7 +60,8 @@ def build_time_assignment(log: TopicLog) -> dict[str, str]:
     return {quote_identifier(name): "current_timestamp()"} if name else {}
 
 
-def _list_columns(types: Types) -> list[tuple[str, str, str]]:
+def list_columns(types: Types) -> list[tuple[str, str, str]]:
+    """List the published columns as (name, ``key`` or ``value``, field name)."""
     return [column for column in list_flat_columns(types.key, types.value) if column[1:] != ("value", UNUSED_FIELD)]
 
 
@@ -72,7 +74,7 @@ def build_select_list(types: Types) -> list[str]:
     """Build the expressions that turn a row of the latest table into the published columns."""
     return [
         f"`{side}`.{quote_identifier(field)} AS {quote_identifier(name)}" if field else f"`{side}`"
-        for name, side, field in _list_columns(types)
+        for name, side, field in list_columns(types)
     ]
 
 

@@ -1,7 +1,7 @@
 """Decide whether a topic may write to a table.
 
 The last publish in the table's history names its topic. Delta expires that history, so the topic also records the id of
-its table, in a property of its log.
+its table and its `Publisher`, in properties of its log.
 """
 
 from __future__ import annotations
@@ -16,13 +16,16 @@ from lakelog.model.retry import retry_on_conflict
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import columns
-from lakelog.publishing.state import TableState, describe_commit, read_state
-from lakelog.publishing.target import SETTING, locate
+from lakelog.publishing.state import Cursor, TableState, describe_commit, read_state
+from lakelog.publishing.target import SETTING, TIME_SETTING, locate
 from lakelog.storage import table_properties, tables
+from lakelog.storage.deltars.table import Table
+from lakelog.storage.reader import read_properties_without_spark
 from lakelog.storage.statement import small_statement
 from lakelog.storage.table_properties import ORIGINAL, PREFIX
 
 OWNED_TABLE = f"{PREFIX}topic.published"
+PUBLISHER = f"{PREFIX}topic.publisher"
 # The ids of the topics that this one has replaced under the same name, separated by spaces.
 PREDECESSORS = f"{PREFIX}topic.predecessors"
 # The columns that those topics published, as a JSON list.
@@ -51,6 +54,55 @@ class Predecessor(NamedTuple):
         return cls(log.uuid, columns.build_schema(log.types).names, renames or {})
 
 
+class Publisher(NamedTuple):
+    """What a publish needs to know about the one before it, even if that has left the table's history.
+
+    Attributes:
+        uuid: The topic that published.
+        time_columns: The values that ``publish.time.column`` has had, ending with the last.
+    """
+
+    uuid: str
+    time_columns: Sequence[str]
+
+
+def _read_properties(log: TopicLog) -> dict[str, str]:
+    stored = table_properties.read(log.spark, log.table) if log.spark else read_properties_without_spark(log.table)
+    return stored or {}
+
+
+def read_publisher(log: TopicLog, table: TableRef) -> Publisher | None:
+    """Return what `record` stored about a table, or None if it is not the recorded one."""
+    stored = _read_properties(log)
+    if OWNED_TABLE not in stored:
+        return None
+    if stored[OWNED_TABLE] != (tables.read_table_id(log.spark, table) if log.spark else Table(table).id):
+        return None
+    # Earlier releases recorded only the table.
+    return _parse_publisher(stored) or Publisher(
+        log.uuid, [stored.get(PREFIX + TIME_SETTING, log.config.text(TIME_SETTING))]
+    )
+
+
+def _parse_publisher(stored: Mapping[str, str]) -> Publisher | None:
+    return Publisher(**json.loads(stored[PUBLISHER])) if PUBLISHER in stored else None
+
+
+def list_time_columns(log: TopicLog, table_id: str) -> Sequence[str]:
+    """Return the columns of a table that are recorded as having held the time of a publish."""
+    stored = _read_properties(log)
+    publisher = _parse_publisher(stored) if stored.get(OWNED_TABLE) == table_id else None
+    return () if publisher is None else publisher.time_columns
+
+
+def find_time_column(log: TopicLog, table: TableRef, state: TableState) -> str | None:
+    """Return the time column of the last publish, which is blank if it had none. Return None without a publish."""
+    if state.cursor is not None:
+        return state.cursor.time_column
+    publisher = read_publisher(log, table) if state.is_expired else None
+    return None if publisher is None else publisher.time_columns[-1]
+
+
 def is_owned(log: TopicLog, table: TableRef, state: TableState) -> bool:
     """Return whether this topic was the last to publish to a table, or has replaced the one that was."""
     if state.cursor is not None:
@@ -58,19 +110,19 @@ def is_owned(log: TopicLog, table: TableRef, state: TableState) -> bool:
     if state.never_published:
         # The id is recorded before the first publish, so an interrupted adoption leaves it too.
         return False
-    recorded = (table_properties.read(log.spark, log.table) or {}).get(OWNED_TABLE)
-    return recorded is not None and recorded == tables.read_table_id(log.spark, table)
+    return read_publisher(log, table) is not None
 
 
 def find_predecessor(log: TopicLog, state: TableState | None) -> Predecessor | None:
     """Return the table's last publisher, if this topic has replaced it."""
-    if state is None or state.cursor is None or state.cursor.uuid == log.uuid:
+    if state is None or state.never_published or (state.cursor and state.cursor.uuid == log.uuid):
         return None
-    stored = table_properties.read(log.spark, log.table) or {}
-    if state.cursor.uuid not in stored.get(PREDECESSORS, "").split():
+    stored = _read_properties(log)
+    last = state.cursor or _parse_publisher(stored)
+    if last is None or last.uuid not in stored.get(PREDECESSORS, "").split():
         return None
     former = json.loads(stored.get(FORMER_COLUMNS, "[]")) or Predecessor.of(log).columns
-    return Predecessor(state.cursor.uuid, former, json.loads(stored.get(RENAMED_COLUMNS, "{}")))
+    return Predecessor(last.uuid, former, json.loads(stored.get(RENAMED_COLUMNS, "{}")))
 
 
 def build_succession(log: TopicLog, renamed: Mapping[str, str]) -> dict[str, str | None]:
@@ -81,6 +133,7 @@ def build_succession(log: TopicLog, renamed: Mapping[str, str]) -> dict[str, str
     earlier = {old: renamed.get(new, new) for old, new in json.loads(stored.get(RENAMED_COLUMNS, "{}")).items()}
     return {
         OWNED_TABLE: stored.get(OWNED_TABLE),
+        PUBLISHER: stored.get(PUBLISHER),
         PREDECESSORS: " ".join([log.uuid, *stored.get(PREDECESSORS, "").split()]),
         FORMER_COLUMNS: json.dumps(sorted(former)),
         RENAMED_COLUMNS: json.dumps({**earlier, **renamed}),
@@ -100,11 +153,14 @@ def find_owned(log: TopicLog) -> TableRef | None:
     return table if table is not None and state is not None and is_owned(log, table, state) else None
 
 
-def record(log: TopicLog, table_id: str) -> None:
+def record(log: TopicLog, table_id: str, cursor: Cursor) -> None:
     """Record a table as this topic's. A change is one metadata commit on the log, which running appends retry."""
-    if (table_properties.read(log.spark, log.table) or {}).get(OWNED_TABLE) != table_id:
+    former = [name for name in list_time_columns(log, table_id) if name != cursor.time_column]
+    publisher = Publisher(cursor.uuid, [*former, cursor.time_column])
+    changes = {OWNED_TABLE: table_id, PUBLISHER: json.dumps(publisher._asdict())}
+    if not changes.items() <= _read_properties(log).items():
         with small_statement(log.spark):
-            retry_on_conflict(log.name, lambda: table_properties.change(log.spark, log.table, {OWNED_TABLE: table_id}))
+            retry_on_conflict(log.name, lambda: table_properties.change(log.spark, log.table, changes))
 
 
 def format_overwrite_hint(topic: str) -> str:

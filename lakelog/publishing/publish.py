@@ -129,6 +129,11 @@ def claim(log: TopicLog, table: TableRef) -> int:
         return tables.read_latest_version(log.spark, table)
 
 
+def commit_cursor(log: TopicLog, table: TableRef, state: TableState, pending: Pending) -> None:
+    """Commit a cursor to a table that has its rows already. The caller holds the table's lock."""
+    _Write(log, table, state, pending, erasures=()).claim_unchecked()
+
+
 def require_publishable(
     log: TopicLog, table: TableRef | None, predecessor: Predecessor | None = None, *, known: Collection[str] = ()
 ) -> None:
@@ -146,7 +151,7 @@ def require_publishable(
         alteration.require_writable(log, definition, predecessor)
         if known := [*known, *(predecessor.columns if predecessor else ())]:
             alteration.require_unused(log, definition, known)
-        if state.cursor is not None and state.cursor.time_column != log.config.text(target.TIME_SETTING):
+        if ownership.find_time_column(log, table, state) not in (None, log.config.text(target.TIME_SETTING)):
             alteration.require_own_time_column(log, definition)
         alteration.plan(log, definition, predecessor)
 
@@ -213,11 +218,16 @@ class _Write:
     def _conversion(self) -> Conversion:
         return Conversion(self.log.types, self._definition.schema, self._layout.partitioned_by)
 
+    @cached_property
+    def _last_time_column(self) -> str | None:
+        return ownership.find_time_column(self.log, self.table, self.state)
+
     @property
     def _is_untimed(self) -> bool:
         """Whether the time column is new, so that every row has to get a time."""
-        published = self.state.cursor.time_column if self.state.cursor else ""
-        return self.pending.cursor.time_column not in ("", published)
+        name = self.pending.cursor.time_column
+        is_stored = fold_name(name) in map(fold_name, self._definition.schema.names)
+        return bool(name) and (name != self._last_time_column or not is_stored)
 
     @cached_property
     def _is_empty(self) -> bool:
@@ -251,15 +261,15 @@ class _Write:
         log, cursor, definition = self.log, self.pending.cursor, self._definition
         if self.state.cursor is None or self.state.cursor.uuid != log.uuid:
             alteration.require_writable(log, definition, predecessor)
-        if self.state.cursor is not None and self._is_untimed:
+        if self._last_time_column is not None and self._is_untimed:
             alteration.require_own_time_column(log, definition)
         plan = alteration.plan(log, definition, predecessor, force=force)
         if plan.renamed and definition.has_column_mapping:
             alteration.rename_columns(definition, plan.renamed)
             renamed = replace(self.state, version=tables.read_latest_version(log.spark, self.table))
             return replace(self, state=renamed).commit(predecessor, force=force)
-        if self.pending.since is None:
-            ownership.record(log, definition.detail["id"])
+        if self.pending.since is None or cursor.time_column != self._last_time_column:
+            ownership.record(log, definition.detail["id"], cursor)
         estimate = limits.estimate_rows(self._records, self._table_bytes) if self._is_small else None
         with small_statement(log.spark, estimate):
             method = self._write(plan)
@@ -295,8 +305,12 @@ class _Write:
                 " table again.",
                 name="SOURCE_CHANGED",
             )
-        ownership.record(log, self._definition.detail["id"])
-        retry_on_conflict(table, self._commit_cursor)
+        self.claim_unchecked()
+
+    def claim_unchecked(self) -> None:
+        """Commit the cursor without rows, and record the table as the topic's."""
+        ownership.record(self.log, self._definition.detail["id"], self.pending.cursor)
+        retry_on_conflict(self.table, self._commit_cursor)
 
     def _read_changes(self) -> Changes | None:
         """Read the changes from the latest table, or return None if all rows have to be compared."""

@@ -1,7 +1,8 @@
 """What has been published and what is pending, read from the histories of two tables. Needs no Spark session.
 
 Each publish stores a `Cursor` in the metadata of the commit that changes the rows, so the two cannot disagree, and the
-table needs no property or column of lakelog's. Any other commit that changes rows was made by another writer.
+table needs no property or column of lakelog's. Any other commit that changes rows was made by another writer. `expiry`
+covers a history that no longer has the last publish.
 """
 
 from __future__ import annotations
@@ -9,18 +10,20 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, fields
+from dataclasses import asdict, dataclass, fields, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Damaged, InvalidRequest, NotFound, NotReady, build_needs_spark_error
 from lakelog.metadata import progress
+from lakelog.metadata.commit_effects import read_effect
 from lakelog.metadata.commit_metadata import FULL_HISTORY_LIMIT, get_metadata, preserves_data
 from lakelog.metadata.control_rows import collect_control_rows
 from lakelog.metadata.progress import Progress
 from lakelog.model.names import TableRef
 from lakelog.model.results import PublishedStatus
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing import target
+from lakelog.publishing import columns, target
+from lakelog.publishing.conversion import fold_name
 from lakelog.storage import commit_cache
 from lakelog.storage.commit_file import is_absent
 from lakelog.storage.commits import get_commit_tag
@@ -113,7 +116,8 @@ class TableState:
         version: Its current version.
         cursor: The last publish, if the history has one.
         commit: The commit of that publish.
-        foreign: The commits by other writers that changed rows and that no publish has overwritten, newest first.
+        foreign: The commits by other writers that changed rows or the topic's columns, and that no publish has
+            overwritten, newest first.
         diverged: Whether an erasure or a concurrent publish may have made the rows differ from ``cursor``.
         never_published: Whether the history goes back to the table's creation and has no publish.
         is_new: Whether its only commit created it without rows.
@@ -127,6 +131,11 @@ class TableState:
     never_published: bool = False
     is_new: bool = False
 
+    @property
+    def is_expired(self) -> bool:
+        """Whether the last publish, if there was one, is in the part of the history that Delta has removed."""
+        return self.cursor is None and not self.never_published
+
 
 def read_state(log: TopicLog, table: TableRef) -> TableState | None:
     """Read the state of a published table, or return None if there is no such Delta table.
@@ -135,11 +144,28 @@ def read_state(log: TopicLog, table: TableRef) -> TableState | None:
     """
     if table.path is None and not log.spark:
         raise build_needs_spark_error(f"Reading {table}", log.root)
-    return read_table_state(log.spark, table)
+    state = read_table_state(log.spark, table)
+    return _drop_harmless(log, table, state) if state and state.foreign and not state.never_published else state
+
+
+def _drop_harmless(log: TopicLog, table: TableRef, state: TableState) -> TableState:
+    """Pass over other writers' commits, up to the first that changed rows or one of the topic's columns."""
+    names = [name for name, _, _ in columns.list_columns(log.types)]
+    written = set(map(fold_name, [*names, log.config.text(target.TIME_SETTING)]))
+    foreign = list(state.foreign)
+    diverged = state.diverged
+    while foreign and not (effect := read_effect(log.spark, table, foreign[-1])).changes_rows:
+        if not written.isdisjoint(map(fold_name, effect.columns)):
+            if state.cursor is None or state.cursor.has_columns_of(log):
+                break
+            # The user's column may have made room for a new one of the topic. If not, the comparison fills it again.
+            diverged = True
+        foreign.pop()
+    return replace(state, foreign=foreign, diverged=diverged)
 
 
 def read_table_state(spark: SparkSession | None, table: TableRef) -> TableState | None:
-    """Do what `read_state` does, for a table whose topic may not exist."""
+    """Do what `read_state` does, for a table whose topic may not exist. ``foreign`` may have harmless commits."""
     if is_absent(spark, table):
         return None
     try:
@@ -207,13 +233,19 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
     first = commits[0]
     is_known = published is not None and first["version"] == published.version and _identify(first) == published.source
     changes = [commit for commit in commits[is_known:] if not keeps_live_rows(commit)]
-    is_intact = is_known and state is not None and not state.diverged and not state.foreign
-    if published and is_intact and not changes and published.has_columns_of(log):
+    is_untouched = state is not None and not state.diverged and not state.foreign
+    is_intact = is_known and is_untouched
+    is_quiet = published is not None and is_untouched and not changes and published.has_columns_of(log)
+    if is_quiet and is_known:
         return None
     merged = progress.parse_commit_progress(commits[-1]) or progress.parse_control_rows(
         log.silver, collect_control_rows(open_table(log.spark, log.silver, commits[-1]["version"]))
     )
     cursor = Cursor.at(log, commits[-1], progress.validate_progress(log, merged))
+    # If the published version has expired, the progress shows whether anything was merged since.
+    if published and is_quiet and first["version"] > published.version:
+        if (cursor.lineage, cursor.offsets) == (published.lineage, published.offsets):
+            return None
     since = published.offsets if published and is_intact and _are_merges(log, published, changes, commits) else None
     return Pending(
         cursor=cursor,
@@ -295,6 +327,8 @@ def read_status(log: TopicLog, *, now: int) -> PublishedStatus | None:
     try:
         state = read_state(log, table)
     except (Damaged, InvalidRequest, NotReady):
+        return PublishedStatus(str(table), "unknown")
+    if state is not None and state.is_expired:
         return PublishedStatus(str(table), "unknown")
     pending = find_pending(log, state)
     if state is None or state.cursor is None or state.cursor.uuid != log.uuid:

@@ -31,7 +31,7 @@ def verify_published(log: TopicLog, *, sample: float = 1.0) -> tuple[list[str], 
     if table is None:
         return [], []
     state = read_state(log, table)
-    if state is None or state.cursor is None or state.cursor.uuid != log.uuid:
+    if state is None or not ownership.is_owned(log, table, state) or ownership.find_predecessor(log, state):
         return [], [f"The published table {table} was not compared, because it has no publish of this topic."]
     remedy = f"Run {ownership.format_overwrite_hint(log.name)} to make it match the topic."
     if state.foreign:
@@ -40,8 +40,13 @@ def verify_published(log: TopicLog, *, sample: float = 1.0) -> tuple[list[str], 
     pending = find_pending(log, state)
     behind = f"The published table {table} is behind the latest table"
     try:
+        if state.cursor is None:
+            # The last publish has expired, so a difference may be an unpublished change.
+            return [], [f"{behind}. The next publish updates it."] if count_differences(log, table, state) else []
+        # Without pending changes, the newest version has the same live rows, and its files have not been vacuumed.
+        version = None if pending is None else state.cursor.version
         # After other commits than merges, the published version may no longer be the one that had this number.
-        count = _count_differences(log, table, state, sample) if pending is None or pending.is_known else None
+        count = count_differences(log, table, state, version, sample) if pending is None or pending.is_known else None
     except InvalidConfig as error:
         return [f"The published table {table} has other columns than the topic ({error}) {remedy}"], []
     except (Damaged, NotFound):
@@ -54,12 +59,13 @@ def verify_published(log: TopicLog, *, sample: float = 1.0) -> tuple[list[str], 
     return [problem] if count else [], [] if pending is None else [f"{behind}. The next publish updates it."]
 
 
-def _count_differences(log: TopicLog, table: TableRef, state: TableState, sample: float) -> int:
-    assert state.cursor is not None
-    # Without pending changes, the newest version has the same live rows, and its files have not been vacuumed.
-    version = None if find_pending(log, state) is None else state.cursor.version
+def count_differences(
+    log: TopicLog, table: TableRef, state: TableState, version: int | None = None, sample: float = 1.0
+) -> int:
+    """Count the keys in which the table differs from a version of the latest table, by default the newest."""
     keys, definition = columns.list_key_columns(log.types), Definition.read(log.spark, table, state.version)
-    conversion = Conversion(log.types, definition.schema, state.cursor.partitioned_by or ())
+    partitioned_by = state.cursor.partitioned_by if state.cursor else definition.partitioned_by
+    conversion = Conversion(log.types, definition.schema, partitioned_by or ())
     for field in conversion.fields:
         plan_type_changes(to_topic_type((conversion.find(field) or field).dataType), field.dataType, (field.name,))
 

@@ -142,6 +142,16 @@ def read_commit_info(spark: SparkSession | None, table: TableRef, version: int) 
     return None
 
 
+def read_content(spark: SparkSession | None, table: TableRef, version: int) -> bytes | None:
+    """Read a whole commit file. Return None if the table is remote."""
+    folder = _get_log_directory(spark, table)
+    if folder is not None:
+        with open(os.path.join(folder, f"{version:020}.json"), "rb") as file:
+            return file.read()
+    listed = _find_mirror(spark, table, version)
+    return None if listed is None else listed.read_commit(version)
+
+
 def read_latest_commit(spark: SparkSession | None, table: TableRef) -> Row | None:
     """Build the DESCRIBE HISTORY row of the latest commit from its file, or return None if impossible."""
     from pyspark.sql import Row

@@ -220,8 +220,10 @@ class Table:
             )
         return versions[-1]
 
-    def query_batches(self, query: str) -> Iterator[pyarrow.RecordBatch]:
+    def query_batches(self, query: str, **others: Table) -> Iterator[pyarrow.RecordBatch]:
         """Run a DataFusion SQL query, in which this table is named ``t``, and yield the result in batches.
+
+        ``others`` are further tables, by their names in the query.
 
         Raises:
             Damaged: A file is missing or corrupt.
@@ -229,7 +231,7 @@ class Table:
             NotReady: The table uses a feature that delta-rs does not support.
         """
         with translate_deltars_errors(self.ref, self.at):
-            yield from _run_query(self._original, query)
+            yield from _run_query(self._original, query, **{name: other._original for name, other in others.items()})
 
     def query_rows(self, query: str) -> list[dict[str, Any]]:
         """Run a query with a small result and return its rows as dicts. See `query_batches`."""
@@ -328,12 +330,14 @@ class Table:
         return int(stored.get(IN_COMMIT_TIMESTAMPS_VERSION, 0))
 
 
-def _run_query(table: DeltaTable, query: str) -> Iterator[pyarrow.RecordBatch]:
+def _run_query(table: DeltaTable, query: str, **others: DeltaTable) -> Iterator[pyarrow.RecordBatch]:
     import pyarrow
     from deltalake import QueryBuilder
 
     builder = QueryBuilder()
     builder.execute(INT96_AS_MICROSECONDS)
+    for name, other in others.items():
+        builder.register(name, other)
     yield from pyarrow.RecordBatchReader.from_stream(builder.register("t", table).execute(query))
 
 
