@@ -11,7 +11,7 @@ from lakelog.api.quality import audit_topic
 from lakelog.errors import InvalidConfig
 from lakelog.model.results import Published, TopicStatus
 from lakelog.model.text import choose_hint
-from lakelog.publishing import expiry, publish, state, target
+from lakelog.publishing import expiry, ownership, publish, state, target
 from lakelog.publishing.ownership import OWNED_TABLE, PUBLISHER, Predecessor
 from lakelog.publishing.target import SETTING
 from lakelog.publishing.verify import verify_published
@@ -96,6 +96,7 @@ def take_over(
     table = target.locate(old.log)
     if table is None:
         return None
+    ownership.require_own_lake(old.log, table, state.read_state(old.log, table), overwrite=False)
     # These show whose table it is if its history has expired.
     recorded = {name: old.properties[name] for name in (OWNED_TABLE, PUBLISHER) if name in old.properties}
     _store_setting(new, str(table), **recorded)

@@ -15,11 +15,13 @@ from lakelog.model.names import TableRef
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing import columns
+from lakelog.publishing import columns, copies
+from lakelog.publishing.copies import OtherLake
 from lakelog.publishing.state import Cursor, TableState, describe_commit, read_state
 from lakelog.publishing.target import SETTING, TIME_SETTING, locate
 from lakelog.storage import table_properties, tables
 from lakelog.storage.deltars.table import Table
+from lakelog.storage.home import Relation
 from lakelog.storage.reader import read_properties_without_spark
 from lakelog.storage.statement import small_statement
 from lakelog.storage.table_properties import ORIGINAL, PREFIX
@@ -60,10 +62,12 @@ class Publisher(NamedTuple):
     Attributes:
         uuid: The topic that published.
         time_columns: The values that ``publish.time.column`` has had, ending with the last.
+        origin: As in `Cursor`.
     """
 
     uuid: str
     time_columns: Sequence[str]
+    origin: dict[str, str] | None = None
 
 
 def _read_properties(log: TopicLog) -> dict[str, str]:
@@ -150,13 +154,48 @@ def find_owned(log: TopicLog) -> TableRef | None:
     """Return the topic's published table if it exists and is this topic's to change, otherwise None."""
     table = locate(log)
     state = None if table is None else read_state(log, table)
-    return table if table is not None and state is not None and is_owned(log, table, state) else None
+    if table is None or state is None or not is_owned(log, table, state):
+        return None
+    return None if find_other_lake(log, table, state) else table
+
+
+def find_other_lake(log: TopicLog, table: TableRef, state: TableState | None) -> OtherLake | None:
+    """Return the lake at another root that a table belongs to. After a move, only a missing table counts as that."""
+    last = state.cursor if state and state.cursor else _parse_publisher(_read_properties(log))
+    if last is None or last.origin is None or (state is None and last.origin["table"] != str(table)):
+        return None
+    other = copies.compare_origin(log, table, last.origin)
+    return other if other and (other.relation.may_be_copy or state is None) else None
+
+
+def require_own_lake(log: TopicLog, table: TableRef, state: TableState | None, *, overwrite: bool) -> None:
+    """Raise `Refused` in a copy of the lake that publishes to a table. ``overwrite`` settles a doubtful case."""
+    other = find_other_lake(log, table, state)
+    if other is None or (state is not None and not is_owned(log, table, state)):
+        return
+    if overwrite and other.relation is not Relation.COPIED:
+        copies.accept(log, other)
+        return
+    if other.relation is Relation.COPIED:
+        takeover = f"If this lake replaces that one, first rename or remove {other.root}."
+    else:
+        takeover = f"If no other lake is in use, keep that table with {format_overwrite_hint(log.name)}."
+    raise Refused(
+        f"{log.name}: {table} was published from {other.root}, but this lake is at {log.root}, so it was copied or"
+        " moved.",
+        effect="Nothing was published.",
+        fix=f"Set {SETTING} to a table of its own, which `lakelog apply` does for a relative path. {takeover}",
+        name=NOT_MANAGED,
+        table=str(table),
+    )
 
 
 def record(log: TopicLog, table_id: str, cursor: Cursor) -> None:
     """Record a table as this topic's. A change is one metadata commit on the log, which running appends retry."""
     former = [name for name in list_time_columns(log, table_id) if name != cursor.time_column]
-    publisher = Publisher(cursor.uuid, [*former, cursor.time_column])
+    last = _parse_publisher(_read_properties(log))
+    origin = last.origin if last and copies.is_same_origin(last.origin, cursor.origin) else cursor.origin
+    publisher = Publisher(cursor.uuid, [*former, cursor.time_column], origin)
     changes = {OWNED_TABLE: table_id, PUBLISHER: json.dumps(publisher._asdict())}
     if not changes.items() <= _read_properties(log).items():
         with small_statement(log.spark):

@@ -26,7 +26,7 @@ from lakelog.model.retry import Attempts, raise_if_locked, retry_on_conflict
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing import alteration, columns, ownership, restored, rewrite, rows, target
+from lakelog.publishing import alteration, columns, copies, ownership, restored, rewrite, rows, target
 from lakelog.publishing.alteration import Alteration
 from lakelog.publishing.changes import Changes
 from lakelog.publishing.conversion import REJECTION_MARKER, Conversion, fold_name
@@ -34,7 +34,7 @@ from lakelog.publishing.definition import Definition
 from lakelog.publishing.layout import Layout
 from lakelog.publishing.ownership import Predecessor
 from lakelog.publishing.rows import DELETED
-from lakelog.publishing.state import Pending, TableState, find_pending, read_state
+from lakelog.publishing.state import Cursor, Pending, TableState, find_pending, read_state
 from lakelog.storage import tables
 from lakelog.storage.commits import create_commit_tag
 from lakelog.storage.local_tables import scan_files
@@ -76,6 +76,7 @@ def publish(
     stale = overwrite or compare
     if not stale and state and state.cursor and find_pending(log, state, version) is None:
         return Published(log.name, str(table), None, state.cursor.version)
+    ownership.require_own_lake(log, table, state, overwrite=overwrite)
     if state is None or state.cursor is None:
         target.require_separate(log.spark, log.root, log.name, log.config.text(target.SETTING))
     result = None
@@ -240,8 +241,12 @@ class _Write:
         return rows.read_live(self.log, self.pending.cursor.version, self.erasures)
 
     @property
+    def _cursor(self) -> Cursor:
+        return replace(self.pending.cursor, origin=copies.describe_origin(self.log, self.table))
+
+    @property
     def _metadata(self) -> str:
-        cursor = replace(self.pending.cursor, partitioned_by=list(self._conversion.partitioned_by))
+        cursor = replace(self._cursor, partitioned_by=list(self._conversion.partitioned_by))
         return cursor.to_commit_metadata(self.state.version)
 
     def require_allowed(self, overwrite: bool, predecessor: Predecessor | None) -> None:
@@ -258,7 +263,7 @@ class _Write:
 
     def commit(self, predecessor: Predecessor | None, *, force: bool) -> tuple[TableState, Published]:
         """Commit the changes with the cursor. With ``force``, a column of another type gets the topic's."""
-        log, cursor, definition = self.log, self.pending.cursor, self._definition
+        log, cursor, definition = self.log, self._cursor, self._definition
         if self.state.cursor is None or self.state.cursor.uuid != log.uuid:
             alteration.require_writable(log, definition, predecessor)
         if self._last_time_column is not None and self._is_untimed:
@@ -268,7 +273,8 @@ class _Write:
             alteration.rename_columns(definition, plan.renamed)
             renamed = replace(self.state, version=tables.read_latest_version(log.spark, self.table))
             return replace(self, state=renamed).commit(predecessor, force=force)
-        if self.pending.since is None or cursor.time_column != self._last_time_column:
+        has_moved = self.state.cursor is None or not copies.is_same_origin(self.state.cursor.origin, cursor.origin)
+        if self.pending.since is None or has_moved or cursor.time_column != self._last_time_column:
             ownership.record(log, definition.detail["id"], cursor)
         estimate = limits.estimate_rows(self._records, self._table_bytes) if self._is_small else None
         with small_statement(log.spark, estimate):
@@ -309,7 +315,7 @@ class _Write:
 
     def claim_unchecked(self) -> None:
         """Commit the cursor without rows, and record the table as the topic's."""
-        ownership.record(self.log, self._definition.detail["id"], self.pending.cursor)
+        ownership.record(self.log, self._definition.detail["id"], self._cursor)
         retry_on_conflict(self.table, self._commit_cursor)
 
     def _read_changes(self) -> Changes | None:

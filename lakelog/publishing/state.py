@@ -52,6 +52,7 @@ class Cursor:
         types: A digest of the topic's types and comments.
         time_column: The column that has the time at which each row was published, if any.
         partitioned_by: The table's partition columns, which spares the next publish a query. None if unknown.
+        origin: From where to where it was published. See `copies`.
     """
 
     topic: str
@@ -63,6 +64,7 @@ class Cursor:
     types: str
     time_column: str = ""
     partitioned_by: list[str] | None = None
+    origin: dict[str, str] | None = None
 
     @classmethod
     def at(cls, log: TopicLog, commit: Any, merged: Progress) -> Cursor:

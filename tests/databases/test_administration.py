@@ -5,6 +5,7 @@ import json
 import os
 import random
 import re
+import shutil
 import warnings
 
 import pytest
@@ -433,6 +434,24 @@ def test_erased_key_is_not_brought_back(postgres, spark, here, clock):
         lake.run()
     assert any("lacks 1 erased key" in str(warning.message) for warning in caught)
     assert read_rows("items") == [(2,), (3,)]
+
+
+@pytest.mark.long
+def test_copied_project_needs_its_own_slot(postgres, cli, here, tmp_path_factory, monkeypatch):
+    postgres.execute("CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items VALUES (1)")
+    configure(here, postgres)
+    run(cli, "run --all")
+    copy = shutil.copytree(here, tmp_path_factory.mktemp("copy") / "project")
+    postgres.execute("INSERT INTO items VALUES (2)")
+    with monkeypatch.context() as patch:
+        patch.chdir(copy)
+        assert "Set slot to a new name" in run(cli, "run --all", 2).err
+        config = copy / "lakelog.toml"
+        config.write_text(config.read_text().replace('slot = "lakelog"', 'slot = "copied"'))
+        assert list_warnings(cli) == []
+        assert read_rows("items") == [(1,), (2,)]
+    assert list_warnings(cli) == []
+    assert read_rows("items") == [(1,), (2,)]
 
 
 @pytest.mark.long

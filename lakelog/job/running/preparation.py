@@ -11,7 +11,15 @@ from os import PathLike
 from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.base_lake import BaseLake, system_clock
-from lakelog.errors import InvalidRequest, LakelogError, NotFound, TopicNotFound, extend_message
+from lakelog.errors import (
+    NOTHING_WRITTEN,
+    InvalidRequest,
+    LakelogError,
+    NotFound,
+    Refused,
+    TopicNotFound,
+    extend_message,
+)
 from lakelog.job.config.settings import Settings
 from lakelog.job.config.source_options import select_sources
 from lakelog.job.interrupt import Signals
@@ -27,7 +35,9 @@ from lakelog.model.durations import parse_duration_ms
 from lakelog.model.snapshot_id import check_name
 from lakelog.model.text import choose_hint
 from lakelog.model.warning import warn
+from lakelog.publishing.target import SETTING
 from lakelog.sources.protocol import Source
+from lakelog.storage.home import is_same_location
 from lakelog.storage.local_spark.log_store import LOCAL_LOG_STORE
 from lakelog.storage.session import has_launcher, is_running
 
@@ -138,7 +148,8 @@ def prepare_run(
     for warning in settings.check_configured_topics(engines.cheapest) if options.topic else ():
         warn(warning)
 
-    def warn_of_unapplied(topic: Topic) -> None:
+    def check_applied(topic: Topic) -> None:
+        _require_table_in_project(settings, topic)
         if warning := settings.describe_unapplied(topic):
             with engines.starting:
                 warn(warning)
@@ -150,12 +161,34 @@ def prepare_run(
             lookup=settings.lookup(name),
             watcher=caller.watch(engines, name),
             as_error=partial(explain_failure, settings, caller, name),
-            on_open=warn_of_unapplied,
+            on_open=check_applied,
             wait_ms=wait_ms,
         )
         for name, listed in sources.items()
     ]
     return PreparedRun(engines, requests, plans)
+
+
+def _require_table_in_project(settings: Settings, topic: Topic) -> None:
+    """Reject a project that has its own lake and published table, but would publish to that of its former place."""
+    root = settings.get_local_directory() if settings.root else None
+    if settings.file is None or root is None or topic.name not in settings.topics:
+        return
+    folder = settings.file.parent.resolve()
+    declared = str(settings.topics[topic.name].settings.get(SETTING, ""))
+    stored = topic.config.text(SETTING)
+    if not root.resolve().is_relative_to(folder) or not declared.startswith(f"{folder}/"):
+        return
+    former = stored.removesuffix(declared.removeprefix(str(folder)))
+    if former != stored and not former.startswith(f"{folder}/") and not is_same_location(former, str(folder)):
+        raise Refused(
+            f"{topic.name} would publish to {stored}, but {settings.file} names {declared}. The project was probably"
+            " copied or moved.",
+            effect=NOTHING_WRITTEN,
+            fix="Run `lakelog apply`.",
+            name="TABLE_NOT_MANAGED",
+            table=stored,
+        )
 
 
 def explain_failure(settings: Settings, caller: Caller, topic: str | None, caught: BaseException) -> LakelogError:

@@ -18,13 +18,15 @@ from lakelog.maintenance.erasure.old_files import (
 )
 from lakelog.model.log_state import ERASE
 from lakelog.model.names import TableRef, quote_identifier
+from lakelog.model.results import Holder
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_struct
-from lakelog.publishing import columns, ownership
+from lakelog.publishing import columns, ownership, target
 from lakelog.publishing.conversion import Conversion, fold_name
 from lakelog.publishing.definition import Definition
 from lakelog.publishing.publish import translate_rejections
+from lakelog.publishing.state import read_state
 from lakelog.publishing.vacuum import vacuum_published
 from lakelog.storage import frames, tables
 from lakelog.storage.catalog import skip_if_restricted
@@ -70,6 +72,16 @@ def delete_key(log: TopicLog, digest: str) -> None:
             )
 
     retry_on_conflict(table, delete)
+
+
+def describe_unreached(log: TopicLog) -> list[Holder]:
+    """Name the published table if it is left alone because this lake was copied or moved."""
+    table = target.locate(log)
+    other = None if table is None else ownership.find_other_lake(log, table, read_state(log, table))
+    if other is None:
+        return []
+    place = f"the published table {table}, which belongs to the lake at {other.root}: not searched"
+    return [Holder(place, None, None, "Erase the key in that lake. After a move, publish, and run erase again.")]
 
 
 def purge(log: TopicLog) -> list[str]:

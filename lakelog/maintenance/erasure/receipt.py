@@ -145,7 +145,9 @@ def _find_holders(
         if _has_keys_in_commits(log, table):
             place, expires_at = f"commit files of {table}", purged_at + commit_log.retention_ms
             report(place, f": {IN_STATISTICS}", commits.get(name), commit_log.obstacle, expires_at, COMMIT_FILES_REMEDY)
-    if (owned := find_owned(log)) is not None:
+    if (owned := find_owned(log)) is None:
+        holders.extend(published.describe_unreached(log))
+    else:
         data, commit_log = published.describe_files(log, owned)
         if published.count_rows(log, owned, target.digest):
             holders.append(Holder(f"the published table {owned}", None, None, PUBLISHED_REMEDY))

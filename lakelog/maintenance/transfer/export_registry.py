@@ -9,6 +9,7 @@ deleted. After an interruption, imports reject the unlisted files (`Damaged`) un
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
@@ -25,6 +26,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames
 from lakelog.storage.errors import summarize_error
 from lakelog.storage.file_reader import create_reader
+from lakelog.storage.home import Home, Relation
 from lakelog.storage.lock import table_lock
 from lakelog.storage.reader import select_if_exists
 from lakelog.storage.small_table import SmallTable
@@ -34,6 +36,8 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 COLUMNS = "uuid STRING, topic STRING, directory STRING, exported_at TIMESTAMP"
+# A row with this suffix on its uuid has the `Home` of the exporting lake, as JSON, in place of the topic.
+HOME_SUFFIX = ":home"
 REMEDY = "Remove the directory, or make it readable and writable and run erase again."
 
 
@@ -52,8 +56,9 @@ def _get_table(log: TopicLog) -> SmallTable:
 def register(log: TopicLog, directory: str, *, now: int) -> None:
     """Register an export before it is written, with one small MERGE. The first call creates the table."""
     row = (log.uuid, log.name, directory, as_datetime(now))
-    clauses = "WHEN MATCHED THEN UPDATE SET t.exported_at = s.exported_at WHEN NOT MATCHED THEN INSERT *"
-    _get_table(log).merge(log.spark, [row], on="t.uuid = s.uuid AND t.directory = s.directory", clauses=clauses)
+    home = (log.uuid + HOME_SUFFIX, json.dumps(Home.at(log.root)._asdict()), directory, as_datetime(now))
+    clauses = "WHEN MATCHED THEN UPDATE SET * WHEN NOT MATCHED THEN INSERT *"
+    _get_table(log).merge(log.spark, [row, home], on="t.uuid = s.uuid AND t.directory = s.directory", clauses=clauses)
 
 
 def find_key(log: TopicLog, digest: str) -> ExportOccurrences:
@@ -75,10 +80,23 @@ def _list_directories(log: TopicLog) -> list[str]:
     return sorted(row["directory"] for row in select_if_exists(log.spark, _get_table(log).table, query, uuid=log.uuid))
 
 
+def _find_originals(log: TopicLog) -> dict[str, str]:
+    """Map each export of a lake that this one was copied from, and that still exists, to that lake's root."""
+    query = "SELECT directory, topic FROM t WHERE uuid = :uuid"
+    rows = select_if_exists(log.spark, _get_table(log).table, query, uuid=log.uuid + HOME_SUFFIX)
+    homes = {row["directory"]: Home(**json.loads(row["topic"])) for row in rows}
+    return {path: home.root for path, home in homes.items() if home.relate(log.spark, log.root) is Relation.COPIED}
+
+
 def _visit_exports(log: TopicLog, action: Callable[[str, Manifest], int]) -> ExportOccurrences:
     """Sum ``action`` over the existing exports. Report incomplete or unreadable ones, which may contain any key."""
     rows, unsearched = 0, []
+    originals = _find_originals(log)
     for directory in _list_directories(log):
+        if directory in originals:
+            where = f"the export {directory}, which belongs to the lake at {originals[directory]}: not searched"
+            unsearched.append(Holder(where, None, None, "Erase the key in that lake."))
+            continue
         try:
             metadata = manifest.read(directory)
             rows += action(directory, metadata) if metadata.uuid == log.uuid else 0

@@ -33,7 +33,7 @@ from lakelog.model.results import Taken, TakenBatch
 from lakelog.model.text import format_count, format_size
 from lakelog.sources.databases import publication, safety_net
 from lakelog.sources.databases.config import REPLICA_OF, Database
-from lakelog.sources.databases.former_slots import USED, PostgreSQLReader
+from lakelog.sources.databases.former_slots import PostgreSQLReader
 from lakelog.sources.databases.readers import DatabaseSource, JdbcReader, Lakes
 from lakelog.sources.databases.slot_chunks import Changed, Chunk, decode_chunk
 from lakelog.sources.jdbc import failures, slot_loading
@@ -154,6 +154,7 @@ class SlotReader(PostgreSQLReader):
 
     def _check_server(self, server: Server, logged: Mapping[int, LoggedTable], *, writes: bool) -> None:
         """Raise `InvalidConfig` if an administrator has to act first."""
+        self._require_own_slot(self._slot, exists=server.has_slot)
         self._slot.require_usable(server)
         if server.publication is None or not writes:
             wanted = [load.logged for load in self._plan_loads(server, logged, None).values()]
@@ -178,7 +179,7 @@ class SlotReader(PostgreSQLReader):
         if not loads and not server.has_slot:
             return
         server = self._open_slot(server)
-        self._index[USED][self._slot.name] = {}
+        self._claim_slot(self._slot.name)
         for table, load in loads.items():
             load.logged = logged.get(load.logged.oid, load.logged)
             if load.logged.is_published:

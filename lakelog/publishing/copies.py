@@ -1,0 +1,60 @@
+"""Keep a copy of a lake from writing to its original's published table.
+
+A publish to a table that the user has named records the lake's home and the table's address. If the table was copied
+along with the lake, it has another address, and belongs to the copy.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from lakelog.model.names import TableRef
+from lakelog.model.topic_log import TopicLog
+from lakelog.publishing.target import SETTING
+from lakelog.storage import table_properties
+from lakelog.storage.home import Home, Relation, is_same_location
+
+# The roots between which the user has moved the table, as a JSON list. One lake that two hosts mount at different
+# paths has this list under both, so both may publish. The original of a copy does not have it.
+ACCEPTED_ROOTS = f"{table_properties.PREFIX}topic.roots"
+
+
+class OtherLake(NamedTuple):
+    """The root from which a table was published, and what this lake is to the one that was there."""
+
+    root: str
+    relation: Relation
+
+
+def describe_origin(log: TopicLog, table: TableRef) -> dict[str, str] | None:
+    """Return the ``origin`` of a publish. A table beside the topic needs none, because each copy has its own."""
+    return None if log.config.text(SETTING) == "true" else {**Home.at(log.root)._asdict(), "table": str(table)}
+
+
+def is_same_origin(one: Mapping[str, str] | None, other: Mapping[str, str] | None) -> bool:
+    """Compare two origins without their hosts, because a container has a new one in each run."""
+    return all((one or {}).get(name) == (other or {}).get(name) for name in ("root", "table"))
+
+
+def compare_origin(log: TopicLog, table: TableRef, origin: Mapping[str, str] | None) -> OtherLake | None:
+    """Return the lake that has published to this very table, unless it is at this root."""
+    if origin is None or origin["root"] == log.root or log.config.text(SETTING) == "true":
+        return None
+    if table.path is not None and "/" in origin["table"] and not is_same_location(table.path, origin["table"]):
+        return None
+    relation = Home(origin["root"], origin["host"]).relate(log.spark, log.root)
+    if relation is Relation.MOVED_OR_COPIED and log.spark and {origin["root"], log.root} <= _read_accepted(log):
+        return None
+    return None if relation is Relation.SAME else OtherLake(origin["root"], relation)
+
+
+def accept(log: TopicLog, other: OtherLake) -> None:
+    """Record that this lake is the one that has published from another root."""
+    roots = sorted({*_read_accepted(log), other.root, log.root})
+    table_properties.change(log.spark, log.table, {ACCEPTED_ROOTS: json.dumps(roots)})
+
+
+def _read_accepted(log: TopicLog) -> set[str]:
+    return set(json.loads((table_properties.read(log.spark, log.table) or {}).get(ACCEPTED_ROOTS, "[]")))
