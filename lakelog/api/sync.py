@@ -18,7 +18,7 @@ from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, list_paths
 from lakelog.ingest.options import Default
 from lakelog.ingest.request import Request
-from lakelog.latest import redelivery
+from lakelog.latest import erased_keys, redelivery
 from lakelog.latest.sync import OUTCOMES, Difference, compare_dump
 from lakelog.log.append import AppendOptions
 from lakelog.log.append_conditions import LOG_MOVED
@@ -176,9 +176,12 @@ class _DumpComparer:
             current = append.read_current_rows(self.context, log, end)
             if self.narrow is not None:
                 dump, current = self.narrow(dump, current)
-            self.difference, self.end = compare_dump(log, dump, current, now), end
+            is_erased = erased_keys.select_is_erased(log, end, self.context.properties)
+            self.difference = compare_dump(log, dump, current, now, is_erased)
+            self.end = end
         request = self.difference.request
-        warnings = {**request.warnings, **({LATE_ROWS: self.counts["late"]} if self.counts["late"] else {})}
+        skipped = {LATE_ROWS: self.counts["late"], erased_keys.LEFT_OUT: self.counts["erased"]}
+        warnings = {**request.warnings, **{text: count for text, count in skipped.items() if count}}
         if not self.confirm and (risk := (self.describe_risk or _describe_risk)(log, self.difference)):
             if not self.dry_run:
                 raise Refused(

@@ -2,7 +2,7 @@
 
 Each row holds a topic ID, a key digest, and the log's epoch and end offsets at the time of the erasure. Earlier records
 of that key count as erased wherever they reappear: in a restored version, a snapshot copy or an export. Records
-appended later are kept.
+appended later are kept, but see `erased_keys`.
 
 The digest is salted with the topic ID. The list contains no keys, but a guessable key can be confirmed against it.
 """
@@ -112,6 +112,15 @@ def read_erasures(spark: SparkSession, root: str, uuid: str) -> list[Erasure]:
         ends = {int(index): end for index, end in json.loads(row["ends"]).items()}
         erasures.append(Erasure(uuid, row["id"], row["digest"], row["epoch"], ends, row["ms"]))
     return erasures
+
+
+def read_digests(spark: SparkSession, root: str, uuids: Sequence[str]) -> dict[str, list[str]]:
+    """Return the digests of the erased keys of those topics that have any."""
+    digests: dict[str, list[str]] = {}
+    query = "SELECT uuid, digest FROM t WHERE instr(:uuids, uuid) > 0"
+    for row in select_if_exists(spark, _get_table(root).table, query, uuids=" ".join(uuids)):
+        digests.setdefault(row["uuid"], []).append(row["digest"])
+    return digests
 
 
 def record_purge(spark: SparkSession, root: str, uuid: str, operation: str, digest: str, *, now: int) -> None:

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from lakelog.model.ordering import OrderingRule
     from lakelog.model.topic_log import TopicLog
 
-OUTCOMES = ("inserted", "updated", "deleted", "unchanged", "late")
+OUTCOMES = ("inserted", "updated", "deleted", "unchanged", "late", "erased")
 # The outcome of an unchanged row that is appended because it has a later version. It counts as unchanged.
 CONFIRMED = "confirmed"
 
@@ -44,8 +44,12 @@ class Difference:
     tied: int
 
 
-def compare_dump(log: TopicLog, dump: Request, current: DataFrame, now: int) -> Difference:
+def compare_dump(
+    log: TopicLog, dump: Request, current: DataFrame, now: int, is_erased: Column | None = None
+) -> Difference:
     """Compare a dump with each key's latest record, as returned by `fresh.read_fresh_rows`.
+
+    A new row is left out if its key meets ``is_erased``.
 
     Raises:
         InvalidRecords: A row is invalid, has no key, or repeats a key. Such rows are never quarantined, because
@@ -53,7 +57,11 @@ def compare_dump(log: TopicLog, dump: Request, current: DataFrame, now: int) -> 
 
     Cost: the dump and the current rows are each read, shuffled and sorted once. Only the differences are cached.
     """
-    rows = frames.checkpoint_lazily(_classify_rows(log, dump, current, now).filter("outcome IS NOT NULL"))
+    rows = _classify_rows(log, dump, current, now).filter("outcome IS NOT NULL")
+    if is_erased is not None:
+        outcome = F.col("outcome")
+        rows = rows.withColumn("outcome", F.when((outcome == "inserted") & is_erased, "erased").otherwise(outcome))
+    rows = frames.checkpoint_lazily(rows)
     flags = [F.count_if(name).alias(name) for name in ("was_live", "lacks_fields", "tied")]
     groups = rows.groupBy("outcome").agg(F.count("*").alias("keys"), *flags).collect()
     dump.require_unchanged()
@@ -77,7 +85,7 @@ def compare_dump(log: TopicLog, dump: Request, current: DataFrame, now: int) -> 
         )
     live = current.filter("NOT tombstone").count()
     counts["unchanged"] = live - sum(group["was_live"] for group in groups) + counts[CONFIRMED]
-    records = _build_records(rows.filter("outcome != 'late'"))
+    records = _build_records(rows.filter("outcome NOT IN ('late', 'erased')"))
     return Difference(
         Request(records, warnings=warnings),
         {name: counts[name] for name in OUTCOMES},

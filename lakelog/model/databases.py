@@ -48,6 +48,7 @@ class Compared(Result):
         examples: Up to five keys of each kind, with the ``columns`` that differ.
         skipped_columns: The columns that were not compared, because only one side has them or spells them that way.
         repaired: The number of keys that were repaired, or None without ``--repair``.
+        erased: The number of erased keys that the table still has. They do not count as missing.
     """
 
     _SHOWN = ("topic", "rows", "missing", "extra", "different", "in_flight", "repaired")
@@ -63,6 +64,7 @@ class Compared(Result):
     skipped_columns: list[str] = field(default_factory=list)
     repaired: int | None = None
     warnings: list[str] = field(default_factory=list)
+    erased: int = 0
 
     @property
     def failure(self) -> LakelogError | None:

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from lakelog.api.append import read_current_rows
+from lakelog.api.context import TopicContext
 from lakelog.ingest.inputs.flattening import has_flat_columns
 from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.ingest.inputs.tabular import EXTRA
+from lakelog.latest import erased_keys
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
+from lakelog.model.warning import warn
+from lakelog.storage import frames
 from lakelog.storage.change_feed import Changes
 
 if TYPE_CHECKING:
@@ -46,6 +51,25 @@ def build_records(changes: Changes, table: DataFrame, types: Types, mapping: Row
     remaining = table_keys.join(candidates, KEY, "left_semi")
     tombstones = candidates.join(remaining, KEY, "left_anti").select(f"{ROW}.*")
     return tombstones.unionByName(added, allowMissingColumns=True)
+
+
+def drop_erased(context: TopicContext, rows: DataFrame, mapping: RowMapping) -> DataFrame:
+    """Leave the erased keys out of a whole table, and warn of them. See `erased_keys`."""
+    end = context.read_end()
+    log = context.log
+    is_erased = erased_keys.select_is_erased(log, end, context.properties, f"{KEY}.key")
+    if is_erased is None:
+        return rows
+    pairs = _pair_with_keys(rows, log.types, mapping)
+    live = read_current_rows(context, log, end).filter("NOT tombstone").select("key")
+    gone = pairs.filter(is_erased).selectExpr(f"{KEY}.key").distinct().join(live, "key", "left_anti")
+    with translate_mapping_errors(mapping):
+        gone = frames.checkpoint_lazily(gone)
+        count = gone.count()
+    if not count:
+        return rows
+    warn(f"{log.name} {erased_keys.describe_erased(count)}")
+    return pairs.join(F.broadcast(gone), F.expr(f"{KEY}.key = key"), "left_anti").select(f"{ROW}.*")
 
 
 def _pair_with_keys(rows: DataFrame, types: Types, mapping: RowMapping) -> DataFrame:

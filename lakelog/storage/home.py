@@ -1,6 +1,6 @@
 """Tell a lake from its copies, which have the same ids and settings, by where it is.
 
-Whatever a lake writes to outside its root, such as a published table or a replication slot, is recorded with its `Home`.
+What a lake writes to outside its root, such as a published table or a replication slot, is recorded with its `Home`.
 """
 
 from __future__ import annotations

@@ -422,6 +422,18 @@ def test_limits_and_locks_do_not_stop_the_slot(postgres, cli, here, monkeypatch)
 
 
 @pytest.mark.long
+def test_erased_key_stays_out_of_full_reads_and_comparisons(postgres, cli, here):
+    postgres.execute("CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items VALUES (1), (2)")
+    (here / "lakelog.toml").write_text(f'root = "./lake"\n[databases.shop]\njdbc = "{postgres.url}"\nuser = "cdc"')
+    run(cli, "run --all")
+    run(cli, "erase items 1 --yes")
+    assert "items lacks 1 erased key" in run(cli, "run --all").err
+    compared = json.loads(run(cli, "compare items --repair --no-load --json").out)
+    assert (compared["erased"], compared["missing"], compared["in_flight"]) == (1, 0, 0)
+    assert read_rows("items") == [(2,)]
+
+
+@pytest.mark.long
 def test_erased_key_is_not_brought_back(postgres, spark, here, clock):
     postgres.execute("CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items VALUES (1), (2), (3)")
     configure(here, postgres)

@@ -18,6 +18,7 @@ from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.staging.numbering import SLICE, GroupCount, Slices
 from lakelog.ingest.staging.spark import assign_partition
 from lakelog.latest import adopted_keys, evolution, fresh
+from lakelog.latest.erased_keys import build_ancestry
 from lakelog.latest.fresh import TopicState
 from lakelog.latest.history import find_removed_ranges
 from lakelog.latest.sync import encode_version
@@ -34,7 +35,7 @@ from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import build_lookup, build_timestamp, measure_record
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import frames, history, tables
+from lakelog.storage import frames, history, table_properties, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -109,6 +110,7 @@ def copy_log(
         .unionAll(_read_tokens(old, state, new, {index: (end, end) for index, (_, end) in spans.items()}))
     )
     identity = create.build_identity(new.uuid, partitions, evolution.serialize_types(types.key, types.value))
+    identity |= build_ancestry(old.uuid, table_properties.read(old.spark, old.table) or {})
     bronze.create(
         new.spark,
         table,

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from lakelog.errors import Damaged, InvalidRequest
 from lakelog.latest import erased, silver
 from lakelog.latest.erased import Erasure
+from lakelog.latest.erased_keys import build_ancestry
 from lakelog.log import bronze
 from lakelog.maintenance import create
 from lakelog.maintenance.transfer import manifest
@@ -77,6 +78,7 @@ def load(
             **{PREFIX + setting: text for setting, text in metadata.settings.items()},
             create.IMPORTED: f"{version} {metadata.identity}",
         }
+        properties |= build_ancestry(metadata.uuid, properties)
         bronze.create(
             spark,
             table,

@@ -50,6 +50,7 @@ class Synced(Result):
         deleted: The number of live keys that the dump lacks.
         unchanged: The number of keys whose value is the same.
         late: The number of differences that were skipped because the table has a later version.
+        erased: The number of rows that were left out because their keys have been erased.
     """
 
     _SHOWN = ("topic", "inserted", "updated", "deleted", "unchanged", "late", "dry_run", "warnings")
@@ -63,6 +64,7 @@ class Synced(Result):
     deleted: int
     unchanged: int
     late: int
+    erased: int = 0
 
 
 @dataclass(frozen=True)

@@ -45,12 +45,10 @@ class Check:
 
     Attributes:
         progress: What `finish` has to change in the table's entry.
-        erased: The number of keys that `finish` has not brought back, because they were erased.
     """
 
     def __init__(self, topic: Topic, reader: JdbcTableReader, entry: dict[str, Any], rows: int, share: float) -> None:
         self.progress: dict[str, Any] = {}
-        self.erased = 0
         self._share, self._now, self._period = share, topic.clock(), reader.source.period_ms
         self._next = entry.get("next")
         scope = self._choose_range(topic, reader, round(rows * (share - entry.get("done", 0))))
@@ -88,7 +86,6 @@ class Check:
         result = None
         if self._comparison is not None and self.has_suspects:
             self._comparison.drop_arrived()
-            self.erased = self._comparison.drop_erased()
             result = self._comparison.repair(self._comparison.finish(), confirm=True)
         if result is not None and result.failure is not None:
             # The topic would reject the same rows again.

@@ -25,6 +25,7 @@ from lakelog.errors import Conflict, Invalid, InvalidRecords, LakelogError
 from lakelog.ingest.columns import clean_name, list_names
 from lakelog.ingest.messages import pgoutput
 from lakelog.ingest.messages.events import TableName
+from lakelog.latest.erased_keys import describe_erased
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.databases import Compared
 from lakelog.model.mapping import RowMapping
@@ -302,11 +303,6 @@ class SlotReader(PostgreSQLReader):
             with self._warn_if_unchecked(load):
                 if load.is_current and (is_settled or not check.has_suspects) and (found := check.finish()):
                     self._report_repair(load, found)
-                if check.erased:
-                    self._warn(
-                        f"{load.topic} lacks {format_count(check.erased, 'erased key')} that its table still has."
-                        " Delete each there, or its next change or a full read loads it again."
-                    )
         if checks and self._reload_index():
             for load, check in checks:
                 load.entry.update(check.progress)
@@ -347,6 +343,8 @@ class SlotReader(PostgreSQLReader):
             return False
 
     def _report_repair(self, load: _Load, found: Compared) -> None:
+        if found.erased:
+            self._warn(f"{load.topic} {describe_erased(found.erased)}")
         if wrong := found.missing + found.different + found.extra:
             load.repaired = {"inserted": found.missing, "updated": found.different, "deleted": found.extra}
             load.repaired["missed"] = wrong

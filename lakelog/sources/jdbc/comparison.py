@@ -18,7 +18,7 @@ from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.ingest.request import Request
 from lakelog.ingest.values.conversion import convert_column
-from lakelog.latest import erased
+from lakelog.latest import erased_keys
 from lakelog.model.databases import Compared
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hints import compare_hint
@@ -158,11 +158,12 @@ class Comparison:
             self.count = self._suspects.count()
         return self.count < before
 
-    def drop_erased(self) -> int:
+    def _drop_erased(self) -> int:
         """Drop the missing keys that have been erased from the topic, and return their number."""
-        log, before = self._log, self.count
-        if digests := [erasure.digest for erasure in erased.read_erasures(log.spark, log.root, log.uuid)]:
-            is_erased = F.expr(erased.build_key_digest_sql(log.uuid, log.types.key)).isin(digests)
+        context = self.topic._context
+        before = self.count
+        is_erased = erased_keys.select_is_erased(self._log, context.read_end(), context.properties)
+        if is_erased is not None:
             self._suspects = self._suspects.filter((F.col("kind") != "missing") | ~is_erased)
             self.count = self._suspects.count()
         return before - self.count
@@ -170,6 +171,7 @@ class Comparison:
     def finish(self) -> Compared:
         """Read the table again if there are suspects, and report those that are unchanged in it."""
         counts, examples = dict.fromkeys(KINDS, 0), list[dict[str, Any]]()
+        erased = self._drop_erased() if self.count else 0
         if self.count:
             with self._source.connection.translate_errors(), tables.translate_errors(self.topic.name):
                 types, keys = self._log.types, self._hint(self._suspects.select("key"))
@@ -184,7 +186,7 @@ class Comparison:
                 counts |= dict(map(tuple, self._suspects.groupBy("kind").count().collect()))
                 examples = [example for kind in KINDS if counts[kind] for example in self._list_examples(kind)]
             self.count = sum(counts.values())
-        in_flight = max(self._first_count - self.count, 0)
+        in_flight = max(self._first_count - erased - self.count, 0)
         return Compared(
             self.topic.name,
             str(self._source),
@@ -195,6 +197,8 @@ class Comparison:
             in_flight=in_flight,
             examples=examples,
             skipped_columns=sorted({*self._skipped, *self._unread}, key=fold_name),
+            warnings=[f"It {erased_keys.describe_erased(erased)}"] if erased else [],
+            erased=erased,
         )
 
     def _list_examples(self, kind: str) -> list[dict[str, Any]]:
@@ -244,7 +248,7 @@ class Comparison:
         appended, difference = sync.sync_rows(topic._context, records, RowMapping(), narrow=narrow)
         assert appended is not None and difference is not None
         left = difference.counts["late"] + appended.quarantined + self.count - suspects.count()
-        warnings = list(appended.warnings)
+        warnings = [*result.warnings, *appended.warnings]
         if self._skipped and result.missing:
             warnings.append(f"The repair left these columns of the missing rows NULL: {', '.join(self._skipped)}.")
         return replace(result, repaired=self.count - left, warnings=warnings)

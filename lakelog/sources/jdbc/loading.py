@@ -15,6 +15,7 @@ from lakelog.errors import NOTHING_WRITTEN, Conflict, FencedEpoch, Invalid, Inva
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.tabular import CORRUPT, flatten_type, flatten_types
 from lakelog.ingest.staging.hazards import apply_policy
+from lakelog.latest.erased_keys import describe_erased, select_is_erased
 from lakelog.latest.sync import Difference
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.hints import compare_hint, configure_hint, copy_hint
@@ -25,6 +26,7 @@ from lakelog.model.results import Appended, Taken
 from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import warn
 from lakelog.sources.jdbc import digests, following
 from lakelog.sources.jdbc.dialects import MAX_FETCH_ROWS
 from lakelog.sources.jdbc.reading import ROWS_PER_CONNECTION, Extent, JdbcColumn, JdbcTableReader
@@ -53,7 +55,7 @@ class ReadPlan:
         scope: If digests have shown that all other keys are equal, the keys to compare.
         state: The ledger entry to commit with the differences.
         epoch: The log's epoch before the read.
-        is_first: Whether the log is empty, so that there is nothing to compare.
+        is_first: Whether the log is empty and no key was erased, so that there is nothing to compare.
         must_commit: Whether ``state`` has to be stored even if no row differs.
         is_reported: Whether the run reports this read as a comparison of all rows.
         cursor_start: For a periodic comparison, the start of the window that the cursor alone would have read.
@@ -174,7 +176,7 @@ def plan_read(
         scope,
         state,
         epoch=end.epoch,
-        is_first=is_first,
+        is_first=is_first and select_is_erased(topic.log, end, topic._context.properties) is None,
         must_commit=is_outdated or has_moved or log is not None,
         is_reported=is_due and last is not None,
         cursor_start=start if is_due else None,
@@ -209,6 +211,8 @@ def apply_read(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
         describe_risk=_describe_shrinking,
     )
     if synced is None or difference is None:
+        if difference is not None and difference.counts["erased"]:
+            warn(f"{topic.name} {describe_erased(difference.counts['erased'])}")
         return build_result(topic.name, source, [], kind="read", verified_at=as_datetime(plan.state.compared))
     compared = {name: difference.counts[name] for name in ("inserted", "updated", "deleted") if plan.is_reported}
     if plan.cursor_start is not None:

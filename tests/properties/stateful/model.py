@@ -87,6 +87,7 @@ class Model:
         removed: The records that have left the log.
         lossy: Whether the log was ever cleaned, truncated, restarted or erased from.
         erased: The records that no read may return.
+        erased_keys: The keys that no dump may insert.
         expirable: The tombstones that a clean has seen, and that the latest table may therefore have lost.
         tokens: The timeline just after each token was used.
         ledger: Each load of a file, with the timeline just after it.
@@ -105,6 +106,7 @@ class Model:
     removed: set[Record] = field(default_factory=set)
     lossy: bool = False
     erased: set[Record] = field(default_factory=set)
+    erased_keys: set[int] = field(default_factory=set)
     expirable: set[Record] = field(default_factory=set)
     quarantine: list[Record] = field(default_factory=list)
     tokens: dict[str, Timeline] = field(default_factory=dict)
@@ -257,6 +259,9 @@ class Model:
             elif not self.beats(Record(0, 0, row, own), current):
                 counts["late"] += 1
                 continue
+            if row.key in self.erased_keys and row.key not in live:
+                counts["erased"] += 1
+                continue
             counts["updated" if row.key in live else "inserted"] += 1
             changes.append(row)
         for key in live.keys() - {row.key for row in dump}:
@@ -295,6 +300,7 @@ class Model:
     def erase(self, key: int) -> None:
         """Remove every record that a key has had, from every state."""
         self.erased.update(record for record in self.created if record.key == key)
+        self.erased_keys.add(key)
         self.lose(self.erased)
         self.quarantine = [record for record in self.quarantine if record.key != key]
 

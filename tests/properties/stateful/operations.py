@@ -199,7 +199,7 @@ def _sync(episode, dump, token):
     if repeated:
         return
     counts, messages = model.compare_dump(dump, episode.clock())
-    outcomes = ("inserted", "updated", "deleted", "unchanged", "late")
+    outcomes = ("inserted", "updated", "deleted", "unchanged", "late", "erased")
     assert_same("the result", Counter({name: getattr(result, name) for name in outcomes}).elements(), counts.elements())
     _follow_sync(episode, messages)
     if token:

@@ -1,0 +1,56 @@
+"""An erased key returns only by an append, even if a source still has it."""
+
+import pytest
+
+from lakelog import Lake, LakelogWarning
+from lakelog.latest.erased_keys import LEFT_OUT
+from lakelog.sources.append import append_from
+from lakelog.sources.table import TableSource
+from tests.job import catalogs
+from tests.platforms.connect_server import connect_to
+
+DUMP = [{"id": 1, "email": "a"}, {"id": 2, "email": "b"}]
+
+
+def create_with_erased_key(lake):
+    topic = lake.create_topic("members", key="id INT", value="email STRING")
+    topic.erase({"id": 1})
+    return topic
+
+
+def read_rows(topic):
+    return sorted(topic.latest(fresh=True).select("id", "email").collect())
+
+
+def test_a_dump_leaves_the_key_out_until_it_is_appended(lake, cli, tmp_path):
+    topic = create_with_erased_key(lake)
+    (tmp_path / "dump.csv").write_text("id,email\n1,a\n2,b\n")
+    synced = cli(f"--root {lake.root} sync members {tmp_path}/dump.csv")
+    assert "1 new" in synced.out and "their keys have been erased" in synced.err
+    native = Lake(lake.root, clock=lake.clock).topic("members")
+    assert native.append([{"id": 1, "email": "back"}]).offsets == {0: (1, 2)}
+    result = topic.sync(DUMP, dry_run=True)
+    assert (result.updated, result.unchanged, result.erased, result.warnings) == (1, 1, 0, {})
+
+
+@pytest.mark.long
+def test_a_copy_in_a_catalog_leaves_the_key_out(spark):
+    with catalogs.create_schema(spark) as schema, connect_to(spark) as client:
+        lake = Lake(client, schema)
+        assert create_with_erased_key(lake).sync(DUMP).warnings == {LEFT_OUT: 1}
+        copy = lake.copy_topic("members", "people", key="id BIGINT")
+        assert copy.sync(DUMP).erased == 1
+        assert read_rows(copy) == [(2, "b")]
+
+
+@pytest.mark.long
+def test_full_reads_of_a_delta_table_leave_the_key_out(lake, tmp_path):
+    topic = create_with_erased_key(lake)
+    path = str(tmp_path / "raw")
+    for email in ("first", "reloaded"):
+        rows = lake.spark.createDataFrame([(1, email), (2, email)], "id INT, email STRING")
+        rows.write.format("delta").mode("overwrite").save(path)
+        with pytest.warns(LakelogWarning, match="members lacks 1 erased key"):
+            (taken,) = append_from(topic, [TableSource(path, reload_without_feed=True)])
+        assert taken.records == 1
+        assert read_rows(topic) == [(2, email)]
