@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Damaged
+from lakelog.latest.completeness import ScannedFile
 from lakelog.latest.fold import RankedRange
 from lakelog.latest.key_ranges import KeyField, find_ranges, list_key_fields
 from lakelog.metadata.progress import COUNTS, format_rebuild_advice
@@ -19,7 +20,7 @@ from lakelog.storage.local_tables import scan_files
 from lakelog.storage.statement import plan_once
 
 if TYPE_CHECKING:
-    from pyspark.sql import Column, DataFrame
+    from pyspark.sql import Column, DataFrame, Row
 
 # For ranges of up to this many records, the offsets of the replaced rows are collected on the driver.
 MAX_LISTED_OFFSETS = 300_000
@@ -44,6 +45,7 @@ class ChangeSet:
             ``key``, ``offset`` and ``lost_to``.
         key_filter: A predicate that matches the keys from the lowest to the highest that changes, and the control rows.
             It reveals no more than the statistics of the new files do, so a commit may record it.
+        scanned: The files of the latest table, if the comparison read all of it.
     """
 
     changes: DataFrame
@@ -54,6 +56,7 @@ class ChangeSet:
     touched: list[int]
     late_after_delete: list[dict[str, Any]] = field(default_factory=list)
     key_filter: str = "TRUE"
+    scanned: list[ScannedFile] = field(default_factory=list)
 
     @property
     def size(self) -> int:
@@ -83,10 +86,15 @@ def compare(log: TopicLog, ranked: RankedRange, at: int | None) -> ChangeSet:
         return summarize_changes(log, ranked, rows)
 
 
-def summarize_changes(log: TopicLog, ranked: RankedRange, rows: DataFrame) -> ChangeSet:
-    """Find the changes among ranked records that have the ``old_*`` columns of their stored rows. See `compare`."""
+def summarize_changes(log: TopicLog, ranked: RankedRange, rows: DataFrame, *, has_files: bool = False) -> ChangeSet:
+    """Find the changes among ranked records that have the ``old_*`` columns of their stored rows. See `compare`.
+
+    With ``has_files``, the column ``scanned`` has each `ScannedFile`, partly in rows that are not records.
+    """
     change = ranked.is_winner() & F.expr("old_rank IS NULL OR rank > old_rank")
-    metrics = collect_metrics(log, ranked, rows, change)
+    files = [F.expr("collect_set(scanned) AS scanned")] if has_files else []
+    groups = collect_metrics(log, ranked, rows, change, *files)
+    metrics = [row for row in groups if row["partition"] is not None]
     for row in metrics:
         if row["again"]:
             extra = format_count(row["again"], "extra row")
@@ -109,6 +117,7 @@ def summarize_changes(log: TopicLog, ranked: RankedRange, rows: DataFrame) -> Ch
         list({file["id"]: file["size"] for row in metrics for file in row["files"] or []}.values()),
         late,
         " AND ".join(bounds) or "TRUE",
+        [ScannedFile(*file) for row in groups if has_files for file in row["scanned"]],
     )
 
 
@@ -136,8 +145,7 @@ def read_stored(log: TopicLog, at: int, condition: str) -> DataFrame:
     """Read rows of a version of the latest table for `list_old_columns`, as plain Parquet if it has few files."""
     stored = scan_files(log.spark, log.silver, at)
     stored = history.read_pinned(log.spark, log.silver, at) if stored is None else stored
-    file_columns = [] if log.config.flag("deletion.vectors") else ["_metadata.file_path", "_metadata.file_size"]
-    return stored.filter(condition).selectExpr("*", *file_columns)
+    return stored.filter(condition).selectExpr("*", "_metadata.file_path", "_metadata.file_size")
 
 
 def list_old_columns(log: TopicLog) -> list[Column]:
@@ -169,8 +177,11 @@ def _join_stored_rows(log: TopicLog, ranked: RankedRange, at: int) -> DataFrame:
     )
 
 
-def collect_metrics(log: TopicLog, ranked: RankedRange, rows: DataFrame, change: Column) -> list:  # type: ignore[type-arg]
-    """Collect each partition's counts, changed buckets, replaced rows and duplicates (``again``) in one action."""
+def collect_metrics(log: TopicLog, ranked: RankedRange, rows: DataFrame, change: Column, *more: Column) -> list[Row]:
+    """Collect each partition's counts, changed buckets, replaced rows and duplicates (``again``) in one action.
+
+    ``more`` are further aggregates.
+    """
     zero = F.lit(0).cast("bigint")
     late, after_delete, ties, ignored = zero, zero, zero, zero
     keyed = F.col("key").isNotNull()
@@ -204,6 +215,7 @@ def collect_metrics(log: TopicLog, ranked: RankedRange, rows: DataFrame, change:
         F.collect_set(F.when(change, F.col("old_file"))).alias("files"),
         *[F.array(F.min(key), F.max(key)).alias(f"bounds_{index}") for index, key in enumerate(changed_keys)],
         *(totals if ranked.records is None else []),
+        *more,
     )
     if ranked.records is not None:
         compared = ranked.records.groupBy("partition").agg(*totals).join(compared, "partition", "left")

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from lakelog.errors import Damaged, Refused, VersionMismatch
-from lakelog.latest import evolution, rebuild, upsert
+from lakelog.latest import completeness, evolution, rebuild, upsert
 from lakelog.log import bronze
 from lakelog.log.state import require_complete_log, require_writable
 from lakelog.metadata.progress import (
@@ -26,6 +27,8 @@ from lakelog.model.results import Merged
 from lakelog.model.snapshot_id import find_common_end
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import commit_cache
+
+LOGGER = logging.getLogger("lakelog")
 
 
 def format_incomplete_log_advice(log: TopicLog, state: Progress | None) -> str:
@@ -112,7 +115,8 @@ def plan_merge(
         VersionMismatch: The latest table is not at the expected version.
         Refused: The latest table was built with a different ordering rule (RULE_CHANGED).
         LogIncomplete: A rebuild needs records that were removed.
-        Damaged: The latest table is missing, belongs to another log, or has records that the log has lost.
+        Damaged: The latest table is missing, belongs to another log, or has records that the log has lost. Or a
+            file of either table could not be read.
         Conflict: The topic's types have changed, the schema update conflicted, or a multi-table operation is pending.
     """
     known_rows = rebuild.read_rebuild_baseline(log) if options.rebuild else None
@@ -134,7 +138,8 @@ def plan_merge(
     if state is None or needs_rebuild:
         require_complete_log(log, end, remedy=format_incomplete_log_advice(log, state))
         _require_span(log, options, MergeRange.of(end.starts(), get_end_positions(end)))
-        return MergePlan(end, end.ends(), rebuild.prepare_rebuild(log, end, known_rows, now=now))
+        LOGGER.debug("%s: rebuilding the latest table from the whole log", log.name)
+        return _build_checked_plan(log, end, rebuild.prepare_rebuild(log, end, known_rows, now=now))
     require_rule(log, state)
     require_same_log(log, state, end)
     require_no_gap(log, state, end)
@@ -148,7 +153,16 @@ def plan_merge(
     ends = {index: position.end for index, position in positions.items()}
     if ends == state.next:
         return MergePlan(end, ends)
-    return MergePlan(end, ends, upsert.prepare_upsert(log, state, positions, bronze_version=end.version, now=now))
+    pending = upsert.prepare_upsert(log, state, positions, bronze_version=end.version, now=now)
+    return _build_checked_plan(log, end, pending)
+
+
+def _build_checked_plan(log: TopicLog, end: LogEnd, pending: upsert.PendingCommit) -> MergePlan:
+    """Build the plan for a commit, provided that it has read every record of its range."""
+    step = pending.step
+    records = {index: counts["records"] for index, counts in step.counts.items()}
+    completeness.require_all_records(log, end, starts=step.start, ends=step.ends, records=records)
+    return MergePlan(end, step.ends, pending)
 
 
 def commit_merge(log: TopicLog, plan: MergePlan) -> Merged:

@@ -8,6 +8,7 @@ A small table has a plan of its own, in `small_merge`.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property, partial
@@ -34,6 +35,7 @@ from lakelog.storage.statement import plan_once, small_statement
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
+LOGGER = logging.getLogger("lakelog")
 # A merge may sort the affected buckets again if it has to rewrite at least this fraction of their bytes anyway.
 OVERWRITE_THRESHOLD = 0.5
 # It does so whenever about this fraction of rows has changed.
@@ -118,11 +120,14 @@ def prepare_upsert(
     records = sum(ends.values()) - sum(state.next.values())
     reader = open_table(log.spark, log.silver)
     is_small = small_merge.is_small(reader, records)
-    rows = limits.estimate_rows(records, reader.size()) if is_small else None
+    LOGGER.debug("%s: merging with the plan for a %s table", log.name, "small" if is_small else "large")
+    rows = None
     ranked = None
     if is_small:
+        table_bytes = reader.size()
+        rows = limits.estimate_rows(records, table_bytes)
         with small_statement(log.spark, rows):
-            ranked, compared = small_merge.compare(log, state, ends, bronze_version)
+            ranked, compared = small_merge.compare(log, state, ends, bronze_version, table_bytes=table_bytes)
     elif state.empty and is_large_range(state.next, ends):
         compared = compute_initial_changes(log, state.next, ends, bronze_version)
     else:
@@ -286,6 +291,7 @@ class Upsert:
         Delta finds those rows in one scan without a join. It either writes deletion vectors or copies the other rows in
         order. The predicate also has to match the new rows, which have unmerged offsets and this merge's time.
         """
+        LOGGER.debug("%s: committing by replacing the changed rows", self.log.name)
         log, compared, where = self.log, self.compared, self._bucket_filter
         if compared.buckets:
             # Unlike numbers, array literals do not change the generated code.
@@ -305,6 +311,7 @@ class Upsert:
 
     def commit_by_merge(self) -> int | None:
         """Commit with one MERGE that joins on the offsets of the replaced rows. It writes unsorted files."""
+        LOGGER.debug("%s: committing with a MERGE", self.log.name)
         match = F.col("old_offset").alias("match_offset"), F.lit(None).cast("string").alias("match_digest")
         control = silver.build_progress_frame(self.log, self.after, self.now, replaces=self.before)
         source = silver.to_stored_rows(self.log, self.compared.changes, self.now, *match).unionAll(control)
@@ -329,6 +336,7 @@ class Upsert:
 
         The surviving rows are read in the same transaction.
         """
+        LOGGER.debug("%s: committing by overwriting buckets or a key range", self.log.name)
         log, compared = self.log, self.compared
         names = silver.build_latest_schema(log).names
         join_keys = ("bucket", "partition", "offset")

@@ -24,12 +24,12 @@ DAY = 86_400_000
 @pytest.mark.long
 def test_deletion_vectors_and_long_retention_in_a_catalog(spark, tmp_path, clock, monkeypatch):
     spark.sql("CREATE SCHEMA managed_erasure")
-    with override_conf(spark, {"spark.databricks.delta.properties.defaults.enableDeletionVectors": "true"}):
-        topic = Lake(spark, "spark_catalog.managed_erasure", clock=clock).create_topic(
-            "people", key="STRING", value="STRING", config={"scratch.directory": str(tmp_path)}
-        )
-        topic.append([{"key": key, "value": "v"} for key in ("ann", "bob")])
-        quarantine.add_truncated(topic.log, {0: 0}, before=1, source="test", now=clock.now)
+    topic = Lake(spark, "spark_catalog.managed_erasure", clock=clock).create_topic(
+        "people", key="STRING", value="STRING", config={"scratch.directory": str(tmp_path)}
+    )
+    topic.append([{"key": key, "value": "v"} for key in ("ann", "bob")])
+    quarantine.add_truncated(topic.log, {0: 0}, before=1, source="test", now=clock.now)
+    table_properties.change(spark, topic.log.quarantine, {"delta.enableDeletionVectors": "true"})
     retentions = ("delta.logRetentionDuration", "delta.deletedFileRetentionDuration")
     table_properties.change(spark, topic.bronze, dict.fromkeys(retentions, "interval 365 days"))
     abandoned = Path(tmp_path, f"lakelog-{clock.now}-{'0' * 32}")
