@@ -6,7 +6,8 @@ Every other change is read from the table's change data feed.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+import contextlib
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -34,6 +35,7 @@ from lakelog.sources.protocol import (
 from lakelog.storage import change_feed, history, tables
 from lakelog.storage.deltars.stores import explain_unreadable
 from lakelog.storage.deltars.table import Table
+from lakelog.storage.errors import find_missing_file
 from lakelog.storage.location import resolve_local_path
 
 if TYPE_CHECKING:
@@ -267,7 +269,8 @@ def ingest(topic: Topic, source: TableSource, *, on_progress: ProgressCallback =
                 str(NO_VERSION if consumed is None else consumed), 0, position.identity, more={"to": version}
             )
             token = SourceToken.of(source.identity, [entry])
-            result = try_append(topic, rows, token, position.epoch, **source.mapping.arguments())
+            with _translate_expired_files(topic, source, version):
+                result = try_append(topic, rows, token, position.epoch, **source.mapping.arguments())
             if result is None:
                 # Another process appended this version first, or the log was restored.
                 position = find_position(topic, source)
@@ -309,12 +312,7 @@ def _read_next(topic: Topic, source: TableSource, position: TablePosition, versi
             if changes is not None:
                 return build_records(changes, read(version), topic.types, source.mapping), version
     except NotFound as error:
-        raise Refused(
-            f"{topic.name}: the changes in version {version} of {source} can no longer be read, because its files have"
-            f" expired. This version was not written. {RELOAD_ADVICE}",
-            name="SOURCE_EXPIRED",
-            source=str(source),
-        ) from error
+        raise _build_expired_error(topic, source, version) from error
     raise Refused(
         f"{topic.name}: {source} has a change that is not an append and has no readable change data feed:"
         f" {position.rewrites[version]}. This version was not written. Set reload_without_feed = true on the source to"
@@ -324,6 +322,31 @@ def _read_next(topic: Topic, source: TableSource, position: TablePosition, versi
         source=str(source),
         version=version,
     )
+
+
+def _build_expired_error(topic: Topic, source: TableSource, version: int) -> Refused:
+    return Refused(
+        f"{topic.name}: the changes in version {version} of {source} can no longer be read, because its files have"
+        f" expired. This version was not written. {RELOAD_ADVICE}",
+        name="SOURCE_EXPIRED",
+        source=str(source),
+    )
+
+
+@contextlib.contextmanager
+def _translate_expired_files(topic: Topic, source: TableSource, version: int) -> Iterator[None]:
+    """Raise SOURCE_EXPIRED if the block misses a file that the version had and the table no longer has.
+
+    VACUUM has removed such a file. One that the table still lists may come back, and keeps its error.
+    """
+    try:
+        yield
+    except LakelogError as error:
+        if missing := find_missing_file(error.__cause__):
+            earlier = _list_file_names(history.read_pinned(topic.spark, source.ref, version))
+            if missing.rpartition("/")[2] in earlier - _list_file_names(tables.read(topic.spark, source.ref)):
+                raise _build_expired_error(topic, source, version) from error
+        raise
 
 
 def _select_added_files(current: DataFrame, previous: DataFrame) -> DataFrame:

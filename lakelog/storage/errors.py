@@ -276,6 +276,12 @@ def translate_input_errors() -> Iterator[None]:
             ) from error
         if not get_condition(error).startswith("FAILED_READ_FILE"):
             raise
+        if missing_file := find_missing_file(error):
+            raise InvalidRequest(
+                f"An input file cannot be read: {missing_file} does not exist.",
+                effect="Nothing was written.",
+                fix="Put the file back, or try again once the input has stopped changing.",
+            ) from error
         match = re.search(r"\[FAILED_READ_FILE\S*\] ([^\n]{1,300})", str(error))
         cause = match[1] if match else "A file could not be read."
         raise InvalidRequest(
