@@ -15,6 +15,7 @@ from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import Cleaned, still_overdue_ms
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import IN_RESULT
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -71,7 +72,7 @@ def clean_log(context: TopicContext, *, force: bool, max_bytes: int | None, roll
     message = "%s: cleaned; records: %d dropped, %d past retention; tombstones: %d expired, %d stamped"
     LOGGER.info(message, context.name, result.records, result.past_retention, result.expired, result.stamped)
     for index, error in errors.items():
-        LOGGER.warning("%s: partition %d was not cleaned: %s", context.name, index, error)
+        LOGGER.warning("%s: partition %d was not cleaned: %s", context.name, index, error, extra=IN_RESULT)
     for outcome in result.partitions:
         if overdue := still_overdue_ms(vars(outcome)):
             message = "%s: compaction of partition %d is overdue by %d s (max.compaction.lag.ms) and did not run: %s"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import logging
 import threading
 import uuid
 from collections.abc import Callable, Iterator
@@ -82,6 +83,7 @@ class NativeWriter:
             if original := _admit(view, options, check, now):
                 return original
             log, options = view.log, replace(options, epoch=view.end.epoch)
+        logging.getLogger("lakelog").debug("%s: appending with the native writer, without Spark", log.name)
         # Stage outside the table lock, so that other writers get their turn.
         records = collect_input(log, source)
         batch = stage_input(log, records, now, listed=options.problems)

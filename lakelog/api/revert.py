@@ -25,6 +25,7 @@ from lakelog.model.results import Appended
 from lakelog.model.retry import Attempts
 from lakelog.model.snapshot_id import is_on_epoch_history
 from lakelog.model.text import format_count
+from lakelog.model.warning import IN_RESULT
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -63,7 +64,7 @@ def revert_loads(context: TopicContext, loads: Sequence[Any], *, dry_run: bool) 
         LOGGER.info("%s: reverted %s of %s", log.name, format_count(result.records, "record"), ", ".join(result.loads))
         if result.derived:
             message = "%s: later partial updates or dumps relied on the load for %s. See Reverted.derived_keys."
-            LOGGER.warning(message, log.name, format_count(result.derived, "key"))
+            LOGGER.warning(message, log.name, format_count(result.derived, "key"), extra=IN_RESULT)
         return replace(result, source=steps.format_source(intent))
 
 

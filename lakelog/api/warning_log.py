@@ -6,13 +6,17 @@ import functools
 import inspect
 import logging
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from lakelog.errors import LakelogWarning
-from lakelog.model.warning import redirect_warnings
+from lakelog.model.warning import IN_RESULT, follow_logged_warnings, redirect_warnings
+
+if TYPE_CHECKING:
+    from lakelog.model.results import Run
 
 LOGGER = logging.getLogger("lakelog")
 # A continuous run repeats a warning at most this often.
@@ -49,7 +53,9 @@ def print_warnings(print_line: Callable[[str], object], *, debug: bool = False) 
     with ExitStack() as stack:
         # With any handler, Python no longer prints the logger's records as a last resort.
         handler: logging.Handler = logging.NullHandler()
-        # A command in `lakelog shell --debug` finds the handler of the shell.
+        # A command in `lakelog shell` finds the shell already listening to the log.
+        if not _is_reported.get():
+            stack.enter_context(follow_logged_warnings(show))
         if debug and not any(isinstance(other, _LinePrinter) for other in LOGGER.handlers):
             handler = _LinePrinter(print_line)
             stack.callback(LOGGER.setLevel, LOGGER.level)
@@ -84,10 +90,21 @@ def _wrap(method: Callable[..., Any]) -> Callable[..., Any]:
         finally:
             _is_reported.reset(token)
         for line in _list_warnings(result):
-            LOGGER.warning("%s", line)
+            LOGGER.warning("%s", line, extra=IN_RESULT)
         return result
 
     return call
+
+
+def count_append_warnings(run: Run) -> Counter[str]:
+    """Return each warning of a run's appends, with the total number of records that it affects."""
+    totals: Counter[str] = Counter()
+    for step in run.steps:
+        if step.step == "append" and step.report:
+            for source in step.report["sources"]:
+                for batch in source["batches"]:
+                    totals.update(batch["warnings"])
+    return totals
 
 
 def _list_warnings(result: object) -> list[str]:
@@ -96,8 +113,10 @@ def _list_warnings(result: object) -> list[str]:
 
     if isinstance(result, list):
         return [line for item in result for line in _list_warnings(item)]
-    # A run has issued its warnings already.
-    if not isinstance(result, Result) or isinstance(result, Run):
+    if isinstance(result, Run):
+        # It has issued those in its ``warnings`` already.
+        return [f"{result.topic}: {line}" for line in format_warnings(count_append_warnings(result))]
+    if not isinstance(result, Result):
         return []
     warnings = getattr(result, "warnings", None) or list(filter(None, [getattr(result, "warning", None)]))
     # A verdict has a method in place of the field.

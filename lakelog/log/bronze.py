@@ -9,6 +9,7 @@ log end can be read even after cleaning has emptied the log. See docs/reference/
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
@@ -197,6 +198,7 @@ def append(
             )
             if version is not None:
                 return version, assignments, advance_cache(log, version, batch_id, current, plan, now)
+        logging.getLogger("lakelog").debug("%s: committing the append with the Spark writer", log.name)
         try:
             version = guard.insert(log, rows, tails, conditions.token, now=now, count=count, user_metadata=metadata)
         except (Damaged, TopicNotFound):

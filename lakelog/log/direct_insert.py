@@ -66,6 +66,9 @@ def try_insert(
         return None
     if sum(file.rows.num_rows for file in files) != count:
         return None
+    logging.getLogger("lakelog").debug(
+        "%s: committing the small batch that Spark prepared with the native writer", log.name
+    )
     version = end.version + 1
     with commit_cache.track_write(log.table):
         if not writing.commit_files(log.table, version, files, user_metadata):

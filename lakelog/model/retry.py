@@ -9,6 +9,7 @@ from time import sleep
 from typing import Literal, TypeVar
 
 from lakelog.errors import TABLE_LOCKED, Conflict
+from lakelog.model.warning import IN_RESULT
 
 T = TypeVar("T")
 
@@ -73,7 +74,7 @@ class Attempts:
         self._last_error = None
         if self.is_retry:
             # Run reports look for the ``retry_attempt`` attribute.
-            extra = {"retry_attempt": self._started}
+            extra = {**IN_RESULT, "retry_attempt": self._started}
             LOGGER.warning(
                 "%s: %s; attempt %d of %d", self._subject, self._reason, self._started, self._limit, extra=extra
             )

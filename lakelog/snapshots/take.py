@@ -18,6 +18,7 @@ from lakelog.model.results import Merged, Snapshot
 from lakelog.model.retry import Attempts
 from lakelog.model.snapshot_id import SnapshotId, check_name, compute_expiry, is_due, is_on_epoch_history
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import IN_RESULT
 from lakelog.snapshots import retention, time_travel
 from lakelog.storage import tables
 
@@ -208,7 +209,9 @@ def snapshot_if_due(log: TopicLog, merged: Merged, end: LogEnd, *, now: int) -> 
         snapshot = _take_if_due(log, merged.version, end, merged_at=now, now=now)
         return merged if snapshot is None else replace(merged, snapshot=snapshot.id)
     except LakelogError as error:
-        logging.getLogger("lakelog").warning("%s: no snapshot was taken after the merge: %s", log.name, error)
+        logging.getLogger("lakelog").warning(
+            "%s: no snapshot was taken after the merge: %s", log.name, error, extra=IN_RESULT
+        )
         return replace(
             merged, snapshot_error={"error": error.name, "message": str(error), "exit_code": error.exit_code}
         )

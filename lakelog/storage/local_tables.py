@@ -40,11 +40,20 @@ _scanned_mirrors: set[Mirror] = set()
 
 def can_skip_spark(spark: SparkSession | None, table: TableRef) -> bool:
     """Return whether delta-rs may stand in for Spark: it reaches the same table, and that is not turned off."""
-    if os.environ.get(READER_VARIABLE) == "spark" or table.path is None:
-        return False
+    return not explain_spark_needed(spark, table)
+
+
+def explain_spark_needed(spark: SparkSession | None, table: TableRef) -> str:
+    """Return why delta-rs may not stand in for Spark, or an empty string if it may."""
+    if os.environ.get(READER_VARIABLE) == "spark":
+        return f"{READER_VARIABLE} is spark"
+    if table.path is None:
+        return "the table is in a catalog"
     if is_object_store(table.path):
-        return connect(spark, table.path) is not None
-    return resolve_local_path(spark, table.path) is not None and not explain_unreadable(table.path)
+        return "delta-rs cannot reach the store" if connect(spark, table.path) is None else ""
+    if resolve_local_path(spark, table.path) is None:
+        return "the path is not on this machine"
+    return explain_unreadable(table.path)
 
 
 def try_read(spark: SparkSession, table: TableRef, read: Callable[[Table], T], version: int | None = None) -> T | None:

@@ -12,6 +12,7 @@ Reads here only inform a decision. The guard inside each commit checks the decis
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -24,7 +25,7 @@ from lakelog.storage import commit_cache, commit_file, history, table_properties
 from lakelog.storage.catalog_files import locate
 from lakelog.storage.commit_file import is_absent
 from lakelog.storage.deltars.table import Table
-from lakelog.storage.local_tables import can_skip_spark, pass_to_spark
+from lakelog.storage.local_tables import explain_spark_needed, pass_to_spark
 from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
@@ -183,8 +184,10 @@ def open_table(
     spark: SparkSession | None, table: TableRef, version: int | None = None, *, reuse: bool = False
 ) -> TableReader:
     """Open a table with the cheapest reader that can reach it. `NotFound` is raised here or by the first read."""
-    if spark is not None and not can_skip_spark(spark, locate(spark, table)):
+    if spark is not None and (reason := explain_spark_needed(spark, locate(spark, table))):
+        logging.getLogger("lakelog").debug("%s: reading metadata with Spark, because %s", table, reason)
         return SparkReader(spark, table, reuse, version)
+    logging.getLogger("lakelog").debug("%s: reading metadata with delta-rs", table)
     if spark is None and version is None and (newest := commit_cache.find_local_version_in_run(table)) is not None:
         return Table(table, newest=newest)
     at = commit_cache.find_version_in_run(spark, table) if version is None else version

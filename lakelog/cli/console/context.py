@@ -41,7 +41,9 @@ Config = Annotated[
 ]
 Json = Annotated[bool, typer.Option("--json", help="Print the result as one JSON object on stdout.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmation of destructive operations.")]
-Debug = Annotated[bool, typer.Option("--debug", help="Show the traceback of an error.")]
+Debug = Annotated[
+    bool, typer.Option("--debug", help="Show the log, with the plans and fallbacks taken, and tracebacks.")
+]
 Engine = Annotated[
     str,
     typer.Option(metavar="auto|native|spark", help="Read engine. native needs no Java; auto uses it when possible."),

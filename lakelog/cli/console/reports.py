@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Sequence
 
+from lakelog.api.warning_log import count_append_warnings
 from lakelog.cli.console.output import (
     format_cell,
     format_offset_ranges,
@@ -197,14 +197,8 @@ def print_source_result(result: Taken) -> None:
 
 def print_run_warnings(run: Run) -> None:
     """Print the number of records that a run quarantined, and each warning of its appends once, with its total."""
-    totals: Counter[str] = Counter()
-    for result in run.steps:
-        if result.step == "append" and result.report:
-            for source in result.report["sources"]:
-                for batch in source["batches"]:
-                    totals.update(batch["warnings"])
     print_quarantined(run.topic, run.counts.get("quarantined", 0))
-    print_warnings(totals)
+    print_warnings(count_append_warnings(run))
 
 
 def format_step(topic: str, result: Step) -> str:

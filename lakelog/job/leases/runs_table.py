@@ -20,6 +20,7 @@ from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Run
 from lakelog.model.retry import retry_on_conflict
+from lakelog.model.warning import IN_RESULT
 from lakelog.storage import frames, history, tables
 from lakelog.storage.deltars import table as native_table
 from lakelog.storage.deltars import writing
@@ -80,7 +81,7 @@ def record(root: str, runs: Sequence[Run], spark: SparkSession | None, *, urgent
         reason = f"{type(error).__name__}: {' '.join(str(error).split())[:300]}"
         for run in runs:
             unrecorded_runs.add(run.run)
-            LOGGER.warning("%s: run %s was not recorded: %s", run.topic, run.run, reason)
+            LOGGER.warning("%s: run %s was not recorded: %s", run.topic, run.run, reason, extra=IN_RESULT)
         return reason
     return True
 
