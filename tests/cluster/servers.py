@@ -174,13 +174,10 @@ def _create_bucket(store: Store) -> Store:
     return store
 
 
-def fetch_jars(
-    coordinates: str, *, transitive: bool = True, pinned: Sequence[str] = (), required: bool = False
-) -> list[Path]:
+def fetch_jars(coordinates: str, *, transitive: bool = True, pinned: Sequence[str] = ()) -> list[Path]:
     """Return a Maven package's jars from ``CACHE/ARTIFACT-VERSION``, downloading them if that directory is missing.
 
-    ``pinned`` replaces versions of its dependencies. If the repository does not have the package, the test is skipped,
-    or fails if the package is ``required``.
+    ``pinned`` replaces versions of its dependencies. If the repository does not have the package, the test is skipped.
     """
     parts = coordinates.split(":")
     folder = CACHE / "{1}-{2}".format(*parts)
@@ -194,8 +191,7 @@ def fetch_jars(
             result = subprocess.run(command, cwd=work, capture_output=True, text=True, timeout=1100, check=False)
             missing = "{}:{}:jar:{}".format(*parts)
             if f"Could not find artifact {missing}" in result.stdout or f"{missing} was not found" in result.stdout:
-                end_test = pytest.fail if required else pytest.skip
-                end_test(f"The Maven repository does not have {coordinates}. Put its jars in {folder}.")
+                pytest.skip(f"The Maven repository does not have {coordinates}. Put its jars in {folder}.")
             assert result.returncode == 0, result.stdout + result.stderr
             Path(work, "jars").rename(folder)
     return sorted(folder.glob("*.jar"))

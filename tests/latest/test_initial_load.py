@@ -13,6 +13,7 @@ from lakelog.metadata.progress import read_progress
 from lakelog.storage import tables
 from tests.table_sizes import set_table_size
 from tests.tables import read_versions
+from tests.tiers import keep_in_default
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -50,8 +51,7 @@ def generate_history(seed: int, keys: int, records: int) -> list[dict[str, Any]]
     return results
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("rule", list(RULES))
+@pytest.mark.parametrize("rule", keep_in_default(RULES, "header"))
 def test_fast_path_matches_regular_merge(lake: Lake, monkeypatch: pytest.MonkeyPatch, rule: str) -> None:
     topic = lake.create_topic(
         "t", key="STRING", value="version BIGINT, payload STRING", partitions=2, config=RULES[rule]

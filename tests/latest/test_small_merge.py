@@ -46,10 +46,9 @@ def count_data_files(topic):
     "shape",
     [
         pytest.param({"config": CONFIG}, id="one partition"),
-        pytest.param({"partitions": 3, "config": CONFIG | {"silver.buckets": 4}}, id="buckets"),
+        pytest.param({"partitions": 3, "config": CONFIG | {"silver.buckets": 4}}, id="buckets", marks=pytest.mark.long),
     ],
 )
-@pytest.mark.long
 def test_small_and_large_plans_agree(lake, tmp_path, monkeypatch, shape):
     """The second topic is tiny for two batches, small for the third, and large for the fourth."""
     batches = draw_batches(4)

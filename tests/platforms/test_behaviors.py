@@ -45,7 +45,7 @@ def run_hive_on_postgresql():
 def writer(request, tmp_path_factory):
     """A process with one Spark session, in which the first file has been loaded."""
     folder, is_unity = tmp_path_factory.mktemp(request.param), request.param == "unity"
-    (uniform,) = fetch_jars("io.delta:delta-iceberg_2.13:4.4.1", transitive=False, required=True)
+    (uniform,) = fetch_jars("io.delta:delta-iceberg_2.13:4.4.1", transitive=False)
     with (
         run_unity_catalog(folder / "server") if is_unity else run_hive_on_postgresql() as catalog,
         run_thrift_server(folder / "thrift", catalog) as url,

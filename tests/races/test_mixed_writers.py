@@ -1,4 +1,4 @@
-"""Three native and two Spark processes append to one partition while they are being killed."""
+"""Native and Spark writers in separate processes append to one partition."""
 
 import json
 import signal
@@ -11,8 +11,50 @@ from tests.races.processes import kill, start
 NATIVE, SPARK = ("native-a", "native-b", "native-c"), ("spark-a", "spark-b")
 
 
+def test_spark_appends_and_merges_while_two_processes_append(lake, tmp_path):
+    lake.clock.now = time.time_ns() // 1_000_000
+    topic = lake.create_topic("t", key="STRING", value="STRING")
+    journals = [tmp_path / name for name in NATIVE[:2]]
+    writers = []
+    acknowledged = {}
+
+    def wait_for_both_writers():
+        sizes = [journal.stat().st_size for journal in journals]
+        for journal, size, writer in zip(journals, sizes, writers, strict=True):
+            while journal.stat().st_size == size:
+                assert writer.poll() is None, writer.stderr.read()[-3000:]
+                time.sleep(0.05)
+
+    try:
+        for journal in journals:
+            journal.touch()
+            plan = {"name": journal.name, "root": lake.root, "journal": str(journal), "attempts": 20}
+            writers.append(start(plan, module="tests.races.mixed_worker"))
+        for token in ("spark 0", "spark 1"):
+            wait_for_both_writers()
+            records = [{"key": f"{token} {index}", "value": token} for index in range(2)]
+            acknowledged[token] = topic.append(records, token=token).offsets[0][0]
+        topic.merge()
+        wait_for_both_writers()
+    finally:
+        for writer in writers:
+            kill(writer)
+
+    for entry in (json.loads(line) for journal in journals for line in journal.read_text().splitlines()):
+        assert entry["expected"] in (None, entry["offsets"][0])
+        acknowledged[entry["token"]] = entry["offsets"][0]
+    rows = topic.read().collect()
+    first_offsets = {row["value"]: row["offset"] for row in rows[::2]}
+    keys = [f"{token} {index}" for token in first_offsets for index in range(2)]
+    assert [(row["offset"], row["key"]) for row in rows] == list(enumerate(keys))
+    assert acknowledged.items() <= first_offsets.items()
+    topic.merge()
+    assert sorted(row["key"] for row in topic.latest().collect()) == sorted(keys)
+
+
 @pytest.mark.long
 def test_one_winner_per_offset_and_nothing_lost(lake, tmp_path):
+    """The writers are killed meanwhile."""
     lake.clock.now = time.time_ns() // 1_000_000
     topic, writers = lake.create_topic("t", key="STRING", value="STRING"), {}
 

@@ -22,7 +22,6 @@ from tests.strategies import limit_examples, random_generators
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-pytestmark = pytest.mark.long
 
 UTC = datetime.timezone.utc
 NUMBERS = itertools.count()
@@ -129,6 +128,7 @@ def format_rows(rows: Any, order: tuple[str, str]) -> tuple[list[str], list[str]
 
 @given(random_generators())
 @limit_examples(3)
+@pytest.mark.long
 def test_engines_agree_on_random_rows(lake: Lake, chance: random.Random) -> None:
     (key_type, key), (value_type, value) = make_types(chance)
     topic = lake.create_topic(f"t{next(NUMBERS)}", key=key_type, value=value_type, partitions=2)
