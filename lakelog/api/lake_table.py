@@ -74,7 +74,7 @@ class LakeTable:
         """Return the table's properties. Raise `NotFound` if the root is not a lake."""
         stored = self.properties()
         if stored is None:
-            create = choose_hint("create_topic()", "`lakelog topic create`")
+            create = choose_hint("init() or create_topic()", "`lakelog init` or `lakelog topic create`")
             raise NotFound(
                 f"{self.root} is not a lake: there is no table {self.table}."
                 f" Check the root, or create the first topic with {create}.",

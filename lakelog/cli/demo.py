@@ -1,19 +1,20 @@
-"""``lakelog demo``: the tutorial's story of late changes, a bad file and a revert. Each command runs as it is shown."""
+"""``lakelog demo``: the tutorial's story of late changes, a revert and a suite. Each command runs as it is shown."""
 
 from __future__ import annotations
 
 import contextlib
+import importlib.util
 import os
 import shlex
 import sys
 import tempfile
 import textwrap
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from lakelog.cli.console import output
-from lakelog.errors import InvalidRequest, LakelogError
+from lakelog.errors import GateFailed, InvalidRequest, LakelogError
 from lakelog.job.config.settings import CONFIG_FILE
 from lakelog.model.hints import quote_argument
 
@@ -33,7 +34,17 @@ FILES = {
     ),
     "day3.csv": ("1003,paid,4200.00,2026-05-06T08:00:00Z,U",),
     "day4.csv": ("1004,new,7.50,2026-05-07T09:00:00Z,I", "1002,paid,5.00,2026-05-04T18:00:00Z,U"),
+    "day5.csv": ("1005,new,1250.00,2026-05-08T09:00:00Z,I",),
 }
+SUITE_FILE = "expectations/orders/append.json"
+SUITE = """\
+{"name": "orders.append", "expectations": [
+  {"type": "expect_column_values_to_not_be_null", "kwargs": {"column": "updated_at"}},
+  {"type": "expect_column_values_to_be_between", "kwargs": {"column": "amount", "min_value": 0, "max_value": 1000}},
+  {"type": "expect_column_values_to_be_in_set",
+   "kwargs": {"column": "status", "value_set": ["new", "paid", "packed", "shipped"]}}
+]}
+"""
 INIT = (
     *("init", "orders", "./in"),
     *("--key-columns", "order_id", "--order-by", "updated_at", "--delete-when", "op = 'D'"),
@@ -46,28 +57,49 @@ print(duckdb.sql("{QUERY}"))"""
 
 
 class Step(NamedTuple):
-    """What a step says, the files that arrive in it, and its commands."""
+    """What a step says, the texts of its files by path, its commands, and the exit code of the last one."""
 
     explanation: str
-    files: Sequence[str]
+    files: Mapping[str, str]
     commands: Sequence[Sequence[str]]
+    exit_code: int = 0
+
+
+def _format_files(*names: str) -> dict[str, str]:
+    return {f"in/{name}": "".join(f"{line}\n" for line in (HEADER, *FILES[name])) for name in names}
 
 
 STEPS = (
     Step(
         "A shop exports its changed orders every day. On the second day, order 1001 is shipped, its older status"
         " arrives late, and order 1002 is deleted. One command sets up the table.",
-        ["day1.csv", "day2.csv"],
+        _format_files("day1.csv", "day2.csv"),
         [INIT],
     ),
-    Step("A run loads the new files, merges them and publishes the table. Schedule it.", [], [RUN, ("sql", QUERY)]),
+    Step("A run loads the new files, merges them and publishes the table. Schedule it.", {}, [RUN, ("sql", QUERY)]),
     Step(
         "The third file is bad: its amount is in cents. The fourth is good, but also has a late update of the deleted"
         " order, which must not bring it back.",
-        ["day3.csv", "day4.csv"],
+        _format_files("day3.csv", "day4.csv"),
         [RUN, ("sql", QUERY)],
     ),
-    Step("Take out the bad file. The good one after it stays.", [], [("revert", "orders", "day3.csv", "--yes")]),
+    Step("Take out the bad file. The good one after it stays.", {}, [("revert", "orders", "day3.csv", "--yes")]),
+)
+SUITE_STEPS = (
+    Step(
+        "The fifth file is in cents again. This time, a Great Expectations suite stops it, so the run has to fail.",
+        {SUITE_FILE: SUITE, **_format_files("day5.csv")},
+        [("topic", "configure", "orders", "quality.suites=expectations"), RUN],
+        exit_code=GateFailed.exit_code,
+    ),
+    Step(
+        "The shop corrects the file, and the next run loads it.",
+        {path: text.replace("1250.00", "12.50") for path, text in _format_files("day5.csv").items()},
+        [RUN],
+    ),
+)
+WITHOUT_SUITE = Step(
+    "A Great Expectations suite would stop the next bad file. To see that here, install the extra `quality`.", {}, []
 )
 # Suggested next commands. None of them starts Spark.
 NEXT_COMMANDS: Sequence[Sequence[str]] = (
@@ -89,17 +121,17 @@ def run(main: Callable[[Sequence[str]], int], *, folder: Path | None = None) -> 
     directory.mkdir(parents=True, exist_ok=True)
     if any(directory.iterdir()):
         raise InvalidRequest(f"{directory} is not empty. Pass a new or empty directory to --into.")
-    (directory / "in").mkdir()
+    steps = [*STEPS, *(SUITE_STEPS if importlib.util.find_spec("great_expectations") else [WITHOUT_SUITE])]
     # Without its own file, the demo would add its topic to a lakelog.toml in a parent directory.
     (directory / CONFIG_FILE).write_text('root = "./lake"\n', encoding="utf-8")
     output.print_line(f"$ cd {shlex.quote(str(directory))}")
     with enter_directory(directory):
-        for number, step in enumerate(STEPS, start=1):
+        for number, step in enumerate(steps, start=1):
             output.print_line("")
             print_paragraph(f"{number}. {step.explanation}")
             _run_step(main, step)
         output.print_line("")
-        print_paragraph(f"{len(STEPS) + 1}. The result is an ordinary Delta table. DuckDB reads it without lakelog.")
+        print_paragraph(f"{len(steps) + 1}. The result is an ordinary Delta table. DuckDB reads it without lakelog.")
         output.print_line(f"\n{textwrap.indent(READ_WITH_DUCKDB, '>>> ')}")
         exec(READ_WITH_DUCKDB, {})
     print_paragraph(f"Remove {directory} when you are done. Try next:")
@@ -109,13 +141,14 @@ def run(main: Callable[[Sequence[str]], int], *, folder: Path | None = None) -> 
 
 
 def _run_step(main: Callable[[Sequence[str]], int], step: Step) -> None:
-    for name in step.files:
-        text = "".join(f"{line}\n" for line in (HEADER, *FILES[name]))
-        Path("in", name).write_text(text, encoding="utf-8")
-        output.print_line(f"\n$ cat in/{name}\n{text.rstrip()}")
+    for path, text in step.files.items():
+        Path(path).parent.mkdir(parents=True, exist_ok=True)
+        Path(path).write_text(text, encoding="utf-8")
+        output.print_line(f"\n$ cat {path}\n{text.rstrip()}")
     for command in step.commands:
         output.print_line(f"\n$ {format_command('lakelog', command)}")
-        if code := main(command):
+        code = main(command)
+        if code != (step.exit_code if command is step.commands[-1] else 0):
             raise LakelogError(
                 f"The demo stopped: `{format_command('lakelog', command)}` ended with exit code {code}.", name="DEMO"
             )

@@ -132,3 +132,8 @@ def _print_outcome(
         destination = f" and publish it to {table}" if table else ""
         output.print_line(f"Next, run `{command}` to load the source{destination}.")
         output.print_line("If a choice was wrong, repeat this command with --replace.")
+        if "quality.suites" not in draft.settings.topics[topic].settings:
+            output.print_line(
+                f"To stop bad data with Great Expectations, save a suite as expectations/{topic}/append.json\n"
+                f"and run `lakelog topic configure {topic} quality.suites=expectations`."
+            )

@@ -24,7 +24,7 @@ from lakelog.cli.console import output
 from lakelog.errors import InvalidConfig
 from lakelog.job.config.settings import Settings, load
 from tests.conftest import CliResult
-from tests.docs.pages import find_block
+from tests.docs.pages import find_block, read_page
 
 ROOT = Path(__file__).parent.parent.parent
 Cli = Callable[..., CliResult]
@@ -289,11 +289,18 @@ def test_jobs_print_json_and_exit_code(here: Path, cli: Cli, capsys: pytest.Capt
 def test_demo_and_next_commands(spark: SparkSession, cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     answer = cli(["demo", "--into", str(tmp_path / "demo")])
 
-    assert (answer.code, answer.err) == (0, "")
+    assert answer.code == 0
+    assert "GATE_FAILED" in answer.err and "column_values_to_be_between(amount)" in answer.err
+    assert "Warning" not in answer.err
     before_revert, _, after_revert = answer.out.rpartition(">>> ")
     assert re.search(r"1003 +paid +4200.00", before_revert)
     rows = re.findall(r"(\d{4}) +│ (\w+) +│ +([\d.]+)", after_revert)
-    assert rows == [("1001", "shipped", "19.90"), ("1003", "new", "42.00"), ("1004", "new", "7.50")]
+    assert rows == [
+        ("1001", "shipped", "19.90"),
+        ("1003", "new", "42.00"),
+        ("1004", "new", "7.50"),
+        ("1005", "new", "12.50"),
+    ]
 
     monkeypatch.chdir(tmp_path / "demo")
     assert answer.out.count("\n  lakelog ") == len(demo.NEXT_COMMANDS)
@@ -309,3 +316,5 @@ def test_demo_and_next_commands(spark: SparkSession, cli: Cli, tmp_path: Path, m
 def test_demo_and_tutorial_have_the_same_files() -> None:
     for name, rows in demo.FILES.items():
         assert find_block("docs/tutorial.md", f"file: in/{name}").text.splitlines() == [demo.HEADER, *rows]
+    assert find_block("docs/tutorial.md", f"file: {demo.SUITE_FILE}").text == demo.SUITE
+    assert read_page("expectations/example/append.json") == demo.SUITE

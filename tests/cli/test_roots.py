@@ -49,7 +49,7 @@ EARLY = [
     (
         "append orders orders.ndjson --root ./nowhere",
         5,
-        "is not a lake: the directory does not exist. Run `lakelog topic create` to create a lake there.",
+        "is not a lake: the directory does not exist. Run `lakelog init` to create a lake there.",
     ),
     ("append orders orders.ndjson --root ./lake --problems nowhere/bad.txt", 2, "Name a file that can be written"),
     ("merge orders2 --root ./lake", 5, "There is no topic orders2"),

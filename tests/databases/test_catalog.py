@@ -8,6 +8,7 @@ from jobs import compare
 from lakelog import Lake
 from tests.databases.workloads import change
 from tests.ingest.debezium.streams import write_lines
+from tests.job.catalogs import create_schema
 
 pytestmark = pytest.mark.long
 
@@ -45,3 +46,17 @@ def test_in_a_catalog(postgres, spark, here, capsys):
         assert counts == [("cars", 0, 0, 1), ("names", 1, 1, 0)]
     finally:
         spark.sql("DROP SCHEMA replicas CASCADE")
+
+
+def test_database_in_a_mapping(postgres, spark, here):
+    postgres.execute("CREATE TABLE cars (id int PRIMARY KEY, name text); INSERT INTO cars VALUES (1, 'a'), (2, 'b')")
+    config = {"databases": {"shop": {"jdbc": postgres.url, "user": "reader", "password": "env:DB_PASSWORD"}}}
+    with create_schema(spark) as schema:
+        lake = Lake(spark, schema)
+        assert [change.topic for change in lake.apply(config, dry_run=True).topics] == ["cars"]
+        lake.run(config)
+        assert sorted(map(tuple, spark.table(f"{schema}.cars_published").collect())) == [(1, "a"), (2, "b")]
+
+        postgres.execute("UPDATE cars SET name = 'c' WHERE id = 2")
+        (compared,) = lake.compare(config, load=False)
+        assert (compared.missing, compared.extra, compared.different) == (0, 0, 1)

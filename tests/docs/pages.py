@@ -9,6 +9,7 @@ PAGES = [
     "README.md",
     "CHANGELOG.md",
     "jobs/README.md",
+    "expectations/README.md",
     *sorted(path.relative_to(ROOT).as_posix() for path in (ROOT / "docs").rglob("*.md")),
 ]
 FENCE = re.compile(r"^(?:<!-- (?P<mark>[^\n]*?) -->\n)?```(?P<language>\w*)\n(?P<text>.*?)^```$", re.S | re.M)

@@ -9,6 +9,8 @@ import pytest
 from lakelog import InvalidConfig, InvalidRequest, LakelogWarning, NotFound
 from lakelog.job.config.keywords import spell_as_keywords
 from lakelog.job.config.settings import load, parse_mapping
+from tests.api.kafka.broker import running
+from tests.api.kafka.topics import Message, create, produce
 
 HEADER = "Order ID,amount,updated_at,op\n"
 CHOICES = {"key_columns": "Order ID", "order_by": ["updated_at"], "delete_when": "op = 'D'"}
@@ -81,6 +83,17 @@ def test_topic_from_a_mapping_is_taken_over(lake):
     lake.run(lake.init("orders", "in", **CHOICES))
     assert read_amounts(lake) == {1: 2.5}
     assert lake.topic("orders").key.simpleString() == "struct<order_id:int>"
+
+
+@pytest.mark.long
+def test_repeated_call_remembers_the_format_of_messages(lake, tmp_path):
+    with running(tmp_path / "broker") as broker:
+        create(broker, "orders", 1)
+        produce(broker, "orders", [Message(0, b'{"order_id": 1}', b'{"amount": 5}')])
+        config = lake.init("orders", f"kafka://{broker.address}/orders")
+        assert lake.init("orders", f"kafka://{broker.address}/orders") == config
+        lake.run(config)
+    assert read_amounts(lake) == {1: 5}
 
 
 def test_mapping_means_the_same_as_the_file():

@@ -41,4 +41,5 @@ def test_statements_agree_with_the_overwrite_of_a_small_table(lake, tmp_path):
             patch.setattr(Upsert, "commit", commit)
             assert twin.merge().to_dict() | {"advice": None} == merged.to_dict(), name
         assert read_stored(twin) == expected, name
-        assert (DeltaTable(twin.silver.path).history(1)[0]["operation"] == "MERGE") == (name == "merge")
+        (newest,) = DeltaTable(twin.silver.path).history(1)
+        assert (newest["operation"] == "MERGE") == (name == "merge")

@@ -41,4 +41,3 @@ def test_quickstart(spark, tmp_path):
     (error,) = [line for line in process.stderr.splitlines() if "ERROR" in line]
     assert "typo_of_the_user" in error
     assert "LakelogWarning" not in process.stderr
-    print(outputs, [line[:300] for line in process.stderr.splitlines()])

@@ -116,7 +116,7 @@ def _is_directory(path: Path) -> bool:
 def explain_not_a_lake(folder: Path) -> str:
     """Explain why a directory is not a lake and how to fix that. The text is meant to follow the root's name."""
     if not os.path.exists(folder):
-        return "is not a lake: the directory does not exist. Run `lakelog topic create` to create a lake there."
+        return "is not a lake: the directory does not exist. Run `lakelog init` to create a lake there."
     topics = sorted(name for name in list_topic_directories(folder) if _is_topic(folder / name))
     if topics:
         return (
@@ -130,7 +130,7 @@ def explain_not_a_lake(folder: Path) -> str:
         return f"is not a lake, but is inside one. Use {folder.parent} as the root."
     if any(_list_directory(folder)):
         return "is not a lake and is not empty. Use the root of an existing lake, or a new or empty directory."
-    return "is not a lake: it is empty. Run `lakelog topic create` to create a lake there."
+    return "is not a lake: it is empty. Run `lakelog init` to create a lake there."
 
 
 def list_topic_directories(folder: Path) -> Iterator[str]:

@@ -210,7 +210,7 @@ def test_non_lake_directory_gets_specific_advice(lake: Path, cli: Cli) -> None:
     for folder, message in (
         (
             lake / "nowhere",
-            "is not a lake: the directory does not exist. Run `lakelog topic create` to create a lake there.",
+            "is not a lake: the directory does not exist. Run `lakelog init` to create a lake there.",
         ),
         (lake.parent, f"is not a lake, but its subdirectory lake is. Use {lake} as the root."),
         (lake / "orders", f"is not a lake, but is inside one. Use {lake} as the root."),
