@@ -55,7 +55,7 @@ def parse_location(source: object) -> str:
 
 def parse_source_keywords(keywords: Mapping[str, Any]) -> dict[str, Any]:
     """Return the settings of a source for the keywords that were given. Raises `InvalidRequest` for an unknown one."""
-    settings = {}
+    settings: dict[str, Any] = {}
     for name, value in keywords.items():
         if name not in SOURCE_KEYWORDS:
             raise InvalidRequest(

@@ -193,9 +193,10 @@ def _require_table_in_project(settings: Settings, topic: Topic) -> None:
 
 def explain_failure(settings: Settings, caller: Caller, topic: str | None, caught: BaseException) -> LakelogError:
     """Convert whatever ended a topic's run, and suggest `lakelog apply` if a declared topic is missing."""
-    is_missing = isinstance(caught, TopicNotFound) or (isinstance(caught, NotFound) and caught.name == "NOT_A_LAKE")
-    if is_missing and not str(caught).endswith(advice := settings.suggest_apply(topic)):
-        extend_message(caught, after=advice.lstrip())
+    if isinstance(caught, NotFound) and caught.name in (TopicNotFound.name, "NOT_A_LAKE"):
+        advice = settings.suggest_apply(topic)
+        if not str(caught).endswith(advice):
+            extend_message(caught, after=advice.lstrip())
     return fill_topic_in_error(caller.convert_error(caught), topic)
 
 
