@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import sys
+import weakref
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 import pytest
+
+from lakelog.storage import conf_requests, session_conf
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -96,6 +99,9 @@ def simulate_serverless(spark: SparkSession) -> Iterator[SparkSession]:
         settings, frame, catalog = type(spark.conf), type(spark.range(1)), type(spark.catalog)
         for name in ("set", "get", "unset"):
             patch.setattr(settings, name, _restrict_conf(name, getattr(settings, name)))
+        patch.setattr(conf_requests, "_request", _make_unsupported("a request for several settings"))
+        # What lakelog learns of the restrictions must end with them.
+        patch.setattr(session_conf, "_states", weakref.WeakKeyDictionary())
         for name in UNSUPPORTED_DATAFRAME_METHODS:
             patch.setattr(frame, name, _make_unsupported(name))
         for name in ("cacheTable", "uncacheTable", "clearCache"):

@@ -34,6 +34,7 @@ from lakelog.api import (
 from lakelog.api.context import ContextAttribute, TopicContext
 from lakelog.api.discovery import Discoverable
 from lakelog.api.native_backend import NativeBackend
+from lakelog.api.operations import apply_session_conf
 from lakelog.api.warning_log import log_result_warnings
 from lakelog.errors import InvalidRequest, build_needs_spark_error
 from lakelog.ingest.identity import InputIdentity
@@ -124,6 +125,7 @@ def _requires_spark(method: Method) -> Method:
 
 
 @log_result_warnings
+@apply_session_conf
 class Topic(Discoverable):
     """A log of keyed records, and a table with the latest row of each key.
 

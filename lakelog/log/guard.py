@@ -160,7 +160,6 @@ def insert(
                 and (table_properties.read(spark, table) or {}).get(IDENTITY) != log.uuid
             ):
                 raise _build_deleted_error(table)
-            tables.clear_last_version(spark)
             read_log_rows(log).createOrReplaceTempView(f"{view}_log")
             log_view = quote_identifier(f"{view}_log")
             guard_sql = (

@@ -20,9 +20,10 @@ from lakelog.model.log_state import Intent, PartitionState
 from lakelog.model.names import format_sql_list
 from lakelog.model.segments import Tail
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import commit_cache, commit_file, tables
+from lakelog.storage import commit_cache, commit_file, session_conf, tables
 from lakelog.storage.commit_file import CommitFile
 from lakelog.storage.deltars.table import Table
+from lakelog.storage.operation_conf import RECORDS_PER_FILE
 from lakelog.storage.reader import TableReader
 
 # The key of the log end in the commit cache.
@@ -164,6 +165,7 @@ def read_log_end(
     if known is not None and same and known.covers(wanted):
         return known
     hints = {int(index): int(end) for index, end in metadata.get("ends", {}).items()}
+    session_conf.expect_files(log.spark, sum(hints.values()) // RECORDS_PER_FILE)
     trusted = commit_cache.get_trusted(log.table, version) if len(wanted) == log.partitions else None
     rows = bronze.at_version(version) if pin or commit_cache.get_trusted(log.table) else bronze
 

@@ -26,7 +26,7 @@ from lakelog.snapshots import time_travel
 from lakelog.snapshots.time_travel import Point, StateLocation
 from lakelog.storage import tables
 from lakelog.storage.reader import open_table
-from lakelog.storage.statement import plan_once
+from lakelog.storage.statement import plan_once_if_narrow
 
 TRUNCATE, KEEP = "truncate", "keep"
 
@@ -152,7 +152,7 @@ def find_incomplete_partitions(
     )
     snapshot_rows = erased.exclude_erased(snapshot_rows, log.uuid, erased.read_erasures(log.spark, log.root, log.uuid))
     log_offsets = bronze.read_records(log).select("partition", "offset")
-    with tables.translate_errors(log.table), plan_once(log.spark):
+    with tables.translate_errors(log.table), plan_once_if_narrow(log.spark):
         rows = (
             snapshot_rows.select("partition", "offset")
             .join(log_offsets, ["partition", "offset"], "left_anti")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import re
 import uuid
@@ -13,15 +12,16 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import Damaged, NotFound
 from lakelog.model.names import TableRef
 from lakelog.model.spark_functions import F
-from lakelog.storage import commit_cache, commit_file
+from lakelog.storage import commit_cache, commit_file, session_conf
+from lakelog.storage.catalog_files import locate
 from lakelog.storage.errors import translate_errors
+from lakelog.storage.operation_conf import USER_METADATA
 from lakelog.storage.session import get_conf
 from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import Row, SparkSession
 
-USER_METADATA = "spark.databricks.delta.commitInfo.userMetadata"
 # Prefix of a commit tag embedded in a statement's predicate.
 PREDICATE_TAG_PREFIX = "lakelog-note:"
 LAST_COMMIT = "spark.databricks.delta.lastCommitVersionInSession"
@@ -45,12 +45,6 @@ class WrittenVersion:
         return cls(version, None if rows is None else int(rows))
 
 
-def clear_last_version(spark: SparkSession) -> None:
-    """Clear the session's last commit version, so that `resolve_commit_version` cannot pick up a stale one."""
-    with contextlib.suppress(Exception):
-        spark.conf.unset(LAST_COMMIT)
-
-
 def build_tag_conf(user_metadata: str) -> dict[str, str]:
     """Return the session setting that attaches user metadata to statements without options (MERGE, CREATE)."""
     return {USER_METADATA: user_metadata}
@@ -58,7 +52,7 @@ def build_tag_conf(user_metadata: str) -> dict[str, str]:
 
 def is_tag_set(spark: SparkSession, tag: str) -> bool:
     """Return whether the session will commit this tag as user metadata. Serverless sessions reject the setting."""
-    return get_conf(spark, USER_METADATA) == tag
+    return session_conf.read(spark, USER_METADATA) == tag
 
 
 def build_tag_predicate(column: str, tag: str) -> str:
@@ -131,7 +125,7 @@ def resolve_commit(spark: SparkSession, table: TableRef, tag: str, before: int |
 
 def _read_last_commit(spark: SparkSession, table: TableRef, tag: str) -> WrittenVersion | None:
     """Read the session's last commit from its local file. Return None unless it is the write with this tag."""
-    version = get_conf(spark, LAST_COMMIT)
+    version = None if locate(spark, table).path is None else get_conf(spark, LAST_COMMIT)
     if not version:
         return None
     info = commit_file.read_commit_info(spark, table, int(version))

@@ -11,7 +11,7 @@ from lakelog.errors import Conflict, NotFound
 from lakelog.model.names import TableRef, quote_identifier, quote_literal, quote_schema
 from lakelog.model.retry import Attempts
 from lakelog.model.spark_functions import F
-from lakelog.storage import commit_cache, commit_file, errors, table_properties
+from lakelog.storage import commit_cache, commit_file, errors, session_conf, table_properties
 from lakelog.storage.catalog import (
     DELETION_VECTORS,
     is_lost_response,
@@ -26,7 +26,6 @@ from lakelog.storage.commits import (
     is_tag_set,
     read_version_if_untagged,
 )
-from lakelog.storage.commits import clear_last_version as clear_last_version
 from lakelog.storage.commits import find_version_by_tag as find_version_by_tag
 from lakelog.storage.commits import resolve_commit_version as resolve_commit_version
 from lakelog.storage.errors import SOURCE_CHANGED as SOURCE_CHANGED
@@ -35,7 +34,14 @@ from lakelog.storage.errors import translate_errors as translate_errors
 from lakelog.storage.errors import translate_input_errors as translate_input_errors
 from lakelog.storage.filesystem import is_leftover_directory, remove
 from lakelog.storage.frames import is_cached
-from lakelog.storage.statement import enforce_retention, lock_for_commit, override_conf, plan_once, small_statement
+from lakelog.storage.statement import (
+    enforce_retention,
+    lock_for_commit,
+    override_conf,
+    plan_once,
+    plan_once_if_narrow,
+    small_statement,
+)
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, DataFrameWriterV2, Row, SparkSession
@@ -84,7 +90,6 @@ def create(
         translate_errors(table),
         override_conf(spark, build_tag_conf(tag)),
     ):
-        clear_last_version(spark)
         if (
             table.path is not None
             and commit_file.find_latest(spark, table) is None
@@ -143,7 +148,6 @@ def overwrite(
     writer = rows.write.format("delta").mode("overwrite").partitionBy(*partitioned_by)
     writer = writer.options(**WRITER_OPTIONS, overwriteSchema="true", userMetadata=tag)
     with lock_for_commit(spark, table), translate_errors(table), override_conf(spark, conf or {}):
-        clear_last_version(spark)
         writer.saveAsTable(table.sql())
         return resolve_commit_version(spark, table, tag)
 
@@ -178,7 +182,6 @@ def replace(
         options, where = {**(options or {}), "replaceWhere": where}, F.lit(True)
     spark, tag = rows.sparkSession, create_commit_tag(user_metadata)
     with lock_for_commit(spark, table), translate_errors(table), override_conf(spark, conf or {}):
-        clear_last_version(spark)
         rows.writeTo(table.sql()).options(**{**WRITER_OPTIONS, **(options or {})}, userMetadata=tag).overwrite(where)
         return resolve_commit_version(spark, table, tag)
 
@@ -186,7 +189,9 @@ def replace(
 def read_detail(spark: SparkSession, table: TableRef) -> Row:
     """Return the row of DESCRIBE DETAIL. Cost: at most one small Spark job."""
     with translate_errors(table), small_statement(spark):
-        return spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]
+        detail = spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]
+    session_conf.expect_files(spark, detail["numFiles"] or 0)
+    return detail
 
 
 def read_partition_columns(spark: SparkSession, table: TableRef) -> tuple[str, ...]:
@@ -307,7 +312,6 @@ def merge(
     """
     spark, tag = source.sparkSession, create_commit_tag(user_metadata)
     with lock_for_commit(spark, table), translate_errors(table):
-        clear_last_version(spark)
         is_changed = _run_merge(
             source, table, tag, on=on, clauses=clauses, scatter=scatter, adaptive=adaptive, conf=conf
         )
@@ -316,7 +320,7 @@ def merge(
 
 def merge_few_rows(source: DataFrame, table: TableRef, *, on: str, clauses: str) -> bool:
     """`merge` into a small table, and return whether any row changed. Not looking up the version saves a Spark job."""
-    with lock_for_commit(source.sparkSession, table), translate_errors(table):
+    with lock_for_commit(source.sparkSession, table), translate_errors(table), plan_once(source.sparkSession):
         return _run_merge(source, table, create_commit_tag(None), on=on, clauses=clauses)
 
 
@@ -334,8 +338,6 @@ def _run_merge(
     spark = source.sparkSession
     settings = {
         "spark.databricks.delta.merge.materializeSource": "none",
-        # The source has helper columns that must not be added to the target.
-        "spark.databricks.delta.schema.autoMerge.enabled": "false",
         "spark.databricks.delta.merge.repartitionBeforeWrite.enabled": str(scatter).lower(),
         # A full outer join cannot broadcast. Hashing a small source avoids sorting the target.
         "spark.sql.adaptive.maxShuffledHashJoinLocalMapThreshold": "64MB",
@@ -345,7 +347,7 @@ def _run_merge(
     view = f"lakelog_{uuid.uuid4().hex}"
     source.createOrReplaceTempView(view)
     try:
-        with override_conf(spark, settings), plan_once(spark, not adaptive):
+        with override_conf(spark, settings), plan_once_if_narrow(spark, not adaptive):
             if not is_tag_set(spark, tag):
                 on += f" AND {build_tag_predicate(f's.{quote_identifier(source.columns[0])}', tag)}"
             statement = f"MERGE INTO {table.sql()} t USING {quote_identifier(view)} s ON {on} {clauses}"

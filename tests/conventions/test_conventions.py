@@ -57,7 +57,7 @@ BANNED_KEYWORDS = {
     "continuous": "trigger(availableNow=True)",
 }
 # Modules that may change session settings, because they tolerate a session that rejects the change.
-SETTERS = ("storage.statement", "storage.commits", "storage.session", "storage.redaction")
+SETTERS = ("storage.conf_requests", "storage.session", "storage.redaction")
 BANNED_NAMES = ("utils", "util", "helpers", "common", "base", "core", "manager", "misc")
 # Registry hosts and machine-specific paths, split so that this file does not match them.
 BANNED_LOCATIONS = [

@@ -7,6 +7,7 @@ import uuid
 from typing import TYPE_CHECKING
 
 from lakelog.model.names import quote_identifier
+from lakelog.storage.session_conf import run_foreign_query
 from lakelog.storage.statement import override_conf
 
 if TYPE_CHECKING:
@@ -42,7 +43,8 @@ def is_repeatable(frame: DataFrame) -> bool:
     spark, view = frame.sparkSession, f"lakelog_{uuid.uuid4().hex}"
     frame.createOrReplaceTempView(view)
     try:
-        with override_conf(spark, ALL_FIELDS):
+        # Planning makes Delta list the files of the tables that the DataFrame reads.
+        with override_conf(spark, ALL_FIELDS), run_foreign_query(spark):
             text = str(spark.sql(f"EXPLAIN EXTENDED SELECT * FROM {quote_identifier(view)}").collect()[0][0])  # noqa: S608
     finally:
         spark.catalog.dropTempView(view)

@@ -211,7 +211,8 @@ class ContinuousRun:
                 state.check_log_at = now + LOG_CHECK_SECONDS
                 self._check_log_size(name)
         requests = [self._adapt(item) for item in prepared.requests if self._topics[item.name].retry_at <= now]
-        summary = run_all(engines, requests, signals, bookkeeper=self._leases)
+        with engines.apply_session_conf():
+            summary = run_all(engines, requests, signals, bookkeeper=self._leases)
         if signals.received is None and signals.late is None:
             # A topic that waits for a retry is left to other processes, so that someone can run it by hand.
             succeeded = {report.topic for report in summary.runs if report.outcome == DONE}

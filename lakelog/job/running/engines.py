@@ -18,7 +18,7 @@ from lakelog.job.interrupt import SHUTDOWN_TIMEOUT_SECONDS
 from lakelog.job.leases import lease, runs_table
 from lakelog.job.leases.holder import LeaseHolder
 from lakelog.model.waiting import wait_in_steps
-from lakelog.storage import catalog_files
+from lakelog.storage import catalog_files, session_conf
 from lakelog.storage.deltars.stores import explain_uncoordinated, is_object_store
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.deltars.writing import find_unsupported_feature, supports_commits
@@ -26,6 +26,7 @@ from lakelog.storage.local_tables import can_skip_spark
 from lakelog.storage.lock import is_locked, table_lock
 from lakelog.storage.reader import open_table
 from lakelog.storage.session import clone_session, count_cores, set_active_session
+from lakelog.storage.session_conf import run_foreign_query
 from lakelog.storage.table_properties import FORMAT
 
 # The driver plans every statement, so more topics at a time would gain little even on a large cluster.
@@ -159,7 +160,11 @@ class Engines:
 
         def open_clone() -> BaseLake:
             lake = self.start_spark()
-            return BaseLake(clone_session(lake.spark), lake.root, clock=lake.clock) if lake.has_session else lake
+            if not lake.has_session:
+                return lake
+            # Otherwise the copy would take lakelog's numbers of partitions for the user's choice.
+            with run_foreign_query(lake.spark):
+                return BaseLake(clone_session(lake.spark), lake.root, clock=lake.clock)
 
         isolated = Engines(self.native, open_clone)
         isolated.starting = self.starting
@@ -170,6 +175,10 @@ class Engines:
     def cheapest(self) -> BaseLake:
         """The lake without a session if possible, and otherwise on Spark."""
         return self.native or self.start_spark()
+
+    def apply_session_conf(self) -> contextlib.AbstractContextManager[None]:
+        """Make a block one operation of the session, if that has started."""
+        return session_conf.operation(None if self.started is None else lease.get_session(self.started))
 
     def list_running_elsewhere(self, topics: Collection[str]) -> list[str]:
         """List those of the topics whose lease another process holds."""

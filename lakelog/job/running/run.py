@@ -108,6 +108,7 @@ class _RunState:
     retries: list[dict[str, str]] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     step: str = ""
+    session_conf: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
     lease: Lease | None = None
 
 
@@ -122,7 +123,7 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
     error: LakelogError | None = None
     try:
         try:
-            with _collect_retries(state), record_warnings(state.warnings):
+            with state.session_conf, _collect_retries(state), record_warnings(state.warnings):
                 _run_steps(engines, request, state, signals)
         finally:
             if defers:
@@ -210,7 +211,7 @@ def build_unstarted(root: str, name: str, error: LakelogError, now: int, run_id:
 def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals: Signals) -> None:
     """Run the steps in order, and raise the error of the first one that fails."""
     lake, watcher, lease_ms = engines.cheapest, request.watcher, request.lease_ms
-    work = _open_topic(engines, request)
+    work = _open_topic(engines, request, state)
     request.on_open(work.reader)
     state.lease = state.lease or lease.acquire(
         lake, request.name, request.run, lease_ms=lease_ms, wait_ms=request.wait_ms, on_wait=watcher.waits
@@ -255,11 +256,13 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
             raise result.error
 
 
-def _open_topic(engines: Engines, request: RunRequest) -> RunContext:
+def _open_topic(engines: Engines, request: RunRequest, state: _RunState) -> RunContext:
     """Open the topic, without Spark if delta-rs can read it."""
 
     def open_with_spark() -> Topic:
-        return engines.start_spark().topic(request.name)
+        lake = engines.start_spark()
+        state.session_conf.enter_context(engines.apply_session_conf())
+        return lake.topic(request.name)
 
     if engines.native is not None:
         with contextlib.suppress(Damaged, NotReady):

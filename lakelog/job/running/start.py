@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
 from dataclasses import replace
 
@@ -49,12 +50,14 @@ def start_run(
     def read_settings() -> Settings:
         return load_settings() if lake is None else replace(load_settings(), root=lake.root)
 
+    session_conf = contextlib.ExitStack()
     try:
         settings = read_settings()
         if options.every is not None:
             return ContinuousRun(read_settings, options, caller, lake).run()
         engines, requests, plans = prepare_run(settings, options, caller, caller.warn, lake=lake)
         alerts.recall(settings.webhook, engines.cheapest.root, get_session(engines.cheapest))
+        session_conf.enter_context(engines.apply_session_conf())
     except BaseException as caught:
         caller.signals.defer()
         alerts.recall(settings.webhook, settings.root or "", None)
@@ -67,6 +70,8 @@ def start_run(
                 result = _snapshot_lake(engines, result, options.snapshot, options.keep, caller)
         else:
             (result,) = record(engines, [execute(engines, requests[0], caller.signals)], caller.signals)
+    finally:
+        session_conf.close()
     reports = list_runs(result)
     write_files(result, reports, options.report, options.metrics if reports else None)
     alerts.send(settings.webhook, settings.root or "", reports, result.error)
