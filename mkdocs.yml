@@ -27,6 +27,7 @@ nav:
       - kafka-comparison.md
   - Load:
       - guides/files.md
+      - guides/drop-folders.md
       - guides/kafka.md
       - guides/cdc.md
       - guides/databases.md

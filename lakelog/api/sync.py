@@ -15,7 +15,7 @@ from lakelog.api.context import TopicContext
 from lakelog.errors import Conflict, InvalidRequest, Refused
 from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
-from lakelog.ingest.inputs.opening import FileOptions, list_paths
+from lakelog.ingest.inputs.opening import FileOptions, detect_format, list_paths
 from lakelog.ingest.options import Default
 from lakelog.ingest.request import Request
 from lakelog.latest import erased_keys, redelivery
@@ -62,7 +62,7 @@ def sync_dump(
     if files.decode:
         raise InvalidRequest("sync reads rows, not messages. Nothing was written. Use append with decode.")
     if isinstance(token, SourceToken):
-        advice = _advise_on_source_file(context.name, os.fspath(source[0]), files, mapping)
+        advice = _advise_on_source_file(context.name, list_paths(source), files, mapping)
     else:
         advice = "If the dump is complete, " + choose_hint(
             "call sync() with confirm=True.", "repeat the command with --confirm."
@@ -196,11 +196,15 @@ class _DumpComparer:
         return replace(request, warnings=warnings)
 
 
-def _advise_on_source_file(topic: str, path: str, files: FileOptions, mapping: RowMapping) -> str:
+def _advise_on_source_file(topic: str, paths: list[str], files: FileOptions, mapping: RowMapping) -> str:
     """Explain how to get a directory source past a dump. The command must read the file as the source does."""
     options = {"format": files.form, **asdict(files.csv), **asdict(files.formats), **mapping.arguments()}
     options["columns"] = files.csv.columns and ",".join(files.csv.columns)
-    words = ["lakelog", "sync", topic, path]
+    if len(set(map(os.path.dirname, paths))) > 1:
+        # Folders such as depot=north become columns only below a directory that is named.
+        options["format"] = detect_format(paths, files.form)
+        paths = [os.path.dirname(os.path.commonprefix(paths))]
+    words = ["lakelog", "sync", topic, *paths]
     for name, value in options.items():
         flag = f"--{name.replace('_', '-')}"
         if value is True:
@@ -208,7 +212,7 @@ def _advise_on_source_file(topic: str, path: str, files: FileOptions, mapping: R
         elif value is not None and value is not False and not isinstance(value, Default):
             for text in value if isinstance(value, tuple) else [value]:
                 words += [flag, str(text)]
-    return f"Remove or correct {path}. If it is complete, " + choose_hint(
+    return "If the dump is complete, " + choose_hint(
         "pass it to sync() with confirm=True and the source's options.", f"run `{shlex.join(words)} --confirm`."
     )
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from lakelog.ingest.identity import InputIdentity
@@ -27,12 +27,35 @@ from lakelog.storage import commit_cache
 ROW_TYPE = "source"
 # The kinds of input whose records are chosen by comparing it with the topic's rows.
 DUMP, CORRECTION = "dump", "correction"
+# The fields of an entry that are stored only if they are set.
+OPTIONAL_FIELDS = ("revision", "unpacked", "dump", "skipped", "settings")
 
 
 class _CacheKey(NamedTuple):
     """The key of a source's entries in the commit cache."""
 
     sources: tuple[str, ...]
+
+
+class Unpacked(NamedTuple):
+    """The size and the SHA-256 digest of what a compressed file holds."""
+
+    size: int
+    digest: str
+
+
+class Placement(NamedTuple):
+    """The place of a file that belongs before others of its source.
+
+    Attributes:
+        later: The keys of the others' entries, oldest first.
+        hazard: What to report if the file is appended as the newest, and replaces changes of the others.
+        is_certain: The file is to take that place. Otherwise it only may belong there, and is appended as the newest.
+    """
+
+    later: tuple[str, ...]
+    hazard: str
+    is_certain: bool
 
 
 @dataclass(frozen=True)
@@ -47,7 +70,13 @@ class LedgerEntry:
         taken_ms: The ingestion time in milliseconds.
         more: Source-specific state needed to resume after it.
         reverted: It is a file whose records were reverted. A file with other content may take its name.
-        revision: The number of earlier dumps that were loaded under this name.
+        revision: The number of earlier files of this name.
+        unpacked: What it holds, if it is a compressed file.
+        dump: The name of the dump that it is a part of, if any.
+        skipped: Why the file was not loaded, if it is a copy or was set aside.
+        settings: For a file that was set aside, a digest of the settings under which it failed.
+        is_empty: Its append had no records.
+        earlier: The entries that it has replaced under its name, oldest first.
     """
 
     name: str
@@ -58,6 +87,17 @@ class LedgerEntry:
     more: Mapping[str, Any] | None = None
     reverted: bool = False
     revision: int = 0
+    unpacked: Unpacked | None = None
+    dump: str = ""
+    skipped: str = ""
+    settings: str = ""
+    is_empty: bool = field(default=False, compare=False)
+    earlier: tuple[LedgerEntry, ...] = field(default=(), compare=False, repr=False)
+
+    @property
+    def delivery(self) -> str:
+        """The name that gives its place in time: that of its dump, or its own."""
+        return self.dump or self.name
 
     @property
     def key(self) -> str:
@@ -74,13 +114,15 @@ class SourceToken(Token):
     """A token that writes ledger entries and blocks the append if any of them is already in the log.
 
     ``unchanged`` raises an error if the input no longer matches the entries. ``compared`` is `DUMP`, `CORRECTION` or
-    empty. The entries store it, so that a revert notices such an input even if it appended nothing.
+    empty. The entries store it, so that a revert notices such an input even if it appended nothing. A correction
+    with a ``placement`` is a late file; one without replaces a reverted file.
     """
 
     source: str = ""
     entries: tuple[LedgerEntry, ...] = ()
     unchanged: Callable[[], None] = _skip_change_check
     compared: str = ""
+    placement: Placement | None = None
 
     @classmethod
     def of(
@@ -134,7 +176,8 @@ class SourceToken(Token):
                 "modified": entry.modified,
                 "more": dict(entry.more or {}),
                 **({"compared": self.compared} if self.compared else {}),
-                **({"revision": entry.revision} if entry.revision else {}),
+                **{name: getattr(entry, name) for name in OPTIONAL_FIELDS if getattr(entry, name)},
+                **({"before": self.placement.later[0]} if self.placement and self.placement.is_certain else {}),
                 **encode_result(offsets, records),
             }
             control_rows.append(build_control_row(TOKEN_PARTITION, self.segment, row_offset, epoch, content, batch))
@@ -144,7 +187,7 @@ class SourceToken(Token):
         """Return the result of an append that ingested any of the entries, or None."""
 
         row_offsets = self.row_offsets
-        if not row_offsets or _is_known_to_be_new(log, self.source, [entry.name for entry in self.entries]):
+        if not row_offsets or _is_known_to_be_new(log, self.source, self.entries):
             return None
         condition = f"segment = {self.segment} AND `offset` IN ({format_sql_list(row_offsets.values())})"
         for row, content in read_token_rows(log, condition):
@@ -205,7 +248,7 @@ def read_entries(log: TopicLog, *source: str) -> dict[str, LedgerEntry]:
 
     def read() -> dict[str, LedgerEntry]:
         rows = read_token_rows(log, f"segment IN ({format_sql_list(map(compute_source_segment, source))})")
-        return _index_entries(_parse_entry(content, row["ms"]) for row, content in rows if content["source"] in source)
+        return index_entries(_parse_entry(content, row["ms"]) for row, content in rows if content["source"] in source)
 
     return dict(commit_cache.recall(log.spark, log.table, _CacheKey(source), read))
 
@@ -217,7 +260,7 @@ def add_entries(
     contents = [json.loads(row[-1]) for row in control_rows if row[0] == TOKEN_PARTITION]
     added = [content for content in contents if content["type"] == ROW_TYPE]
     return {
-        key: _index_entries(
+        key: index_entries(
             [*entries.values(), *(_parse_entry(content, now) for content in added if content["source"] in key.sources)]
         )
         for key, entries in cached.items()
@@ -225,11 +268,13 @@ def add_entries(
     }
 
 
-def _is_known_to_be_new(log: TopicLog, source: str, names: Sequence[str]) -> bool:
-    """Return whether this run has read the source's entries, and none has one of the names."""
+def _is_known_to_be_new(log: TopicLog, source: str, new: Sequence[LedgerEntry]) -> bool:
+    """Return whether this run has read the source's entries, and none has the name and revision of a new one."""
     trusted = commit_cache.get_trusted(log.table)
     return trusted is not None and any(
-        isinstance(key, _CacheKey) and source in key.sources and not any(name in entries for name in names)
+        isinstance(key, _CacheKey)
+        and source in key.sources
+        and all(entry.name not in entries or entries[entry.name].revision < entry.revision for entry in new)
         for key, entries in list(trusted.values.items())
     )
 
@@ -244,14 +289,33 @@ def _parse_entry(content: Mapping[str, Any], appended_ms: int) -> LedgerEntry:
         more=content["more"],
         reverted=content.get("reverted", False),
         revision=content.get("revision", 0),
+        unpacked=Unpacked(*content["unpacked"]) if "unpacked" in content else None,
+        dump=content.get("dump", ""),
+        skipped=content.get("skipped", ""),
+        settings=content.get("settings", ""),
+        is_empty=content.get("records") == 0,
     )
 
 
-def _index_entries(entries: Iterable[LedgerEntry]) -> dict[str, LedgerEntry]:
+def index_entries(entries: Iterable[LedgerEntry]) -> dict[str, LedgerEntry]:
+    """Return the newest entry of each name. That of a file holds the earlier ones."""
     ordered = sorted(entries, key=lambda entry: (entry.revision, not entry.reverted, entry.taken_ms))
-    by_name = {entry.name: entry for entry in ordered}
+    revisions: dict[str, list[LedgerEntry]] = {}
+    for entry in ordered:
+        revisions.setdefault(entry.name, []).extend(
+            [*entry.earlier, replace(entry, earlier=()) if entry.earlier else entry]
+        )
+    by_name = {
+        name: replace(last, earlier=tuple(earlier)) if earlier and not last.more else last
+        for name, (*earlier, last) in revisions.items()
+    }
     superseded = find_superseded([entry.more for entry in by_name.values()])
     return {name: entry for index, (name, entry) in enumerate(by_name.items()) if index not in superseded}
+
+
+def get_key(content: Mapping[str, Any]) -> str:
+    """Return the `LedgerEntry.key` of a control row."""
+    return _parse_entry(content, 0).key
 
 
 def is_file_entry(content: Mapping[str, Any]) -> bool:

@@ -65,3 +65,19 @@ def try_append(
     except FencedEpoch:
         return None
     return None if result is None or result.repeated else result
+
+
+def try_record(topic: Topic, token: SourceToken, epoch: int) -> Appended | None:
+    """Commit ledger entries without records, and so without a quality check. The result is that of `try_append`."""
+    from lakelog.api.append import append_prepared
+    from lakelog.ingest.inputs.opening import FileOptions
+    from lakelog.log.append import AppendOptions
+
+    if not topic.log.spark:
+        return try_append(topic, [], token, epoch)
+    try:
+        topic._context.prepare_write()
+        result = append_prepared(topic._context, [], FileOptions(), AppendOptions(token=token, epoch=epoch))
+    except FencedEpoch:
+        return None
+    return None if result.repeated else result

@@ -141,11 +141,9 @@ def test_a_first_flag_an_archived_file_and_an_edited_setting(spark, cli):
     Path("in/1.csv").rename("in/done/1.csv")
     config = Path("lakelog.toml")
     config.write_text(config.read_text().replace('"fail"', '"warn"'))
-    stopped = cli("run --all")
-    assert stopped.code == 2
-    assert "done/1.csv was already loaded as 1.csv" in stopped.err
-    assert "t runs with input.hazards=fail, unlike" in stopped.err
-    Path("in/done").rename("in/_done")
+    output = succeed(cli, "run --all")
+    assert "skipped done/1.csv (a copy of 1.csv)" in output
+    assert "t runs with input.hazards=fail, unlike" in output
     succeed(cli, "apply")
     assert "unlike" not in succeed(cli, "run --all")
     assert read_published(spark).collect() == [(1, "paid")]

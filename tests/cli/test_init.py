@@ -107,9 +107,9 @@ def test_wrong_first_attempt_is_redone(spark, cli):
     assert Path("lakelog.toml").read_text().count("[topics.products]") == 1
 
 
-def test_stray_file_can_be_left_out(cli):
+def test_stray_file_is_left_out(cli):
     Path("in/README.txt").write_text("Daily exports")
-    assert "--pattern" in cli(INIT).err
+    assert "product_id BIGINT" in succeed(cli, "init products ./in --key-columns product_id --dry-run").out
 
 
 @pytest.mark.long

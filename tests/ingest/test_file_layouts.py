@@ -15,7 +15,8 @@ from lakelog.ingest.inputs.opening import FileOptions, build_csv_settings
 from lakelog.latest.key_updates import UNKNOWN_KEYS
 from lakelog.model.mapping import RowMapping
 from lakelog.sources.append import append_from
-from lakelog.sources.files.directory import FILES_GONE, DirectorySource, sort_names
+from lakelog.sources.files.directory import DirectorySource, sort_names
+from lakelog.sources.files.loading import FILES_GONE
 
 DMS = RowMapping(preset="dms")
 

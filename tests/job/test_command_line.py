@@ -74,7 +74,7 @@ def test_append_from_directory(
     )
     write(tmp_path / "in", "b.ndjson", "b2")
     assert json.loads(cli("append orders --from in --json").out)["sources"][0]["files"] == 2
-    write(tmp_path / "in", "b.ndjson", "b3")
+    write(tmp_path / "in", "a.ndjson", "a3")
     answer = cli("append orders --json")
     assert (answer.code, json.loads(answer.out)["error"]) == (4, "SOURCE_FILE_CHANGED")
     assert cli("append orders --from nowhere").code == 5

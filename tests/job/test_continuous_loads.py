@@ -22,7 +22,7 @@ from lakelog.job.running import continuous, steps
 from lakelog.job.running.preparation import Caller, RunOptions
 from lakelog.maintenance import maintain, small_files
 from lakelog.model.durations import parse_delta_interval_ms
-from lakelog.sources.files import directory_watch
+from lakelog.sources.files import uploads
 from lakelog.sources.kafka import reader as kafka_reader
 from lakelog.sources.kafka.watch import WatchedKafkaSource
 from lakelog.storage import tables
@@ -202,8 +202,8 @@ def test_dump_that_is_being_written_waits_for_its_end(spark, tmp_path, monkeypat
     def script():
         write(tmp_path / "in", "2.ndjson", "a", value="new")
         with monkeypatch.context() as patch:
-            patch.setattr(directory_watch, "QUIET_SECONDS", 3600)
-            patch.setattr(directory_watch, "time", SimpleNamespace(time_ns=time.time_ns, sleep=write_more))
+            patch.setattr(uploads, "QUIET_SECONDS", 3600)
+            patch.setattr(uploads, "time", SimpleNamespace(time_ns=time.time_ns, sleep=write_more))
             yield
         assert read_published(tmp_path, "files") == {"a": "x", "b": "x", "c": "x"}
         yield
@@ -230,8 +230,8 @@ def test_growing_file_of_a_database_waits_for_its_end(spark, tmp_path, monkeypat
         insert("2.ndjson", 2)
         with monkeypatch.context() as patch:
             clock = SimpleNamespace(time_ns=time.time_ns, sleep=lambda seconds: insert("2.ndjson", 3))
-            patch.setattr(directory_watch, "QUIET_SECONDS", 3600)
-            patch.setattr(directory_watch, "time", clock)
+            patch.setattr(uploads, "QUIET_SECONDS", 3600)
+            patch.setattr(uploads, "time", clock)
             yield
         assert list_keys() == [1]
         yield

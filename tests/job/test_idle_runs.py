@@ -157,7 +157,7 @@ def test_parallel_topics_have_their_own_settings(lake, tmp_path, monkeypatch, cl
     (tmp_path / "c" / "2.ndjson").write_text("{")
     with override_conf(lake.spark, {"lakelog.inherited": "yes"}), pytest.raises(InvalidRecords) as caught:
         lake.run(toml, parallel=2)
-    assert seen == {"a": ("a", "yes"), "b": ("b", "yes")}
+    assert seen == {name: (name, "yes") for name in "abc"}
     assert str(caught.value).startswith("1 of 3 topics failed: c. ")
     assert [(run["topic"], run["outcome"], run["recorded"]) for run in caught.value.details["runs"]] == [
         ("a", "done", True),

@@ -12,7 +12,7 @@ import pytest
 from lakelog import Lake
 from lakelog.job.leases.lease import HUNG_AFTER_MS, LEASE_MS
 from lakelog.sources.configured import DirectorySource
-from lakelog.sources.files import directory
+from lakelog.sources.files import batches
 from tests.api.sources.inputs import keys, write
 from tests.job.processes import COMMAND, JOB, ended, start
 from tests.job.runs import rows, run
@@ -20,8 +20,8 @@ from tests.job.runs import rows, run
 # Patches that a subprocess applies before it starts the CLI or the job.
 KILLED = """
 import os, signal
-from lakelog.sources.files import directory
-directory._build_batch_result = lambda *given: os.kill(os.getpid(), signal.SIGKILL)
+from lakelog.sources.files import loading
+loading.build_batch = lambda *given: os.kill(os.getpid(), signal.SIGKILL)
 """
 TERMINATED = """
 import os, signal, threading, time
@@ -36,8 +36,8 @@ steps.STEPS["merge"] = terminated
 BESIDE = """
 import sys
 from lakelog.job.running import steps
-from lakelog.sources.files import directory
-directory.BATCH_FILES = 1
+from lakelog.sources.files import batches
+batches.MAX_BATCH_FILES = 1
 append = steps.append
 def waiting(*given):
     sys.stderr.write("ready\\n")
@@ -112,7 +112,7 @@ def test_terminated_during_step(lake: Lake, place: dict[str, Any]) -> None:
 @pytest.mark.long
 def test_concurrent_runs(lake: Lake, place: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
     """The lease rejects the second run. Once it has long expired, both run and Delta's conflict detection decides."""
-    monkeypatch.setattr(directory, "BATCH_FILES", 1)
+    monkeypatch.setattr(batches, "MAX_BATCH_FILES", 1)
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     names = [f"{number}.ndjson" for number in range(8)]
     for name in names:

@@ -115,12 +115,9 @@ def test_runs_over_several_nights(lake: Lake, clock: Clock, tmp_path: Path) -> N
     (tmp_path / "in" / "4.ndjson").write_text("{")
     write(tmp_path / "in", "1.ndjson", "a", "b")
     stopped = run(lake, "orders", [DirectorySource(str(tmp_path / "other")), source])
-    assert (outcomes(stopped), stopped.exit_code, stopped.counts) == (
-        {"append": "failed"},
-        2,
-        {"files": 1, "appended": 1},
-    )
-    assert topic.latest().filter("key = 'd'").count() == 0
+    # The file before a bad one is merged.
+    assert (outcomes(stopped)["append"], stopped.exit_code, stopped.counts["appended"]) == ("failed", 2, 1)
+    assert topic.latest().filter("key = 'd'").count() == 1
     missing = run(lake, "nothing")
     assert (missing.exit_code, missing.steps, missing.recorded) == (5, [], True)
 

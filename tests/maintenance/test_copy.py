@@ -10,7 +10,8 @@ from lakelog.api import publishing
 from lakelog.api.lake_table import LakeTable
 from lakelog.errors import IncompleteHistoryWarning
 from lakelog.maintenance import create
-from lakelog.sources.files.directory import DirectorySource, append_new_files
+from lakelog.sources.files.directory import DirectorySource
+from lakelog.sources.files.loading import append_new_files
 
 BY_REV = {"compaction.strategy": "column", "compaction.strategy.column": "rev"}
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
 
 from lakelog.api.warning_log import count_append_warnings
 from lakelog.cli.console.output import (
@@ -180,7 +181,7 @@ def print_maintained(result: Maintained) -> None:
 def print_source_result(result: Taken) -> None:
     """Print what was appended from a source. Skipped files go to stderr."""
     previous = f" ({format_count(result.known, 'file')} already appended)" if result.known else ""
-    if result.batches:
+    if result.files:
         inputs = format_count(result.files, result.kind)
         print_line(
             f"{result.topic}: appended {format_count(result.records, 'record')} in {inputs} from {result.source}"
@@ -193,6 +194,17 @@ def print_source_result(result: Taken) -> None:
     if result.passed_over:
         more = f" and {len(result.passed_over) - 3} more" if len(result.passed_over) > 3 else ""
         print_message(f"Skipped files that are empty or still being written: {', '.join(result.passed_over[:3])}{more}")
+    for phrase in describe_unloaded_files(result.to_dict()):
+        print_message(f"{result.topic}: {phrase}")
+
+
+def describe_unloaded_files(report: Mapping[str, Any], limit: int = 3) -> list[str]:
+    """Name the first files that a source's report has as ``waiting`` and as ``skipped``, with the reasons."""
+    phrases = []
+    for kind, verb in (("waiting", "waiting for"), ("skipped", "skipped")):
+        if files := [f"{name} ({reason})" for name, reason in report.get(kind, {}).items()]:
+            phrases.append(f"{verb} {', '.join(files[:limit])}{' and others' if len(files) > limit else ''}")
+    return phrases
 
 
 def print_run_warnings(run: Run) -> None:
@@ -229,6 +241,8 @@ def format_step(topic: str, result: Step) -> str:
             "publish": lambda: Published(**report).summarize(),
             "check": lambda: f"{report['outcome']}, version {report['version']}",
         }[result.step]()
+    for source in report.get("sources", ()) if result.step == "append" else ():
+        summary = "; ".join([summary, *describe_unloaded_files(source)])
     return f"{topic}: {result.step}: {summary} ({result.seconds:.1f} s)"
 
 

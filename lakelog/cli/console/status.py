@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from lakelog.cli.console import output
+from lakelog.cli.console.reports import describe_unloaded_files
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, TopicNotFound
 from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.model.results import BROKEN, FAILED, INTERRUPTED
@@ -155,6 +156,7 @@ def describe_freshness(topic: str, freshness: Freshness | None) -> list[str]:
     for entry in freshness.backlog:
         if entry["count"]:
             sentences.append(f"the source {entry['source']} has {format_count(entry['count'], entry['unit'])} to load.")
+        sentences += [f"in {entry['source']}: {phrase}." for phrase in describe_unloaded_files(entry, limit=10)]
         if "retained_bytes" in entry:
             sentences.append(f"its replication slot kept {format_size(entry['retained_bytes'])} of log on the server.")
         if "verified_at" in entry:

@@ -30,6 +30,7 @@ from lakelog.model.text import choose_hint
 from lakelog.model.widening import build_struct
 from lakelog.publishing.state import read_table_state
 from lakelog.publishing.target import DEFAULT_NAME, SETTING
+from lakelog.sources.files import name_order
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.dumps import describe_dumps
 from lakelog.sources.files.listing import list_files
@@ -188,8 +189,17 @@ def build_section(
             settings[INFERRED] = ",".join(inferred)
         if "kafka" in source:
             source |= _describe_messages(sample, keys, source)
+        elif not (order or choices.sync or "preset" in source):
+            source |= _choose_file_order(sample, choices)
     content = {**types, "order_by": order[0] if len(order) == 1 else order, "settings": settings, "sources": [source]}
     return {name: value for name, value in content.items() if value}, warnings
+
+
+def _choose_file_order(sample: Sample, choices: Choices) -> dict[str, str]:
+    """Return the setting that decides between files of changes whose rows do not say which is the newest."""
+    if choices.order_by == NONE:
+        return {"file_order": name_order.ARRIVAL}
+    return {"file_order": name_order.NAME} if all(map(name_order.has_date, sample.inputs)) else {}
 
 
 def _find_columns(sample: Sample, names: Sequence[str], option: str) -> list[str]:
@@ -282,8 +292,15 @@ def _describe_messages(sample: Sample, keys: Sequence[str], source: Mapping[str,
 
 def is_same_topic(existing: Mapping[str, Any], section: Mapping[str, Any], *, compare_value: bool) -> bool:
     """Return whether two sections make the same choices. Value types that were only inferred need not be compared."""
-    names = ["key", "order_by", "sources", *(["value"] if compare_value else [])]
-    return all(existing.get(name) == section.get(name) for name in names)
+    names = ["key", "order_by", *(["value"] if compare_value else [])]
+    has_same_sources = _list_sources(existing) == _list_sources(section)
+    return has_same_sources and all(existing.get(name) == section.get(name) for name in names)
+
+
+def _list_sources(section: Mapping[str, Any]) -> list[Any]:
+    """List a section's sources without the settings that runs advise, which do not make it another topic."""
+    advised = dict.fromkeys(("file_order", "exclude", "done_file"))
+    return [{**source, **advised} if isinstance(source, Mapping) else source for source in section.get("sources", ())]
 
 
 def list_reverted_files(topic: Topic, source: DirectorySource) -> list[str]:

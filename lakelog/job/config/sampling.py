@@ -26,7 +26,8 @@ from lakelog.ingest.request import Request
 from lakelog.model.names import to_local_path
 from lakelog.model.records import Types
 from lakelog.model.widening import MAX_PRECISION, add_fields, build_struct, count_digits
-from lakelog.sources.files.directory import BATCH_BYTES, DirectorySource, sort_names
+from lakelog.sources.files.batches import BATCH_BYTES
+from lakelog.sources.files.directory import DirectorySource, sort_names
 from lakelog.sources.files.file_rows import FileRows, read_rows
 from lakelog.sources.files.listing import File
 from lakelog.sources.kafka import reader as kafka_reader

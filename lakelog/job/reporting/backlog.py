@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -16,6 +17,8 @@ from lakelog.sources.protocol import Source
 
 # The unit of a backlog, by `Taken.kind`.
 UNITS = {"file": "file", "version": "version", "range": "message", "read": "row"}
+# The number of unfinished files that an entry names.
+MAX_UNFINISHED = 100
 
 
 def watch_sources(sources: Sequence[Source]) -> list[Source]:
@@ -65,6 +68,10 @@ def find_backlog_after_run(topic: Topic, sources: Sequence[Source], steps: Seque
 
 def _build_entry(source: str, report: Mapping[str, Any], count: int) -> dict[str, Any]:
     facts = {name: report[name] for name in ("retained_bytes", "verified_at") if report.get(name) is not None}
+    # Hidden files, such as Hadoop's .crc and _SUCCESS, never become data.
+    unfinished = [name for name in report.get("passed_over", ()) if not re.search("(^|/)[_.]", name)]
+    waiting = report.get("waiting", {}) | dict.fromkeys(unfinished[-MAX_UNFINISHED:], "empty or still being written")
+    facts |= {name: files for name, files in (("waiting", waiting), ("skipped", report.get("skipped"))) if files}
     return {"source": source, "unit": UNITS.get(report["kind"], report["kind"]), "count": count, **facts}
 
 

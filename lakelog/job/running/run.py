@@ -225,6 +225,7 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     state.configuration = work.inspect(lambda topic: hash_configuration(topic, request.sources))
     work.is_idle = has_same_tables and work.previous["configuration"] == state.configuration
     state.before = work.previous["after"] if work.is_idle else _read_state(work)
+    bad_file: LakelogError | None = None
     for step in STEPS:
         if signals.received is not None:
             raise Interrupted(signals.received)
@@ -253,7 +254,13 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
                 with engines.starting:
                     watcher.after(state.steps[-1])
         if result is not None and result.error is not None:
-            raise result.error
+            has_records = state.counts["appended"] or state.before.get("ends") != state.before.get("merged")
+            if not (step == "append" and "file" in result.error.details and has_records):
+                raise bad_file or result.error
+            # The good files before a bad one are merged and published first.
+            bad_file = result.error
+    if bad_file is not None:
+        raise bad_file
 
 
 def _open_topic(engines: Engines, request: RunRequest, state: _RunState) -> RunContext:

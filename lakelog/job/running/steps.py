@@ -137,6 +137,9 @@ def append(work: RunContext, on_progress: ProgressCallback) -> StepResult:
         caught.details = {name: value for name, value in caught.details.items() if name not in ("taken", "sources")}
     if any(source.DIGESTS_ITS_READ for source in work.sources):
         work.schedule["sources"] = _digest_sources(work)
+    if error is not None:
+        # The next run must meet the error again, although the sources are unchanged.
+        work.schedule["sources"] = None
     # A file that was too young for a digest may be old enough by now.
     if digest is None and error is None and (digest := _digest_sources(work)) and _report_if_idle(work) is not None:
         work.schedule["sources"] = digest

@@ -1,7 +1,8 @@
 """Give a corrected file the place of the reverted one, so that it does not undo the loads that came after that.
 
 Its records get new offsets, like any others. So those that a later load would have replaced are left out, and one that
-only partial updates followed sets just the columns that they did not.
+only partial updates followed sets just the columns that they did not. A source's late file takes its place in the same
+way.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from lakelog.ingest.staging.spark import validate_records
 from lakelog.latest.ordering_sql import build_from_offsets_sql
 from lakelog.latest.partial import complete_again
 from lakelog.log import ledger
-from lakelog.log.ledger import SourceToken
+from lakelog.log.ledger import Placement, SourceToken
 from lakelog.log.loads import Appends
 from lakelog.maintenance.revert.evidence import Evidence, is_compacted, recover
 from lakelog.maintenance.revert.places import LoadOrder, Part
@@ -42,10 +43,11 @@ KEY = ["partition", "key"]
 SUPERSEDED, NARROWED, BLENDED, UNCERTAIN = "superseded", "narrowed", "blended", "uncertain"
 WARNINGS = {
     SUPERSEDED: "The corrected file took the place of the reverted one, so records of keys that later loads changed"
-    " were skipped. To load a file as the newest, give it another name.",
+    " were skipped. To load a file as the newest, append it under another name.",
     BLENDED: "Records of the corrected file were skipped for later partial updates, which may carry values of the"
     " reverted file. Load those rows again.",
 }
+LATE_FILE = "is older than files that were loaded before it, so records of keys that those changed were skipped."
 
 
 @dataclass(frozen=True)
@@ -60,6 +62,7 @@ class Correction:
         is_known: The log still has the reverted load. Otherwise ``later`` has whatever may have followed it.
         is_from_source: A source loads the file, and so it is the entire input.
         reused: A path that was loaded again before the revert, so that the file may also be new data.
+        placement: Set for a late file, which corrects no reverted one.
     """
 
     paths: Sequence[str]
@@ -69,6 +72,7 @@ class Correction:
     is_known: bool = True
     is_from_source: bool = False
     reused: str | None = None
+    placement: Placement | None = None
 
     @property
     def starts(self) -> dict[int, int]:
@@ -104,6 +108,8 @@ def find_correction(
         return None
     order = LoadOrder(Appends(log, end.version))
     named = [unquote(normalize_path(path)) for pattern in paths for path in expand_glob(pattern)]
+    if token is not None and token.placement is not None:
+        return _place_late_file(order, end, named, token.source, token.placement)
     overtaken = {} if is_new else order.list_overtaken()
     reverted = {
         path: part
@@ -113,7 +119,7 @@ def find_correction(
     if not reverted:
         return None if token is None else _guess_place(order, end, named, token)
     first = min(reverted.values(), key=lambda part: part.place)
-    original = next(part for part in order.parts if part.appended == first.place)
+    original = next(part for part in order.parts if part.place == first.place)
     later = [part for part in order.parts if part.place > first.place]
     last = max(reverted.values(), key=lambda part: part.place)
     if any(part.ranges for part in later if part.place < last.place):
@@ -132,6 +138,41 @@ def find_correction(
         reused=min(reverted.keys() & overtaken.keys(), default=None) if token is None else None,
     )
     return correction if correction.later or correction.has_later_dump else None
+
+
+def _place_late_file(
+    order: LoadOrder, end: LogEnd, paths: Sequence[str], source: str, placement: Placement
+) -> Correction | None:
+    """Describe a file that belongs before others of its source, and before what other writers appended since those."""
+    keys = set(placement.later)
+    appends = order.appends
+    is_lost = any(
+        content.get("source") == source and content["records"] and ledger.get_key(content) in keys
+        for batch, rows in appends.tokens.items()
+        if batch not in appends.batches
+        for _, content in rows
+    )
+    if is_lost:
+        everything = [OffsetRange("", index, 0, stop, 0) for index, stop in end.ends().items() if stop]
+        doubtful = placement._replace(is_certain=False)
+        return Correction(paths, everything, [], is_known=False, is_from_source=True, placement=doubtful)
+    newer = order.find_parts([source], keys)
+    if not newer:
+        return None
+    places = {part.place for part in newer}
+    first = min(places)
+    later = [
+        part for part in order.parts if part.place in places or (part.place > first and part.load.source != source)
+    ]
+    places = {part.place for part in later}
+    return Correction(
+        paths,
+        [span for part in later for span in part.ranges],
+        [span for part in order.parts if part.place not in places for span in part.ranges],
+        has_later_dump=any(appends.is_dump(part.load.id) for part in later),
+        is_from_source=True,
+        placement=placement,
+    )
 
 
 def _is_entry_of(order: LoadOrder, part: Part, token: SourceToken | None) -> bool:
@@ -174,9 +215,14 @@ def take_place(
     records = validate_records(log, _select_corrected(rows, correction), now).filter("problem IS NULL")
     fates = frames.checkpoint_lazily(_decide_fates(log, records, correction, current, end))
     counts = {row["fate"]: row["count"] for row in fates.groupBy("fate").count().collect()}
+    if correction.placement and not correction.placement.is_certain:
+        doubts = (correction.placement.hazard,) if counts else ()
+        return replace(request, rows=rows, repeatable=False, hazards=(*request.hazards, *doubts))
     _require_unambiguous(log, correction, counts, end.epoch)
     _require_place(log, correction, counts, rows)
     warnings = {sentence: counts[fate] for fate, sentence in WARNINGS.items() if fate in counts}
+    if correction.placement and warnings:
+        warnings = {f"{correction.paths[0]} {LATE_FILE}": sum(warnings.values())}
     hazards = _describe_uncertain(counts[UNCERTAIN]) if UNCERTAIN in counts else ()
     kept = rows.join(fates, "row_order", "left").filter(~F.col("fate").isin(SUPERSEDED, BLENDED).eqNullSafe(True))
     if NARROWED in counts:

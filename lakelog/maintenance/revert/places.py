@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, NamedTuple
@@ -10,14 +10,15 @@ from urllib.parse import unquote
 
 from lakelog.log import ledger
 from lakelog.log.loads import Appends
+from lakelog.maintenance.revert.target import is_named
 from lakelog.model.loads import Load, OffsetRange
 
 
 class Place(NamedTuple):
-    """The index of a load, oldest first, and of a file in it."""
+    """The index of a load, oldest first, and of a file in it. A late file has a fraction, which puts it between two."""
 
     load: int
-    file: int
+    file: float
 
 
 @dataclass(frozen=True)
@@ -25,7 +26,7 @@ class Part:
     """One file of a load, or a whole load whose files are not known apart.
 
     Attributes:
-        place: Where it ranks. That is before ``appended`` for a corrected file.
+        place: Where it ranks. That is before ``appended`` for a corrected or a late file.
         ranges: Its records that are not reverted.
     """
 
@@ -54,10 +55,35 @@ class LoadOrder:
         newest: dict[str, Part] = {}
         for part in self._split_loads():
             earlier = None if part.path is None else newest.get(unquote(part.path))
-            parts.append(replace(part, place=earlier.place) if earlier and self._corrects(part, earlier) else part)
+            place = earlier.place if earlier and self._corrects(part, earlier) else self._find_place(part, parts)
+            parts.append(replace(part, place=place))
             if part.path is not None:
                 newest[unquote(part.path)] = parts[-1]
         return parts
+
+    def _find_place(self, part: Part, earlier: Sequence[Part]) -> Place:
+        """Return a part's own place, unless its ledger entry names a file that it went before."""
+        for _, content in self.appends.tokens.get(part.load.id, ())[:1]:
+            for other in earlier if "before" in content else ():
+                if self._has_entry(other, [content["source"]], {content["before"]}):
+                    load, file = other.place
+                    ahead = [item.place.file for item in earlier if Place(load, -1) < item.place < other.place]
+                    return Place(load, (max(ahead, default=-1) + file) / 2)
+        return part.place
+
+    def find_parts(self, sources: Collection[str], keys: Collection[str]) -> list[Part]:
+        """Find the parts of the files that have these keys in the ledger of a source."""
+        return [part for part in self.parts if self._has_entry(part, sources, keys)]
+
+    def _has_entry(self, part: Part, sources: Collection[str], keys: Collection[str]) -> bool:
+        base = unquote(part.path or "").rpartition("/")[2]
+        rows = self.appends.tokens.get(part.load.id, ())
+        entries = [content for _, content in rows if content.get("source") in sources]
+        if part.path is not None and len(entries) > 1:
+            # Both a.csv and day/a.csv end the path /in/day/a.csv.
+            named = [entry for entry in entries if entry["name"].endswith(base) and is_named(part.path, entry["name"])]
+            entries = sorted(named, key=lambda entry: len(entry["name"]))[-1:]
+        return any(ledger.get_key(entry) in keys for entry in entries)
 
     def _split_loads(self) -> Iterator[Part]:
         for index, load in enumerate(reversed(self.appends.list_loads())):

@@ -45,6 +45,8 @@ class Taken(Result):
             ``updated`` and ``deleted``. With a cursor, ``missed`` counts those of the first two that it had passed.
         retained_bytes: For a replication slot, the size of the log that it keeps on the server.
         verified_at: For a JDBC source, when all of the topic's rows were last found or made equal to the table's.
+        waiting: For a directory, why each incomplete delivery has not been loaded yet.
+        skipped: For a directory, up to 100 files that are not loaded, such as checksums and copies, with the reason.
     """
 
     _SHOWN = ("topic", "source", "files", "records")
@@ -64,6 +66,8 @@ class Taken(Result):
     compared: dict[str, int] = field(default_factory=dict)
     retained_bytes: int | None = None
     verified_at: datetime.datetime | None = None
+    waiting: dict[str, str] = field(default_factory=dict)
+    skipped: dict[str, str] = field(default_factory=dict)
 
     @property
     def warnings(self) -> dict[str, int]:

@@ -18,7 +18,8 @@ from lakelog.sources.databases.chunks import Chunk
 from lakelog.sources.databases.feed import Feed, Share
 from lakelog.sources.databases.index import StreamIndex
 from lakelog.sources.databases.readers import Lakes
-from lakelog.sources.files import directory
+from lakelog.sources.files import directory, loading
+from lakelog.sources.files.batches import BatchLimit
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.listing import File, fingerprint_file, is_unchanged
 from lakelog.storage import tables
@@ -72,16 +73,17 @@ class FileFeed(Feed[FileDemand]):
         """Find the new files as a directory source does, among those that have the origin."""
         own = replace(self._source, name=source)
         files = [file for file in self._files if origin in self._scanned.get(file.name, {}).get("tables", ())]
-        listing = directory.find_new_files(topic, own, files)
+        listing = loading.find_new_files(topic, own, files)
         new = set(listing.new)
         return FileDemand(own.identity, origin, listing.epoch, [file for file in files if file in new]) if new else None
 
     def read_chunk(self, demands: Sequence[FileDemand], known: Collection[str]) -> Chunk:
         """Read as many files as one append of a directory source would."""
         wanted, batch = {file for demand in demands for file in demand.files}, list[File]()
+        limit = BatchLimit(self._lakes.start_spark().spark)
         for file in self._files:
             if file in wanted or not self._is_scanned(file):
-                if batch and not directory.can_share_append(batch, file):
+                if batch and not (file.name > batch[-1].name and limit.admits(batch, file)):
                     break
                 batch.append(file)
         self._digests = {file: fingerprint_file(file).digest for file in batch}

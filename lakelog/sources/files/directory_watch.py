@@ -1,25 +1,21 @@
 """Keep a continuous run from loading half a file.
 
 A run that looks every few seconds meets nearly every file that is written under its final name. Half a dump would
-delete rows, and the rest of any file would then stop the source with SOURCE_FILE_CHANGED.
+delete rows until the rest is loaded.
 """
 
 from __future__ import annotations
 
-import itertools
-import time
 from collections.abc import Sequence
 from dataclasses import dataclass, fields
 from typing import TypeVar
 
 from lakelog.model.names import to_local_path
 from lakelog.sources.files.directory import DirectorySource
-from lakelog.sources.files.listing import File, is_unchanged
+from lakelog.sources.files.listing import File
+from lakelog.sources.files.uploads import wait_until_quiet
 from lakelog.sources.protocol import Source
 
-# A file counts as complete once it has not changed for this long. It must not exceed `MTIME_TOLERANCE_MS`, after which
-# an unchanged directory is not looked at again.
-QUIET_SECONDS = 2.0
 AnySource = TypeVar("AnySource", bound=Source | None)
 
 
@@ -29,10 +25,7 @@ class WatchedDirectorySource(DirectorySource):
 
     def select_complete(self, files: Sequence[File]) -> list[File]:
         """Wait for recently written files. Leave one that changes, and those after it, to a later cycle."""
-        # The clock of a file server may be ahead.
-        ages = {file: abs(time.time_ns() - file.modified) / 1e9 for file in files}
-        time.sleep(QUIET_SECONDS - min([QUIET_SECONDS, *ages.values()]))
-        return list(itertools.takewhile(lambda file: ages[file] >= QUIET_SECONDS or is_unchanged(file), files))
+        return wait_until_quiet(files)
 
 
 def watch_directory(source: AnySource) -> AnySource | WatchedDirectorySource:

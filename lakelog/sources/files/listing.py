@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import hashlib
 import logging
 import os
 import stat
+import sys
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import InvalidRequest, NotFound, NotReady
+from lakelog.ingest.files.tasks import get_codec
 from lakelog.ingest.identity import BLOCK_BYTES
+from lakelog.log.ledger import Unpacked
 from lakelog.model.arguments import is_text
 from lakelog.model.names import get_scheme, to_local_path
 from lakelog.storage.filesystem import open_filesystem
@@ -22,6 +27,8 @@ if TYPE_CHECKING:
 
 # The number of bytes kept from the start of a file, in which to find its header.
 MAX_HEADER_BYTES = 1 << 16
+# A file is unpacked to at most this multiple of its size, so that a crafted one cannot occupy the driver.
+MAX_UNPACKED_RATIO = 2000
 # Object stores where a directory exists only while it contains files.
 FLAT_SCHEMES = (*S3_SCHEMES, "gs")
 # The subdirectory that identifies a Delta table.
@@ -174,22 +181,64 @@ def _build_delta_table_error(directory: str) -> InvalidRequest:
     )
 
 
-def fingerprint_file(file: File) -> Fingerprint:
-    """Fingerprint a file in one streaming read."""
+@contextlib.contextmanager
+def _open_file(file: File) -> Iterator[Any]:
+    """Open a file's raw bytes for reading at any position."""
     system, path = open_filesystem(file.path)
-    digest, head = hashlib.sha256(), b""
     try:
-        with system.open_input_stream(path, compression=None) as stream:
-            while block := stream.read(BLOCK_BYTES):
-                head = head or block[:MAX_HEADER_BYTES]
-                digest.update(block)
+        with system.open_input_file(path) as stream:
+            yield stream
     except FileNotFoundError as error:
         raise NotFound(
             f"{file.path} was removed after the directory was listed. The file was not appended. Run again."
         ) from error
     except OSError as error:
-        raise NotReady(f"{file.path} cannot be read: {error}. The file was not appended.") from error
+        raise NotReady(
+            f"{file.path} cannot be read: {error}. The file was not appended.",
+            fix="To pass over it, add its name to exclude on the source in lakelog.toml.",
+        ) from error
+
+
+def _read_blocks(stream: Any, limit: int) -> Iterator[bytes]:
+    while limit and (block := stream.read(min(BLOCK_BYTES, limit))):
+        limit -= len(block)
+        yield block
+
+
+def fingerprint_file(file: File, limit: int = sys.maxsize) -> Fingerprint:
+    """Fingerprint a file, or its first ``limit`` bytes, in one streaming read."""
+    digest = hashlib.sha256()
+    head = b""
+    with _open_file(file) as stream:
+        for block in _read_blocks(stream, limit):
+            head = head or block[:MAX_HEADER_BYTES]
+            digest.update(block)
     return Fingerprint(digest.hexdigest(), head)
+
+
+def hash_unpacked(file: File) -> Unpacked | None:
+    """Hash what a compressed file holds. Return None if it cannot be unpacked."""
+    import pyarrow
+
+    digest = hashlib.sha256()
+    size = 0
+    with _open_file(file) as stream, contextlib.suppress(OSError, ValueError):
+        for block in _read_blocks(
+            pyarrow.CompressedInputStream(stream, get_codec(file.name)), MAX_UNPACKED_RATIO * file.size
+        ):
+            size += len(block)
+            digest.update(block)
+        # What lies beyond the limit may differ, so only the same compressed bytes count as equal.
+        is_whole = size < MAX_UNPACKED_RATIO * file.size
+        return Unpacked(size, digest.hexdigest() if is_whole else fingerprint_file(file).digest)
+    return None
+
+
+def ends_line(file: File, size: int) -> bool:
+    """Return whether a file's first ``size`` bytes end with a line break, or are followed by one."""
+    with _open_file(file) as stream:
+        around = stream.read_at(2, size - 1) if stream.size() >= size else b""
+    return b"\n" in around or b"\r" in around
 
 
 def is_unchanged(file: File) -> bool:

@@ -17,7 +17,7 @@ from lakelog.log import guard
 from lakelog.sources import table
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import DirectorySource, TableSource
-from lakelog.sources.files import directory
+from lakelog.sources.files import loading
 from tests.api.sources.inputs import add, keys, names, write
 from tests.interleaving import run_before_first_call
 
@@ -85,7 +85,7 @@ def test_files_keep_their_order_after_restore(
     assert {row["key"]: row["value"] for row in topic.latest().collect()} == {"pear": "x", "apple": "new"}
 
     write(inbox, "3.ndjson", "fig")
-    monkeypatch.setattr(directory, "find_new_files", looking(directory.find_new_files, other))
+    monkeypatch.setattr(loading, "find_new_files", looking(loading.find_new_files, other))
     assert names(append_from(topic, [source])[0]) == [["1.ndjson"], ["2.csv"], ["3.ndjson"]]
     assert keys(topic) == ["pear", "apple", "apple", "fig"]
 

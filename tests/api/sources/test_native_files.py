@@ -11,7 +11,7 @@ from pyarrow import parquet
 from lakelog import InvalidRecords, Lake, NotReady
 from lakelog.log import ledger
 from lakelog.sources.configured import DirectorySource
-from lakelog.sources.files import directory
+from lakelog.sources.files import loading
 from lakelog.storage import commit_cache
 from tests.job.catalogs import act_as_another_process
 
@@ -25,13 +25,12 @@ def write(folder, name, **columns):
 def test_file_is_appended_once(stored, tmp_path):
     topic = stored.topic("orders")
     source = write(tmp_path / "in", "a.parquet", id=[7, 8, 9], status=["x", None, "z"], revision=[50, 51, 52])
-    stale = directory.find_new_files(topic, source)
+    stale = loading.find_new_files(topic, source)
     assert (source.append(topic).records, source.append(topic).records) == (3, 0)
     assert topic.get(8, fresh=True)["revision"] == 51
     assert topic.loads(limit=1)[0].files == [str(tmp_path / "in" / "a.parquet")]
     # Another process listed the directory before the append.
-    batch = {file.name: (file, directory.fingerprint_file(file)) for file in stale.new}
-    assert directory._append(topic, source, batch, stale) is None
+    assert loading.append_batch(topic, source, stale.plan.loads, stale) is None
     assert sum(topic.ends().values()) == 11
 
 

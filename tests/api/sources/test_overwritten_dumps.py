@@ -4,9 +4,9 @@ import shutil
 
 import pytest
 
-from lakelog import InvalidRequest, Refused
+from lakelog import Refused
 from lakelog.log.ledger import LedgerEntry, SourceToken
-from lakelog.sources.files import directory
+from lakelog.sources.files import loading
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.listing import fingerprint_file
 from tests.maintenance.revert.lakes import create
@@ -21,34 +21,34 @@ def test_only_the_last_dump_may_be_overwritten(stored, clock, tmp_path):
     def load(name, row):
         """Enter a file in the ledger without Spark, and return its revision."""
         write(inbox / name, row)
-        listing = directory.find_new_files(topic, source)
+        listing = loading.find_new_files(topic, source)
         (file,) = listing.new
-        entry = LedgerEntry(name, file.size, fingerprint_file(file).digest, revision=listing.revisions.get(name, 0))
+        entry = LedgerEntry(
+            name, file.size, fingerprint_file(file).digest, revision=listing.plan.revisions.get(name, 0)
+        )
         token = SourceToken.of(source.identity, [entry])
         clock.tick(1000)
         assert [topic.append([{"id": 7, "status": "x", "revision": 50}], token=token).repeated for _ in range(2)] == [
             False,
             True,
         ]
-        assert directory.find_new_files(topic, source).new == []
+        assert loading.find_new_files(topic, source).new == []
         return entry.revision
 
     load("day1.csv", "1,a,1")
     assert [load("all.csv", row) for row in ("1,b,1", "1,c,1", "1,b,1")] == [0, 1, 2]
 
     (inbox / "all.csv").write_text("")
-    assert directory.find_new_files(topic, source).passed_over == ["all.csv"]
+    assert loading.find_new_files(topic, source).plan.passed_over == ["all.csv"]
     write(inbox / "all.csv", "1,d,1")
-    with pytest.raises(Refused, match="Nothing was written. To append"):
-        directory.find_new_files(topic, DirectorySource(str(inbox)))
-    write(inbox / "archived.csv", "1,b,1")
-    with pytest.raises(Refused, match="all.csv has changed.*no other file is new"):
-        directory.find_new_files(topic, source)
-    (inbox / "archived.csv").unlink()
+    write(inbox / "all_archived.csv", "1,b,1")
+    plan = loading.find_new_files(topic, source).plan
+    assert ([file.name for file in plan.new], plan.skipped) == (["all.csv"], {"all_archived.csv": "a copy of all.csv"})
+    (inbox / "all_archived.csv").unlink()
     assert load("all.csv", "1,d,1") == 3
     write(inbox / "day1.csv", "1,e,1")
     with pytest.raises(Refused, match="day1.csv has changed"):
-        directory.find_new_files(topic, source)
+        loading.find_new_files(topic, source)
 
 
 @pytest.mark.long
@@ -94,8 +94,5 @@ def test_other_files_beside_an_overwritten_dump(lake, clock, tmp_path):
     assert deliver("all.csv", "tuesday") == "tuesday"
 
     shutil.move(archived, inbox / "previous.csv")
-    with pytest.raises(InvalidRequest, match="previous.csv arrived after all.csv"):
-        deliver("all.csv", "tuesday")
-    with pytest.raises(Refused, match="with pattern, and give the source a new name"):
-        deliver("all.csv", "wednesday")
-    assert deliver("all.csv", "wednesday", pattern="all.csv", name="again") == "wednesday"
+    assert deliver("all.csv", "tuesday") == "tuesday"
+    assert deliver("all.csv", "wednesday") == "wednesday"

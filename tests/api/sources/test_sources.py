@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -14,8 +15,10 @@ from lakelog import InvalidRecords, Lake, NotFound, Refused
 from lakelog.model.records import Types
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import DirectorySource, parse_sources
-from lakelog.sources.files import directory
+from lakelog.sources.files import batches, loading
+from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.listing import list_files
+from lakelog.sources.files.plan import plan_loads
 from tests.api.sources.inputs import DAY, keys, names, write
 from tests.conftest import Clock
 from tests.quality.folders import rows
@@ -38,7 +41,7 @@ def test_moved_directory_does_not_load_again(lake: Lake, inbox: Path, tmp_path: 
 
     def list_new(*entries: Any) -> list[str]:
         source = parse_sources(list(entries), where="sources", folder=tmp_path)[0]
-        return [file.name for file in directory.find_new_files(topic, source).new]
+        return [file.name for file in loading.find_new_files(topic, source).new]
 
     with pytest.raises(Refused, match=f'add name = "{inbox}"') as raised:
         list_new("./moved")
@@ -48,7 +51,7 @@ def test_moved_directory_does_not_load_again(lake: Lake, inbox: Path, tmp_path: 
     # Neither a second source with an equal file, nor other content, nor a directory given with --from is a move.
     assert list_new("./moved", "./in") == ["a.ndjson", "b.ndjson"]
     assert list_new("./other") == ["a.ndjson"]
-    assert len(directory.find_new_files(topic, DirectorySource(str(moved))).new) == 2
+    assert len(loading.find_new_files(topic, DirectorySource(str(moved))).new) == 2
 
 
 def test_each_file_is_appended_once(lake: Lake, clock: Clock, inbox: Path) -> None:
@@ -99,7 +102,7 @@ def test_each_file_is_appended_once(lake: Lake, clock: Clock, inbox: Path) -> No
 
 
 @pytest.mark.long
-def test_unparseable_file_fails_even_with_quarantine(lake: Lake, inbox: Path) -> None:
+def test_unparseable_file_is_set_aside_with_quarantine(lake: Lake, inbox: Path) -> None:
     suites = write_suite(inbox.parent / "suites", "orders", append=[rows("any", "true")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     topic, source = (
@@ -108,9 +111,8 @@ def test_unparseable_file_fails_even_with_quarantine(lake: Lake, inbox: Path) ->
     )
     (inbox / "a.csv").write_text("key,value\na1,x\na2,x,y\n")
     (inbox / "b.csv").write_text('key,value\nb1,"x" y\nb2,x\n')
-    with pytest.raises(InvalidRecords, match=r"b\.csv, line 2: is not CSV.*Fix the file, or leave it out") as wrong:
-        append_from(topic, [source])
-    assert "taken" in wrong.value.details
+    (warning,) = append_from(topic, [source])[0].batches[-1].warnings
+    assert re.match(r"b\.csv was set aside.*b\.csv, line 2: is not CSV", warning)
     assert (keys(topic), [row["raw"] for row in topic.quarantined().collect()]) == (["a1"], ["a2,x,y"])
     (inbox / "b.csv").write_text('key,value\nb1,"x y"\nb2,x\n')
     ingested = append_from(topic, [source])[0]
@@ -121,20 +123,20 @@ def test_unparseable_file_fails_even_with_quarantine(lake: Lake, inbox: Path) ->
 def test_changed_file_is_rejected(lake: Lake, inbox: Path) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     source = DirectorySource(str(inbox))
-    write(inbox, "a.ndjson", "a1")
+    write(inbox, "2026-01-01.ndjson", "a1")
     append_from(topic, [source])
-    write(inbox, "a.ndjson", "a2")
+    write(inbox, "2026-01-01.ndjson", "a2")
     write(inbox, "b.ndjson", "b1")
     with pytest.raises(
-        Refused, match=r"/in/a\.ndjson has changed since it was appended .* rename the file"
+        Refused, match=r"/in/2026-01-01\.ndjson has changed since it was appended .* rename the file"
     ) as rejected:
         append_from(topic, [DirectorySource(str(inbox), name="other", pattern="b*"), source])
     assert rejected.value.name == "SOURCE_FILE_CHANGED"
     assert topic.ends() == {0: 1}
 
     # Either remedy works.
-    (inbox / "a.ndjson").rename(inbox / "a2.ndjson")
-    write(inbox, "a.ndjson", "a1")
+    (inbox / "2026-01-01.ndjson").rename(inbox / "a2.ndjson")
+    write(inbox, "2026-01-01.ndjson", "a1")
     assert names(append_from(topic, [source])[0]) == [["a2.ndjson", "b.ndjson"]]
     assert keys(topic) == ["a1", "a2", "b1"]
 
@@ -245,7 +247,7 @@ def test_special_file_names_and_links(lake: Lake, inbox: Path) -> None:
 @pytest.mark.long
 def test_files_are_grouped_into_batches(lake: Lake, inbox: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
-    monkeypatch.setattr(directory, "BATCH_FILES", 2)
+    monkeypatch.setattr(batches, "MAX_BATCH_FILES", 2)
     for name in ("1.ndjson", "2.ndjson", "3.ndjson"):
         write(inbox, name, name)
     for name, text in {
@@ -290,8 +292,11 @@ def test_csv_files_share_a_batch_by_header_not_by_first_line(inbox: Path) -> Non
     for number, text in enumerate(texts):
         (inbox / f"{number}.csv").write_text(text, encoding="utf-8")
     topic: Any = SimpleNamespace(config=SimpleNamespace(text=lambda name: ""), types=Types(StringType(), StringType()))
-    groups = directory._group_files(topic, DirectorySource(str(inbox)), list_files(str(inbox), recursive=False))
-    assert [list(group) for group in groups] == [
+    topic.log = SimpleNamespace(spark=None)
+    source = DirectorySource(str(inbox))
+    plan = plan_loads(source, list_files(str(inbox), recursive=False), {}, Contents(), find_copies=False)
+    groups = batches.group_loads(topic, source, plan.loads, Contents())
+    assert [[load.delivery.name for load in group] for group in groups] == [
         ["0.csv", "1.csv", "2.csv", "3.csv"],
         ["4.csv", "5.csv"],
         ["6.csv"],
@@ -307,9 +312,9 @@ def test_concurrent_runs_append_each_file_once(lake: Lake, inbox: Path, monkeypa
     source = DirectorySource(str(inbox))
     for name in ("a", "b", "c"):
         write(inbox, f"{name}.ndjson", name)
-    looked, raced = directory.find_new_files, []
+    looked, raced = loading.find_new_files, []
 
-    def slowly(*args: object) -> directory.Listing:
+    def slowly(*args: object) -> loading.Listing:
         listing = looked(*args)  # type: ignore[arg-type]
         if not raced:
             raced.append(True)
@@ -318,7 +323,7 @@ def test_concurrent_runs_append_each_file_once(lake: Lake, inbox: Path, monkeypa
             (inbox / "c.tmp").rename(inbox / "c.ndjson")
         return listing
 
-    monkeypatch.setattr(directory, "find_new_files", slowly)
+    monkeypatch.setattr(loading, "find_new_files", slowly)
     ingested = append_from(topic, [source])[0]
     assert (names(ingested), ingested.known) == ([["c.ndjson"]], 2)
     assert keys(topic) == ["a", "b", "c"]

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import gzip
 import json
 import warnings
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 import pytest
 from deltalake import DeltaTable
@@ -17,7 +19,8 @@ from pyspark.sql.types import LongType
 from lakelog.api.sync import restrict_to_listed_keys, sync_rows
 from lakelog.errors import ExpectedOffsetMismatch, InvalidRequest, LogIncomplete, OffsetOutOfRange, Refused
 from lakelog.model.mapping import RowMapping
-from lakelog.sources.files.directory import DirectorySource, append_new_files
+from lakelog.sources.files.directory import DirectorySource
+from lakelog.sources.files.loading import append_new_files
 from lakelog.sources.jdbc.rebuild import rebuild_topic
 from lakelog.sources.kafka.resync import _delete_rows
 from tests.properties.stateful.episode import Episode, assert_same, collect, encode
@@ -148,7 +151,13 @@ def retry(episode):
 @operation(2)
 def load_files(episode):
     """Often add a file to a directory source. The source loads the files that its ledger lacks."""
-    append_new_files(episode.topic, DirectorySource(_deliver_files(episode)))
+    directory = Path(_deliver_files(episode))
+    # A compressed copy of a file appends nothing.
+    original = directory / min(episode.files)
+    copy = directory / f"{original.name}.gz"
+    copy.write_bytes(gzip.compress(original.read_bytes(), mtime=0))
+    append_new_files(episode.topic, DirectorySource(str(directory)))
+    copy.unlink()
 
 
 def _deliver_files(episode):

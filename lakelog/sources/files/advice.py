@@ -1,0 +1,101 @@
+"""What a directory source says when it cannot decide. No remedy needs write access to the directory."""
+
+from __future__ import annotations
+
+import glob
+import json
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
+from lakelog.log.ledger import LedgerEntry
+from lakelog.model.text import format_count
+from lakelog.sources.files.listing import File
+
+if TYPE_CHECKING:
+    from lakelog.sources.files.directory import DirectorySource
+
+WHERE = "on the source in lakelog.toml"
+
+
+def format_exclude(name: str) -> str:
+    """Format the setting that passes over a delivery. The name of a dump in parts ends with a wildcard."""
+    pattern = f"{glob.escape(name[:-1])}*" if name.endswith("*") else glob.escape(name)
+    return f"exclude = [{json.dumps(pattern, ensure_ascii=False)}]"
+
+
+def describe_wait(done_file: str) -> str:
+    """Say what a dump in parts waits for."""
+    if not done_file:
+        return "a part is still being written"
+    return f'{done_file} has not followed its parts; if the sender writes none, set done_file = "" on the source'
+
+
+def describe_late_dump(name: str, newer: str, *, by_name: bool) -> str:
+    """Describe the hazard of a dump that seems older than a loaded one, by its name or else its modification time."""
+    return (
+        f"The dump {name} arrived after {newer}, and replaces its rows. To skip older dumps, set file_order ="
+        f' "{"name" if by_name else "modified"}" {WHERE}; if this one is loaded, sync {newer} again. If the last dump'
+        ' to arrive is the newest, set file_order = "arrival".'
+    )
+
+
+def describe_equal_dump(name: str, original: str) -> str:
+    """Describe the hazard of a dump that equals an earlier one, and whose name does not say which is newer."""
+    return (
+        f"The dump {name} was already loaded as {original}, so it brings back old rows. If it is a copy, set"
+        f' {format_exclude(name)} {WHERE}. If it is a new dump, set file_order = "arrival".'
+    )
+
+
+def describe_equal_changes(name: str, original: str) -> str:
+    """Describe the hazard of a file that equals an earlier one, but has the next number."""
+    return (
+        f"{name} was already loaded as {original}, so it brings back old rows. If it is a copy, set"
+        f' {format_exclude(name)} {WHERE}. If a higher number always means new changes, set file_order = "name".'
+    )
+
+
+def describe_late_changes(name: str, newer: str, *, is_certain: bool) -> str:
+    """Describe the hazard of appending a late file as the newest. If it is certainly late, its place was not found."""
+    problem = f"{name} arrived after {newer}, and replaces later changes of its keys."
+    if is_certain:
+        return f"{problem} The log no longer has those loads. Append a copy without the rows that have changed since."
+    return (
+        f'{problem} To keep the later changes, set file_order = "name" {WHERE}. If the last file to arrive should win,'
+        ' set file_order = "arrival".'
+    )
+
+
+def build_order_error(first: str, second: str, readings: Sequence[str]) -> InvalidRequest:
+    """Ask for the order of two deliveries. ``readings`` are the ways to read their dates, if they have any."""
+    choices = " or ".join(f'file_order = "{choice}"' for choice in readings or ("modified", "name"))
+    reason = "their dates can be read in several ways" if readings else "their names have no date that says so"
+    return InvalidRequest(
+        f"Cannot tell whether {first} is older than {second}: {reason}, and it was not modified earlier.",
+        effect=NOTHING_WRITTEN,
+        fix=f"Set {choices} {WHERE}.",
+        files=[first, second],
+    )
+
+
+def build_changed_error(source: DirectorySource, file: File, entry: LedgerEntry, digest: str) -> Refused:
+    """Build the error for a loaded file that now has other content, with the ``digest``."""
+    fixes = [] if source.sync else ["To replace its records, revert it first. To append them too, rename the file."]
+    if source.is_change_stream:
+        fixes.append("Otherwise restore the old content or move the file out of the directory.")
+    else:
+        fixes.append(
+            f"To pass over the new content, set {format_exclude(file.name)} {WHERE}. If new deliveries reuse old names,"
+            ' set file_order = "modified".'
+        )
+    return Refused(
+        f"{file.path} has changed since it was appended ({format_count(entry.size, 'byte')} then, {file.size:,} now).",
+        effect=NOTHING_WRITTEN,
+        fix=" ".join(fixes),
+        name="SOURCE_FILE_CHANGED",
+        expected=entry.content,
+        actual=digest,
+        source=str(source),
+        file=file.name,
+    )

@@ -1,0 +1,97 @@
+"""Tell a file that is at fault from settings that do not fit it, and say how to get past it."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import TYPE_CHECKING
+
+from lakelog.errors import InvalidRecords, InvalidRequest, LakelogError, extend_message
+from lakelog.ingest.columns import fold_name, list_names
+from lakelog.ingest.files.tasks import get_codec
+from lakelog.ingest.inputs.opening import FileOptions
+from lakelog.ingest.inputs.tabular import flatten_types
+from lakelog.ingest.values.texts import is_mismatch
+from lakelog.model.mapping import find_references
+from lakelog.model.text import choose_hint, format_count
+from lakelog.sources.files import advice
+from lakelog.sources.files.contents import Contents
+from lakelog.sources.files.deliveries import Delivery
+from lakelog.sources.files.file_rows import read_rows
+from lakelog.sources.files.listing import File
+
+if TYPE_CHECKING:
+    from lakelog.api.topic import Topic
+    from lakelog.sources.files.directory import DirectorySource
+
+# The ledger keeps this for good, so it must not quote the file, whose rows may have to be erased.
+SET_ASIDE = "set aside because it cannot be loaded"
+
+
+def has_quarantine(topic: Topic) -> bool:
+    """Return whether a topic sets bad input aside instead of stopping."""
+    return topic.config.text("quality.on.failure") == "quarantine"
+
+
+def hash_settings(topic: Topic, source: DirectorySource) -> str:
+    """Hash the settings that decide whether a file is set aside."""
+    settings = (sorted(source.files.items()), source.mapping.arguments(), topic.log.types, has_quarantine(topic))
+    return hashlib.sha256(repr(settings).encode()).hexdigest()[:16]
+
+
+def is_input_error(error: LakelogError) -> bool:
+    """Return whether an append failed because of what it read, so that another file may load."""
+    return isinstance(error, InvalidRecords) or error.name in (InvalidRequest.name, "GATE_FAILED", "SYNC_UNCONFIRMED")
+
+
+def can_set_aside(
+    topic: Topic, source: DirectorySource, delivery: Delivery, contents: Contents, error: LakelogError
+) -> bool:
+    """Return whether the topic has a quarantine, and the delivery itself is broken.
+
+    A new column or a wrong mapping would fail every later file too, so it stops the source. So does any file of a
+    change stream, whose later events build on it.
+    """
+    if not has_quarantine(topic) or source.is_change_stream or "hazards" in error.details:
+        return False
+    if isinstance(error, InvalidRecords):
+        return True
+    return isinstance(error, InvalidRequest) and any(
+        _is_broken(topic, source, file, contents) for file in delivery.files
+    )
+
+
+def _is_broken(topic: Topic, source: DirectorySource, file: File, contents: Contents) -> bool:
+    """Return whether a file cannot be unpacked or parsed, or has none of the columns that the source reads."""
+    try:
+        found = read_rows(file, FileOptions.of(**source.files), list_names("key", topic.types.key), 1)
+    except InvalidRequest:
+        return True
+    referenced = [path[0] for path in find_references(*source.mapping.expressions)]
+    expected = set(map(fold_name, [*flatten_types(topic.types), *referenced, "key"]))
+    names = [*getattr(found.layout, "names", found.layout or ()), *(name for row in found.rows for name in row)]
+    is_damaged = get_codec(file.name) is not None and contents.hash_unpacked(file) is None
+    return is_damaged or expected.isdisjoint(map(fold_name, names))
+
+
+def explain_stop(error: LakelogError, source: DirectorySource, delivery: Delivery, *, waiting: int) -> None:
+    """Make an input error name its file, and say how to pass over it. ``waiting`` counts the files that are left."""
+    error.details = {**error.details, "source": str(source), "file": delivery.name}
+    if not any(file.name in error.problem for file in delivery.files):
+        extend_message(error, before=f"{source.directory}/{delivery.name}:")
+    if isinstance(error, InvalidRecords) and error.problems and is_mismatch(error.problems[0]["reason"]):
+        extend_message(error, after=_advise_type_change())
+    stop = f"The source stops here, with {format_count(waiting, 'new file')}, until that file is corrected."
+    exclude = advice.format_exclude(delivery.name)
+    # A database's exclude names tables.
+    if exclude not in str(error) and (source.declared or not source.is_change_stream):
+        stop += f" To pass over it, and any later file of that name, set {exclude} {advice.WHERE}."
+    extend_message(error, after=stop)
+
+
+def _advise_type_change() -> str:
+    """Say how to load a valid file whose values have outgrown a column's type."""
+    return choose_hint(
+        "If the file is right, widen the column with configure(), or change its type with lake.copy_topic().",
+        "If the file is right, widen the column with `lakelog topic configure`. For another type, use `lakelog topic"
+        " copy`, or, if the directory still has all files, repeat `lakelog init` with --replace and --types.",
+    )

@@ -1,0 +1,128 @@
+"""Recognize new files whose content has been delivered before. No I/O, except through `Contents`."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections import Counter
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+from lakelog.log.ledger import LedgerEntry
+from lakelog.sources.files.contents import Contents
+from lakelog.sources.files.deliveries import Delivery
+from lakelog.sources.files.listing import File
+from lakelog.sources.files.name_order import NameOrder, get_stem, strip_codec
+
+# What equal content means. The file was moved or compressed; was sent again; is its own delivery; or may be either.
+MOVED = "moved"
+RESENT = "resent"
+DISTINCT = "distinct"
+UNCLEAR = "unclear"
+
+
+class Match(NamedTuple):
+    """An earlier file with the same content, and what the names and times say about that."""
+
+    original: LedgerEntry
+    verdict: str
+
+
+class Originals:
+    """The files that a new one may repeat. A new file is read only if it is compressed or has the size of another."""
+
+    def __init__(
+        self,
+        loaded: Sequence[LedgerEntry],
+        new: Sequence[File],
+        *,
+        present: Collection[str],
+        order: NameOrder,
+        contents: Contents,
+        are_dumps: bool,
+    ) -> None:
+        """Index the ``loaded`` files, oldest first. ``present`` has the names that still hold what was loaded."""
+        self._present = set(present)
+        self._order = order
+        self._contents = contents
+        self._are_dumps = are_dumps
+        self._sizes = Counter(entry.unpacked.size if entry.unpacked else entry.size for entry in loaded)
+        for file in new:
+            unpacked = contents.hash_unpacked(file)
+            self._sizes[unpacked.size if unpacked else file.size] += 1
+        self._entries: dict[tuple[str, ...], list[LedgerEntry]] = {}
+        for entry in loaded:
+            self._index(entry)
+
+    def add(self, delivery: Delivery) -> None:
+        """Add a delivery that is about to be loaded."""
+        for entry in filter(None, (self._describe(file, delivery) for file in delivery.files)):
+            self._present.add(entry.name)
+            self._index(entry)
+
+    def match(self, file: File, delivery: Delivery) -> Match | None:
+        """Find the file that a new one was made from, or else the newest with its content."""
+        new = self._describe(file, delivery)
+        if new is None:
+            return None
+        equal = next(filter(None, map(self._entries.get, _list_keys(new))), [])
+        for old in reversed(equal):
+            if self._is_moved(old, new):
+                return Match(old, MOVED)
+        # A part often stays the same from dump to dump. A reverted file is copied in order to load it again.
+        if not equal or delivery.has_parts or equal[-1].reverted:
+            return None
+        return self._judge(equal[::-1], new)
+
+    def _describe(self, file: File, delivery: Delivery) -> LedgerEntry | None:
+        if self._sizes[file.size] < 2 and strip_codec(file.name) == file.name:
+            return None
+        return self._contents.build_entry(file, delivery.name)
+
+    def _index(self, entry: LedgerEntry) -> None:
+        for key in _list_keys(entry):
+            self._entries.setdefault(key, []).append(entry)
+
+    def _follows(self, old: LedgerEntry, new: LedgerEntry) -> bool:
+        names = (old.delivery, new.delivery)
+        return self._order.is_same_series(*names) and self._order.precedes(*names)
+
+    def _is_moved(self, old: LedgerEntry, new: LedgerEntry) -> bool:
+        if get_stem(old.name) == get_stem(new.name):
+            return True
+        if self._follows(old, new):
+            # Rotation renames changes.1.csv to changes.2.csv.
+            return old.modified == new.modified and old.name not in self._present and not self._is_dated(new)
+        if self._follows(new, old) and self._is_dated(new):
+            return False
+        # Files that were written in the same instant are no copies of each other.
+        is_renamed = old.modified == new.modified and old.name not in self._present
+        return is_renamed or f"/{get_stem(new.name)}".endswith(f"/{get_stem(old.name)}")
+
+    def _is_dated(self, entry: LedgerEntry) -> bool:
+        return self._order.get_day(entry.delivery) is not None
+
+    def _judge(self, equal: Sequence[LedgerEntry], new: LedgerEntry) -> Match:
+        """Judge a file that was not moved by the names of the ``equal`` ones, newest first."""
+        for old in equal:
+            if _is_named_after(new.name, old.name) and not self._order.is_same_series(old.name, new.name):
+                return Match(old, RESENT)
+        for old in equal:
+            if self._follows(old, new) or self._follows(new, old):
+                return Match(old, DISTINCT if self._are_dumps or self._is_dated(new) else UNCLEAR)
+        if not self._are_dumps:
+            return Match(equal[0], RESENT)
+        return Match(equal[0], DISTINCT if self._order.is_random else UNCLEAR)
+
+
+def _is_named_after(name: str, original: str) -> bool:
+    """Return whether a name contains another, as ``Copy of d1.csv`` does ``d1.csv``."""
+    stem = re.escape(get_stem(posixpath.basename(original)))
+    return bool(re.search(f"(?<![A-Za-z0-9]){stem}(?![A-Za-z0-9])", posixpath.basename(name)))
+
+
+def _list_keys(entry: LedgerEntry) -> list[tuple[str, ...]]:
+    """List what identifies a file's rows: a digest, and the folders that add columns, such as depot=north."""
+    columns = [folder for folder in entry.name.split("/")[:-1] if "=" in folder]
+    digests = [entry.unpacked.digest, entry.content] if entry.unpacked else [entry.content]
+    return [(digest, *columns) for digest in digests]

@@ -1,0 +1,187 @@
+"""Tell data from the other files of a directory, and put the parts of a dump together. No I/O."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, NamedTuple
+
+from lakelog.ingest.inputs.opening import FORMATS
+from lakelog.log.ledger import LedgerEntry
+from lakelog.sources.files.listing import File
+from lakelog.sources.files.name_order import get_series, get_stem, has_date, strip_codec
+
+if TYPE_CHECKING:
+    from lakelog.sources.files.directory import DirectorySource
+
+# Checksums, signatures, markers and notes that senders put beside their data.
+COMPANION_EXTENSIONS = frozenset(
+    "md5 md5sum sha1 sha256 sha512 crc sig done ok ready trg ctl lock manifest md pdf ini".split()
+)
+COMPANION_NAME = re.compile("manifest|readme|checksums?|md5sums?|sha256sums?|schema|metadata", re.IGNORECASE)
+# The number in part-00000.csv, or in export_2026-05-06_part1.csv.
+PART = re.compile(r"(?<![^/])part-(?:[mr]-)?\d{5}|(?:(?<=/)|(?<=\d[-_.]))part[-_]?\d{1,5}(?!\d)", re.IGNORECASE)
+NOT_DATA = "not a data file"
+EXCLUDED = "matches exclude"
+
+
+class Delivery(NamedTuple):
+    """What loads as a whole: one file, or the parts of a dump, whose ``name`` is then a pattern such as ``day1/*``."""
+
+    name: str
+    files: Sequence[File]
+
+    @property
+    def has_parts(self) -> bool:
+        """Whether it is a dump that its sender may split."""
+        return self.name != self.files[0].name
+
+    @property
+    def modified(self) -> int:
+        """The newest modification time of its files."""
+        return max(file.modified for file in self.files)
+
+
+@dataclass
+class Inventory:
+    """The files that match a source's pattern, by kind.
+
+    Attributes:
+        deliveries: The data, whether loaded or not.
+        markers: For each dump that needs a ``done_file``, that file, or None if the dump is incomplete.
+        unfinished: The names of files that are empty or still being written.
+        skipped: The reason for each other file.
+    """
+
+    deliveries: list[Delivery] = field(default_factory=list)
+    markers: dict[str, File | None] = field(default_factory=dict)
+    unfinished: list[str] = field(default_factory=list)
+    skipped: dict[str, str] = field(default_factory=dict)
+
+
+def take_inventory(source: DirectorySource, files: Sequence[File], entries: Mapping[str, LedgerEntry]) -> Inventory:
+    """Sort a listing into deliveries and other files."""
+    inventory = Inventory()
+    markers = {posixpath.dirname(file.name): file for file in files if source.is_marker(file.name)}
+    finished = []
+    for file in files:
+        if source.takes(file.name) and not source.is_marker(file.name):
+            if file.size and not source.is_unfinished(file.name):
+                finished.append(file)
+            else:
+                inventory.unfinished.append(file.name)
+    companions = _find_companions(source, [file.name for file in finished], entries)
+    inventory.skipped = {name: NOT_DATA for name in companions if not source.excludes(name)}
+
+    dumps = {entry.dump for entry in entries.values() if entry.dump}
+    folders = {get_series(name) for name in (*dumps, *(f"{folder}/*" for folder in markers if folder))}
+    groups: dict[str, list[File]] = {}
+    for file in finished:
+        if file.name not in companions:
+            groups.setdefault(_name_dump(file.name, markers, folders) if source.sync else file.name, []).append(file)
+    # Earlier releases loaded each part on its own. A sender who then wrote no marker is not expected to now.
+    needs_marker = source.done_file and (
+        markers or not any(PART.search(name) and not entry.dump for name, entry in entries.items())
+    )
+    for delivery in map(Delivery._make, groups.items()):
+        names = [file.name for file in delivery.files]
+        # A dump without one of its parts would delete rows.
+        if any(map(source.excludes, names)):
+            inventory.skipped[delivery.name] = EXCLUDED
+            continue
+        if delivery.has_parts:
+            delivery = delivery._replace(files=_drop_compressed_twins(delivery.files))
+        inventory.deliveries.append(delivery)
+        if delivery.has_parts and needs_marker:
+            inventory.markers[delivery.name] = _find_marker(delivery.name, markers)
+    for name in inventory.unfinished:
+        if source.sync and PART.search(name) and source.is_unfinished(posixpath.basename(name)):
+            inventory.markers[_name_dump(name, markers, folders)] = None
+    return inventory
+
+
+def _get_extension(name: str) -> str:
+    return posixpath.splitext(strip_codec(name))[1].lower().lstrip(".")
+
+
+def _find_companions(source: DirectorySource, names: Iterable[str], entries: Collection[str]) -> set[str]:
+    """Find the files that accompany the data.
+
+    A file in an unknown format is one of them, unless it is named like the data or is all that there is. It may then be
+    a delivery, and has to fail rather than get lost.
+    """
+    new = {name: _get_extension(name) for name in names if name not in entries}
+    companions = {
+        name
+        for name, extension in new.items()
+        if extension in COMPANION_EXTENSIONS and not source.pattern.lower().endswith(extension)
+    }
+    has_format = bool(source.decode or source.files.get("format"))
+    unknown = {name for name, extension in new.items() if not (has_format or extension in FORMATS or _is_zip(name))}
+    # The files of a change stream may be named after any table.
+    named = {name for name in new if COMPANION_NAME.search(posixpath.basename(name)) and not source.is_change_stream}
+    doubtful = (unknown | named) - companions
+    data = {*entries, *new} - doubtful - companions if doubtful else set()
+    extensions = set(map(_get_extension, data))
+    stems = set(map(get_stem, data))
+    series = set(map(get_series, data)) if unknown - companions else set()
+    for name in doubtful if data else ():
+        if name in unknown:
+            is_companion = get_stem(name) in stems or get_series(name) not in series
+        else:
+            last_word = re.split("[/.]", get_stem(name))[-1]
+            is_companion = new[name] not in extensions or bool(COMPANION_NAME.fullmatch(last_word))
+        if is_companion:
+            companions.add(name)
+    return companions
+
+
+def _is_zip(name: str) -> bool:
+    return name.lower().endswith(".zip")
+
+
+def _list_folders(name: str) -> list[str]:
+    """List the folders above a file, from its own to the source's directory, which is the empty string."""
+    parts = name.split("/")
+    return ["/".join(parts[:length]) for length in reversed(range(len(parts)))]
+
+
+def _find_marker(dump: str, markers: Mapping[str, File]) -> File | None:
+    """Find the marker in a dump's folder. Spark writes that of a partition, such as day=2026-05-06, above it."""
+    folder = posixpath.dirname(dump)
+    while folder not in markers and "=" in posixpath.basename(folder):
+        folder = posixpath.dirname(folder)
+    return markers.get(folder)
+
+
+def _name_dump(name: str, marked: Collection[str], series: Collection[str]) -> str:
+    """Name the dump that a file is a part of, or return its own name if it is a whole one.
+
+    ``marked`` are the folders with a marker, and ``series`` those of the folders that are known to hold one dump each.
+    """
+    base = posixpath.basename(name)
+    part = PART.search(name, len(name) - len(base))
+    if part and part.start() > len(name) - len(base):
+        return f"{name[: part.start()]}*"
+    if not part and not series:
+        return name
+    # A folder such as depot=north is inside a dump, whereas day=2026-05-06 is one unless a marker above says otherwise.
+    folders = _list_folders(name)
+    folder = next(filter(marked.__contains__, folders[:-1]), None) or next(
+        folder for folder in folders if "=" not in posixpath.basename(folder) or _ends_with_date(folder)
+    )
+    dump = posixpath.join(folder, "*")
+    is_in_dump = part or (get_series(dump) in series and (has_date(dump) or not has_date(base)))
+    return dump if is_in_dump else name
+
+
+def _ends_with_date(folder: str) -> bool:
+    return has_date(folder) and not has_date(posixpath.dirname(folder))
+
+
+def _drop_compressed_twins(files: Sequence[File]) -> list[File]:
+    """Leave out part-0.csv.gz beside part-0.csv."""
+    names = {file.name for file in files}
+    return [file for file in files if strip_codec(file.name) == file.name or strip_codec(file.name) not in names]

@@ -1,0 +1,339 @@
+"""Carry out the plan of a directory source. A batch and its ledger entries share one commit."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import InvalidRequest, LakelogError, LogIncomplete, Refused, extend_message
+from lakelog.ingest.columns import fold_name, list_names
+from lakelog.ingest.files.file_order import sort_paths
+from lakelog.ingest.files.partitions import FileInDirectory
+from lakelog.ingest.inputs.opening import FileOptions
+from lakelog.ingest.staging.hazards import apply_policy
+from lakelog.log import ledger
+from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.log.loads import Appends
+from lakelog.maintenance.revert.places import LoadOrder
+from lakelog.metadata.tail import read_log_end
+from lakelog.model.mapping import DMS
+from lakelog.model.results import Appended, Taken, TakenBatch
+from lakelog.model.text import format_count
+from lakelog.model.warning import warn
+from lakelog.sources.append import try_append, try_record
+from lakelog.sources.files import advice, bad_files, batches, dumps
+from lakelog.sources.files.contents import Contents
+from lakelog.sources.files.file_rows import read_rows
+from lakelog.sources.files.listing import File, ends_line, is_unchanged, list_files
+from lakelog.sources.files.plan import Load, Plan, plan_loads
+from lakelog.sources.moved import require_unmoved
+from lakelog.sources.protocol import ProgressCallback, build_batch, build_result, ignore_progress
+
+if TYPE_CHECKING:
+    from lakelog.api.topic import Topic
+    from lakelog.sources.files.directory import DirectorySource
+
+LATE_LOAD = (
+    "A LOAD file arrived after change files, so its rows replace those changes. If the changes are newer, set"
+    " compaction.strategy=column on the DMS timestamp column and rebuild the latest table."
+)
+FILES_GONE = (
+    "All DMS files that were loaded earlier are gone. DMS removes them when the table is truncated or dropped, and"
+    " sends no deletes. If that happened, sync a new full load to delete the old rows."
+)
+# The number of skipped files that a result names. Every run stores its result.
+MAX_SKIPPED = 100
+
+
+@dataclass(frozen=True)
+class Listing:
+    """A plan and what it was made from. It is valid only in the log's ``epoch``: a restore rolls the ledger back."""
+
+    plan: Plan
+    entries: Mapping[str, LedgerEntry]
+    contents: Contents
+    epoch: int
+
+    @property
+    def new(self) -> list[File]:
+        """The files to append, in order."""
+        return self.plan.new
+
+    @property
+    def is_emptied(self) -> bool:
+        """Whether all appended files have been removed."""
+        return bool(self.entries) and not self.plan.loaded and not self.plan.revisions
+
+    def build_entries(self, batch: Sequence[Load]) -> list[LedgerEntry]:
+        """Describe the files of a batch for the ledger."""
+        return [
+            self.contents.build_entry(file, load.delivery.name, self.plan.revisions.get(file.name, 0))
+            for load in batch
+            for file in load.delivery.files
+        ]
+
+
+def find_new_files(
+    topic: Topic, source: DirectorySource, files: Sequence[File] | None = None, *, find_copies: bool = True
+) -> Listing:
+    """Plan the loads of ``files``, or of the whole directory. See `plan_loads`.
+
+    Costs a directory listing and one metadata query. Appended files whose size or mtime changed are read again.
+
+    Raises:
+        NotFound: The directory does not exist.
+        Refused: An appended file was rewritten (SOURCE_FILE_CHANGED), or the directory has moved.
+        InvalidRequest: The order of the new files is unknown.
+    """
+    end = read_log_end(topic.log)
+    entries = ledger.read_entries(topic.log, *source.identities)
+    contents = Contents()
+    files = list_files(source.directory, recursive=source.recursive) if files is None else files
+    has_set_aside = any(entry.settings for entry in entries.values())
+    try:
+        plan = plan_loads(
+            source,
+            files,
+            entries,
+            contents,
+            has_versions=topic.rule.versioned,
+            settings=bad_files.hash_settings(topic, source) if has_set_aside else "",
+            find_copies=find_copies,
+        )
+    except LakelogError as error:
+        extend_message(error, before=f"{topic.name}:")
+        raise
+    if plan.loads and not entries:
+        by_name = {file.name: file for file in plan.new}
+        require_unmoved(
+            topic,
+            source,
+            declared=source.declared,
+            end=end,
+            has_entry=lambda entry: _is_file_of(entry, by_name.get(entry.name), contents),
+        )
+    return Listing(plan, entries, contents, end.epoch)
+
+
+def _is_file_of(entry: LedgerEntry, file: File | None, contents: Contents) -> bool:
+    """Return whether a file is the one that an entry describes, or may be its correction."""
+    if file is None:
+        return False
+    return entry.reverted or (file.size == entry.size and contents.hash(file) == entry.content)
+
+
+def append_new_files(
+    topic: Topic, source: DirectorySource, *, on_progress: ProgressCallback = ignore_progress
+) -> Taken:
+    """Append the files of a directory that are not yet in the log.
+
+    Each new file is read for its digest, and then by Spark, which caches it.
+
+    Raises:
+        LakelogError: As `find_new_files` and `Topic.append`. The files before a bad one, which ``details["file"]``
+            names, stay in the log; ``details["taken"]`` lists them.
+    """
+    loader = _Loader(topic, source, on_progress)
+    try:
+        # This terminates: each race lost to another process leaves fewer files to append.
+        while not loader.follow_plan():
+            loader.listing = find_new_files(topic, source)
+    except LakelogError as error:
+        taken = report_plan(topic.name, source, loader.listing.plan, loader.done)
+        error.details = {**error.details, "taken": taken.to_dict()}
+        if taken.files:
+            extend_message(error, after=f"Already appended from {source}: {format_count(taken.files, 'file')}.")
+        raise
+    return report_plan(topic.name, source, loader.listing.plan, loader.done)
+
+
+def report_plan(topic: str, source: DirectorySource, plan: Plan, done: Sequence[TakenBatch] = ()) -> Taken:
+    """Report the batches that were appended, and the files that were not. Those set aside come first."""
+    skipped = sorted(plan.skipped.items(), key=lambda item: (item[1] == bad_files.SET_ASIDE, item[0]), reverse=True)
+    return build_result(
+        topic,
+        source,
+        done,
+        files=sum(len(batch.names) for batch in done),
+        known=len(plan.loaded),
+        passed_over=plan.passed_over,
+        waiting=plan.waiting,
+        skipped=dict(skipped[:MAX_SKIPPED]),
+    )
+
+
+class _Loader:
+    """Appends the batches of a plan. A method that returns False has found that the plan is out of date."""
+
+    def __init__(self, topic: Topic, source: DirectorySource, on_progress: ProgressCallback) -> None:
+        self.topic = topic
+        self.source = source
+        self.on_progress = on_progress
+        self.listing = find_new_files(topic, source)
+        self.done: list[TakenBatch] = []
+        self._first_warnings: dict[str, int] = {}
+        self._total = 0
+        self._count = 0
+
+    def follow_plan(self) -> bool:
+        """Append the deliveries up to the first that is still growing, and then record the obsolete files."""
+        plan = self.listing.plan
+        complete = set(self.source.select_complete(plan.new))
+        loads = list(itertools.takewhile(lambda load: complete.issuperset(load.delivery.files), plan.loads))
+        if len(loads) < len(plan.loads):
+            plan.waiting[plan.loads[len(loads)].delivery.name] = "it is still being written"
+        self._total = sum(len(load.delivery.files) for load in loads)
+        self._count = 0
+        if loads and not self.done:
+            self._first_warnings = self._find_dump_warning()
+        if not all(map(self._load, batches.group_loads(self.topic, self.source, loads, self.listing.contents))):
+            return False
+        # A copy is recorded after its original, so that no restore withdraws the original alone.
+        return not plan.obsolete or len(loads) < len(plan.loads) or self._record(plan.obsolete) is not None
+
+    def _load(self, batch: Sequence[Load]) -> bool:
+        """Append a batch. If that fails, append its files in smaller batches, until the bad one is alone."""
+        files = [file for load in batch for file in load.delivery.files]
+        start = batch[0].completes
+        if start and self._may_have_wrong_row(files[0], start) and self._revert_start(files[0], start):
+            return False
+        try:
+            warnings = self._find_warnings(batch)
+            result = append_batch(self.topic, self.source, batch, self.listing)
+        except LakelogError as error:
+            if not bad_files.is_input_error(error):
+                raise
+            # Rules about a whole batch, such as its size, would judge a part of it differently.
+            if len(batch) > 1 and error.name == "GATE_FAILED":
+                extend_message(error, after=f"The batch has the files from {files[0].name} to {files[-1].name}.")
+                raise
+            if len(batch) > 1:
+                return all(map(self._load, batches.split_batch(batch, str(error))))
+            if bad_files.can_set_aside(self.topic, self.source, batch[0].delivery, self.listing.contents, error):
+                return self._set_aside(batch[0], error)
+            bad_files.explain_stop(error, self.source, batch[0].delivery, waiting=self._total - self._count)
+            raise
+        if result is None:
+            return False
+        result = replace(result, warnings={**result.warnings, **warnings, **self._first_warnings})
+        self._first_warnings = {}
+        self.done.append(build_batch([file.name for file in files], result, sum(file.size for file in files)))
+        self._count += len(files)
+        self.on_progress(self._count, self._total)
+        return True
+
+    def _may_have_wrong_row(self, file: File, start: LedgerEntry) -> bool:
+        """Return whether the loaded start of a CSV file ended in a field that the whole file cannot simply overwrite.
+
+        If ``1275`` was cut to ``12`` in a key column, the key 12 has a row that is not its own.
+        """
+        if start.is_empty or not self.source.is_plain_csv(file.name) or ends_line(file, start.size):
+            return False
+        keys = list_names("key", self.topic.types.key)
+        header = read_rows(file, FileOptions.of(**self.source.files), keys, 0).layout
+        plain = {*list_names("value", self.topic.types.value)} - {*self.topic.rule.columns}
+        return bool(self.source.mapping.expressions) or fold_name(header[-1]) not in map(fold_name, plain)
+
+    def _revert_start(self, file: File, start: LedgerEntry) -> bool:
+        """Revert the loaded start of a file, so that the whole file is its correction. Return whether that worked."""
+        order = LoadOrder(Appends(self.topic.log))
+        problem = f"{self.topic.name}: {file.path} was loaded while its last line was incomplete"
+        for part in order.find_parts(self.source.identities, {start.key}):
+            with contextlib.suppress(LogIncomplete, InvalidRequest):
+                if not self.topic.revert(part.load if len(part.load.files) == 1 else str(part.path)).repeated:
+                    warn(f"{problem}, so that load was reverted.")
+                    return True
+        warn(f"{problem}, and that load cannot be reverted. Look for a row whose key was cut short, and delete it.")
+        return False
+
+    def _set_aside(self, load: Load, error: LakelogError) -> bool:
+        name = load.delivery.name
+        settings = bad_files.hash_settings(self.topic, self.source)
+        entries = self.listing.build_entries([load])
+        result = self._record([replace(entry, skipped=bad_files.SET_ASIDE, settings=settings) for entry in entries])
+        if result is None:
+            return False
+        warning = f"{name} was set aside, and loads once it is corrected. {error.problem}"
+        self.done.append(build_batch([], replace(result, warnings={warning: 0})))
+        self.listing.plan.skipped[name] = bad_files.SET_ASIDE
+        self._count += len(entries)
+        return True
+
+    def _record(self, entries: Sequence[LedgerEntry]) -> Appended | None:
+        return try_record(self.topic, SourceToken.of(self.source.identity, entries), self.listing.epoch)
+
+    def _find_warnings(self, batch: Sequence[Load]) -> dict[str, int]:
+        """Return the warnings about a batch's place, or raise if one is a hazard that the topic rejects."""
+        load = batch[0]
+        name = load.delivery.name
+        mapping = self.source.mapping
+        if load.hazard:
+            return apply_policy(self.topic.config, {load.hazard: 0})
+        if load.completes:
+            return {f"{name} has grown since it was loaded, so all of it was loaded again.": 0}
+        if load.is_first_reuse and self._looks_for_dumps:
+            reason = dumps.compare_with_topic(self.topic, load.delivery.files[0], FileOptions.of(**self.source.files))
+            remedy = f"{dumps.ADVICE} To delete them, set sync = true {advice.WHERE}, or else sync = false."
+            if reason:
+                return apply_policy(self.topic.config, {f"{reason} {remedy}": 0})
+            return {f"{name} has new content, which was loaded as further changes. {remedy}": 0}
+        if mapping.preset == DMS and not load.is_correction:
+            has_changes = not all(map(mapping.is_full_load, self.listing.entries))
+            is_late = has_changes and mapping.is_full_load(name) and self.topic.rule.strategy == "offset"
+            warnings = {LATE_LOAD: is_late, FILES_GONE: self.listing.is_emptied}
+            return {warning: 0 for warning, applies in warnings.items() if applies}
+        return {}
+
+    @property
+    def _looks_for_dumps(self) -> bool:
+        return self.source.may_have_dumps and self.topic.config.text("input.hazards") != "ignore"
+
+    def _find_dump_warning(self) -> dict[str, int]:
+        """Return a warning if a young source has files that look like full dumps, and no other way to delete rows."""
+        listing = self.listing
+        if len(listing.entries) >= dumps.FIRST_FILES or not self._looks_for_dumps:
+            return {}
+        options = FileOptions.of(**self.source.files)
+        if listing.is_emptied:
+            reason = dumps.compare_with_topic(self.topic, listing.new[0], options)
+        else:
+            loaded = {file.name: file for file in listing.plan.loaded}
+            files = [*(loaded[name] for name in self.source.sort(loaded)), *listing.new]
+            reason = dumps.find_first_dump(self.topic, files, len(loaded), options)
+        remedy = f"To delete them with the next file, set sync = true {advice.WHERE}, or else sync = false."
+        return {} if reason is None else {f"{reason} {dumps.ADVICE} {remedy}": 0}
+
+
+def append_batch(topic: Topic, source: DirectorySource, batch: Sequence[Load], listing: Listing) -> Appended | None:
+    """Append the files of a batch with their ledger entries. Return None if the directory has to be listed again."""
+    files = [file for load in batch for file in load.delivery.files]
+
+    def require_unchanged() -> None:
+        for file in itertools.filterfalse(is_unchanged, files):
+            raise Refused(
+                f"{topic.name}: {file.path} changed while it was being read. The file was not appended.",
+                fix="Write files under a name that starts with _ or ends in .tmp, rename them when complete, and"
+                " run again.",
+                name="SOURCE_CHANGED",
+                source=str(source),
+                file=file.name,
+            )
+
+    paths = [file.path for file in files]
+    order = "path" if source.is_change_stream or sort_paths(paths) == paths else "given"
+    options: dict[str, Any] = {"sync": True} if source.sync else {"file_order": order, "decode": source.decode}
+    token = SourceToken.of(source.identity, listing.build_entries(batch), require_unchanged)
+    if batch[0].is_correction or batch[0].placement:
+        token = replace(token, compared=ledger.CORRECTION, placement=batch[0].placement)
+    return try_append(
+        topic,
+        [FileInDirectory(path, source.directory) for path in paths],
+        token,
+        listing.epoch,
+        **source.files,
+        **options,
+        **source.mapping.arguments(),
+    )

@@ -1,0 +1,275 @@
+"""What the names of a source's files say about their order in time. No I/O.
+
+Names that differ only in a date and in numbers form a *series*, such as ``orders_01-31-2026.csv`` or ``day9.csv``. A
+date is read in the way that fits its whole series, so ``01-31-2026`` also tells what ``02-01-2026`` means.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import functools
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from lakelog.ingest.files.file_order import sort_paths
+from lakelog.ingest.files.tasks import get_codec
+
+# The ways to read a date, most usual first, each with the positions of the year, the month and the day.
+READINGS = {"year_first": (0, 1, 2), "month_first": (2, 0, 1), "day_first": (2, 1, 0)}
+NAME = "name"
+MODIFIED = "modified"
+ARRIVAL = "arrival"
+# The values of a source's ``file_order``. A reading implies `NAME`.
+FILE_ORDERS = (NAME, *READINGS, MODIFIED, ARRIVAL)
+
+MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
+YEAR = r"(?:19[7-9]\d|20\d\d)"
+MONTH = rf"(?<![a-z])(?:{'|'.join(MONTHS)})(?:r?uary|ch|il|e|y|ust|t|t?ember|ober)?(?![a-z])"
+# What separates the fields of a date, including folders such as month=05.
+GAP = r"(?:[-_. /]|/[a-z]+=)"
+DATES = [
+    re.compile(rf"(?<!\d){pattern}", re.ASCII)
+    for pattern in (
+        rf"({YEAR}){GAP}(\d\d?|{MONTH}){GAP}(\d\d?)(?!\d)",
+        rf"(\d\d?){GAP}(\d\d?){GAP}({YEAR})(?!\d)",
+        rf"({MONTH}){GAP}?(\d\d?),?{GAP}({YEAR})(?!\d)",
+        rf"(\d\d?){GAP}?({MONTH}){GAP}?({YEAR}|\d\d)(?!\d)",
+        rf"(){GAP}?({MONTH}){GAP}?({YEAR})(?!\d)",
+        rf"({YEAR}){GAP}?({MONTH})()",
+        rf"({YEAR})([01]\d)([0-3]\d)",
+        rf"(\d\d)(\d\d)({YEAR})(?:(?!\d)|(?=\d{{4}}))",
+        r"(\d\d)[-_.](\d\d)[-_.](\d\d)(?!\d)",
+        rf"({YEAR})-(\d\d)()(?!\d)",
+        rf"()(\d\d)-({YEAR})(?!\d)",
+    )
+]
+UNIQUE_ID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?=[0-9]*[a-f])[0-9a-f]{20,}")
+NUMBER = re.compile("[0-9]+")
+# In a series, @ stands for the date, * for a unique id and # for any other number.
+TIME_OF_DAY = re.compile(rf"@(?:{GAP}|t)?(?:[01]\d|2[0-3])(?:(?:[0-5]\d){{2}}\d*|[0-5]\d)?(?![\da-f]|.*[ap]m\b)")
+WORD_WITH_DIGIT = re.compile(r"[a-z]*[0-9*][a-z0-9]*")
+# Numbers count up if at least one in this many of their range occurs.
+COUNTER_SPREAD = 5
+# Numbers from here on that lie close together are times since 1970.
+MIN_EPOCH = 10**9
+# A run plans several times, and a continuous run in every cycle, with nearly the same names.
+MAX_CACHED_NAMES = 100_000
+
+
+class Position(NamedTuple):
+    """Where a name belongs: its series, its date if it has one, and its counter or time of day."""
+
+    series: str
+    day: datetime.date | None
+    numbers: tuple[int, ...]
+
+
+class _ParsedName(NamedTuple):
+    """A `Position` with the date under each reading that gives a valid one.
+
+    Attributes:
+        has_time: A time of day follows the date.
+        is_random: The rest of the name looks random.
+    """
+
+    series: str
+    days: Mapping[str, datetime.date]
+    numbers: tuple[int, ...]
+    has_time: bool
+    is_random: bool
+
+
+class Ambiguity(NamedTuple):
+    """Two names whose order depends on which of the ``readings`` is right."""
+
+    first: str
+    second: str
+    readings: Sequence[str]
+
+
+def strip_codec(name: str) -> str:
+    """Return the name that a compressed file has when it is unpacked."""
+    return name.rpartition(".")[0] if get_codec(name) else name
+
+
+def get_stem(name: str) -> str:
+    """Return a name without its extension and that of its compression."""
+    return re.sub(r"\.[A-Za-z]\w*$", "", strip_codec(name))
+
+
+def get_series(name: str) -> str:
+    """Return what a name shares with those of its series."""
+    return _parse_name(name).series
+
+
+def has_date(name: str) -> bool:
+    """Return whether a name has a valid date."""
+    return bool(_parse_name(name).days)
+
+
+@functools.lru_cache(MAX_CACHED_NAMES)
+def _parse_name(name: str) -> _ParsedName:
+    text = UNIQUE_ID.sub("*", get_stem(name).lower())
+    days: dict[str, datetime.date] = {}
+    # A file's own date goes before that of its folder, which may be the day on which it was archived.
+    starts = dict.fromkeys([text.rfind("/") + 1, 0])
+    for match in (pattern.search(text, start) for start in starts for pattern in DATES):
+        if match and (days := _read_date(match.groups())):
+            text = f"{text[: match.start()]}@{text[match.end() :]}"
+            break
+    numbers = tuple(map(int, NUMBER.findall(text)))
+    has_time = bool(TIME_OF_DAY.search(text))
+    return _ParsedName(NUMBER.sub("#", text), days, numbers, has_time, not has_time and _looks_random(text))
+
+
+def _read_date(fields: Sequence[str]) -> dict[str, datetime.date]:
+    """Return the valid readings of three fields. The day is empty in the name of a monthly file."""
+    days = {}
+    for reading, positions in READINGS.items():
+        year, month, day = (fields[position] for position in positions)
+        if len(year) not in (2, 4) or (month.isalpha() and len(year) == 2 and reading == "year_first"):
+            continue
+        with contextlib.suppress(ValueError):
+            days[reading] = datetime.date(
+                year=int(year if len(year) == 4 else f"20{year}"),
+                month=MONTHS.index(month[:3]) + 1 if month.isalpha() else int(month),
+                day=int(day or 1),
+            )
+    return days
+
+
+def _is_counter(series: Sequence[_ParsedName]) -> bool:
+    """Return whether the first number in which the names differ counts up, as opposed to being random."""
+    for column in map(set, zip(*(name.numbers for name in series), strict=False)):
+        if spread := max(column) - min(column):
+            is_time = min(column) >= MIN_EPOCH and spread < min(column) / 10
+            return not ("*" in series[0].series and series[0].is_random) and (
+                is_time or spread <= COUNTER_SPREAD * len(column)
+            )
+    return False
+
+
+def _looks_random(stem: str) -> bool:
+    """Return whether the first digits of a name are mixed with letters, as in a hash. Spark's task number is none."""
+    word = WORD_WITH_DIGIT.search(re.sub(r"part-\d+", "", stem))
+    if word is None or "0000" in word[0]:
+        return False
+    is_mixed = len(word[0]) >= 6 and len(re.findall("[0-9]+|[a-z]+", word[0])) >= 3
+    return is_mixed or "*" in word[0]
+
+
+class NameOrder:
+    """The order of all names that a source has had.
+
+    Attributes:
+        positions: The position of each name that has a date or a counter.
+        is_random: The other names are mostly random, so that only modification times can order them.
+    """
+
+    def __init__(self, times: Mapping[str, int], file_order: str | None = None) -> None:
+        """Read the names. ``times`` has the modification time of each."""
+        self._times = times
+        self._file_order = file_order
+        self._parsed = {name: _parse_name(name) for name in times}
+        self._members: dict[str, list[str]] = {}
+        self._readings: dict[str, list[str]] = {}
+        self.positions: dict[str, Position] = {}
+        for name, parsed in self._parsed.items():
+            self._members.setdefault(parsed.series, []).append(name)
+        for series in self._members if file_order != MODIFIED else ():
+            self._read_series(series)
+        # A few of many random names look like a date or a counter by chance.
+        others = [name for name in times if name not in self.positions]
+        self.is_random = 2 * sum(self._parsed[name].is_random for name in others) > len(others)
+        if self.is_random and len(others) > len(self.positions):
+            self.positions = {name: place for name, place in self.positions.items() if place.day}
+
+    def _read_series(self, series: str) -> None:
+        members = {name: self._parsed[name] for name in self._members[series]}
+        counts = {reading: sum(reading in parsed.days for parsed in members.values()) for reading in READINGS}
+        readings = [reading for reading, count in counts.items() if count and count == max(counts.values())]
+        if self._file_order and counts.get(self._file_order):
+            readings = [self._file_order]
+        self._readings[series] = readings
+        has_order = all(parsed.has_time for parsed in members.values()) or _is_counter(list(members.values()))
+        if readings or has_order:
+            for name, parsed in members.items():
+                day = next((parsed.days[reading] for reading in (*readings, *READINGS) if reading in parsed.days), None)
+                self.positions[name] = Position(series, day, parsed.numbers if has_order else ())
+
+    def get_day(self, name: str) -> datetime.date | None:
+        """Return the date in a name."""
+        return self.positions[name].day if name in self.positions else None
+
+    def count_series(self, name: str) -> int:
+        """Count the names in a name's series."""
+        return len(self._members[self._parsed[name].series])
+
+    def is_same_series(self, first: str, second: str) -> bool:
+        """Return whether two names differ only in their dates and numbers."""
+        return self._parsed[first].series == self._parsed[second].series
+
+    def precedes(self, first: str, second: str) -> bool:
+        """Return whether ``first`` is known to be older. Dates compare across series, and numbers only within one."""
+        if self._file_order == MODIFIED:
+            return self._times[first] < self._times[second]
+        older = self.positions.get(first)
+        newer = self.positions.get(second)
+        if older is None or newer is None:
+            return False
+        if older.day and newer.day and older.day != newer.day:
+            return older.day < newer.day
+        return older.series == newer.series and older.numbers < newer.numbers
+
+    def compare_with(self, names: Sequence[str]) -> Callable[[str], bool]:
+        """Return a test of whether a name precedes any of ``names``. It looks only at the newest of them."""
+        positions = {name: self.positions[name] for name in names if name in self.positions}
+        ordered = sorted(
+            positions, key=lambda name: (positions[name].day or datetime.date.min, positions[name].numbers)
+        )
+        last_of_series = {positions[name].series: name for name in ordered}
+        if self._file_order == MODIFIED:
+            ordered = sorted(names, key=self._times.__getitem__)
+
+        def precedes_any(name: str) -> bool:
+            newest = [*ordered[-1:], last_of_series.get(self._parsed[name].series, name)]
+            return any(self.precedes(name, other) for other in newest)
+
+        return precedes_any
+
+    def sort(self, names: Iterable[str]) -> list[str]:
+        """Sort by name. Then let dated names change places by their dates, and random ones by modification time."""
+        ordered = sort_paths(names)
+        if self._file_order == MODIFIED or (self.is_random and self._file_order is None):
+            ordered = _sort_some(ordered, lambda name: None if name in self.positions else self._times[name])
+        # Without the extension, 2026-05-06 goes before 2026-05-06-fixed.
+        stems = {name: get_stem(name) for name in ordered if self.get_day(name)}
+        rank = {stem: index for index, stem in enumerate(sort_paths(stems.values()))}
+        return _sort_some(ordered, lambda name: self._rank_dated(name, rank[stems[name]]) if name in stems else None)
+
+    def _rank_dated(self, name: str, rank: int) -> tuple[Any, ...]:
+        """Rank by date. Of one day's names that differ only in a random id, the one written last is the newest."""
+        position = self.positions[name]
+        is_random = self._parsed[name].is_random and not position.numbers
+        return position.day, self._times[name] if is_random else 0, rank
+
+    def find_ambiguity(self, new: Iterable[str]) -> Ambiguity | None:
+        """Find a new name that another reading would move, unless the modification times confirm the usual one."""
+        for name in new:
+            parsed = self._parsed[name]
+            readings = self._readings.get(parsed.series, [])
+            for other in self._members[parsed.series] if len(readings) > 1 else ():
+                days = self._parsed[other].days
+                answers = {parsed.days[way] < days[way] for way in readings if way in days and way in parsed.days}
+                first, second = (name, other) if self.precedes(name, other) else (other, name)
+                if len(answers) > 1 and self._times[first] >= self._times[second]:
+                    return Ambiguity(first, second, readings)
+        return None
+
+
+def _sort_some(names: Sequence[str], get_key: Callable[[str], Any]) -> list[str]:
+    """Sort the names that have a key among themselves, and leave the others where they are."""
+    keyed = iter(sorted((name for name in names if get_key(name) is not None), key=get_key))
+    return [name if get_key(name) is None else next(keyed) for name in names]

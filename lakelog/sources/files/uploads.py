@@ -1,0 +1,30 @@
+"""Wait for local files that may still be growing. An object store shows only whole files."""
+
+from __future__ import annotations
+
+import itertools
+import time
+from collections.abc import Sequence
+
+from lakelog.sources.files.listing import File, is_unchanged
+
+# A file counts as complete once it has not changed for this long. It must not exceed `MTIME_TOLERANCE_MS`, after which
+# an unchanged directory is not looked at again.
+QUIET_SECONDS = 2.0
+
+
+def _measure_age(file: File) -> float:
+    # The clock of a file server may be ahead.
+    return abs(time.time_ns() - file.modified) / 1e9
+
+
+def is_recent(file: File) -> bool:
+    """Return whether a file was written within `QUIET_SECONDS`."""
+    return _measure_age(file) < QUIET_SECONDS
+
+
+def wait_until_quiet(files: Sequence[File]) -> list[File]:
+    """Wait for the recent files, and return all files before the first that changes meanwhile."""
+    ages = {file: _measure_age(file) for file in files}
+    time.sleep(QUIET_SECONDS - min([QUIET_SECONDS, *ages.values()]))
+    return list(itertools.takewhile(lambda file: ages[file] >= QUIET_SECONDS or is_unchanged(file), files))
