@@ -28,6 +28,7 @@ from lakelog.api import (
     snapshots,
     spark_backend,
     state_transfer,
+    storage_use,
     sync,
     truncation,
 )
@@ -255,11 +256,16 @@ class Topic(Discoverable):
         """Return the topic's id, types, and each setting with its effective value and origin."""
         return inspection.describe_topic(self._context)
 
-    def status(self) -> TopicStatus:
-        """Return record and key counts, merge and publish lag, the last quality verdict and the cleaner's backlog."""
+    def status(self, *, storage: bool = False) -> TopicStatus:
+        """Return record and key counts, merge and publish lag, the last quality verdict and the cleaner's backlog.
+
+        Args:
+            storage: Also measure the live and retained bytes of each table.
+        """
         self.refresh()
         result, self._context.cached_end = read_status(self.log, known=self._context.cached_end, now=self.clock())
-        return publishing.add_status(self._context, result)
+        result = publishing.add_status(self._context, result)
+        return storage_use.add_storage(self.log, result) if storage else result
 
     @_requires_spark
     def configure(self, settings: Mapping[str, Any] | None = None, *, value: str | None = None) -> TopicDescription:

@@ -42,7 +42,7 @@ def status(
 ) -> None:
     """Show how far each topic is behind its sources, and its row counts and state.
 
-    For named topics, also show the ordering rule, offsets, the last quality check and the cleaner's backlog.
+    For named topics, also show the ordering rule, offsets, storage, the last quality check and the cleaner's backlog.
     """
     from lakelog.job.reporting.freshness import read_freshness
 
@@ -56,7 +56,7 @@ def status(
     opened: list[Topic] = []
 
     def read_status(item: Topic) -> TopicStatus:
-        result = item.status()
+        result = item.status(storage=bool(topic or html or call.json))
         opened.append(item)
         return result
 

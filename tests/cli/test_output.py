@@ -62,7 +62,8 @@ def test_status_lists_damaged_topic_with_others(here: Path, cli: Cli, spark: Spa
     assert rows["a"].endswith("ok") and rows["b"].endswith("DAMAGED")
     details = cli("status a c").out.splitlines()[4:]
     assert details[0] == "a: rule offset, epoch 0, log [0, 1)."
-    assert "0: [0, " in details[1] and "1: [0, " in details[1]
+    assert details[1].startswith("a: storage ")
+    assert "0: [0, " in details[2] and "1: [0, " in details[2]
     assert answer.err.startswith("Error (DAMAGED): ") and answer.err.count("\n") == 1
     assert "`lakelog verify b --repair`" in answer.err
     entries = json.loads(cli("status --json").out)["topics"]

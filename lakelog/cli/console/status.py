@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
     from lakelog.job.reporting.freshness import Freshness
-    from lakelog.model.results import CleaningStatus, PublishedStatus, TopicStatus
+    from lakelog.model.results import CleaningStatus, PublishedStatus, TableStorage, TopicStatus
 
 T = TypeVar("T")
 COLUMNS = (
@@ -122,6 +122,8 @@ def print_status(
         if hidden := [f"{name} {row[name]}" for name in omitted if row[name] != "-"]:
             output.print_line(f"{topic.topic}: {', '.join(hidden)}.")
         output.print_line(f"{topic.topic}: rule {topic.rule}, epoch {topic.epoch}, log {_describe_offsets(topic)}.")
+        if topic.storage:
+            output.print_line(f"{topic.topic}: storage {describe_storage(topic.storage)}.")
         if topic.last_verdict is not None:
             verdict, good = topic.last_verdict, topic.good_version
             version = "" if verdict["version"] is None else f" (version {verdict['version']})"
@@ -178,6 +180,17 @@ def describe_published(published: PublishedStatus) -> str:
         "unknown": "could not be read; try --engine spark",
     }
     return f"the published table {published.table} {states[published.state]}"
+
+
+def describe_storage(tables: Mapping[str, TableStorage]) -> str:
+    """Describe the live bytes of a topic's tables, and the retained bytes of those that can tell."""
+    live = {role: table.live_bytes for role, table in tables.items()}
+    retained = {role: table.retained_bytes for role, table in tables.items() if table.retained_bytes is not None}
+    parts = []
+    for kind, sizes in {"live": live, "retained": retained}.items():
+        if shares := ", ".join(f"{role} {format_size(size)}" for role, size in sizes.items()):
+            parts.append(f"{format_size(sum(sizes.values()))} {kind} ({shares})")
+    return ", ".join(parts)
 
 
 def describe_cleaning(state: CleaningStatus) -> str:

@@ -69,6 +69,7 @@ def _create_environment() -> jinja2.Environment:
         integer="{:,}".format,
         percent=charts.format_percent,
         size=format_size,
+        storage_summary=status.describe_storage,
         seconds=lambda seconds: f"{float(seconds):.1f} s",
         duration=output.format_duration,
         age=lambda then, now: output.format_duration((now - then) // datetime.timedelta(milliseconds=1)),

@@ -27,7 +27,7 @@ from lakelog.model.results.quality import (
 from lakelog.model.results.result import Result, format_warnings
 from lakelog.model.results.runs import DONE, INTERRUPTED, NOTHING, SKIPPED, Run, Step, Taken, TakenBatch
 from lakelog.model.results.snapshots import Maintained, Restored, Snapshot, SnapshotDeleted
-from lakelog.model.results.status import CleaningStatus, PartitionStatus, TopicStatus
+from lakelog.model.results.status import CleaningStatus, PartitionStatus, TableStorage, TopicStatus
 from lakelog.model.results.topics import Repaired, TopicDeleted, TopicDescription, Upgraded, Verified
 from lakelog.model.results.transfer import Exported, Imported, Truncated
 from lakelog.model.results.writes import Appended, Loaded, Merged, Synced
@@ -79,6 +79,7 @@ __all__ = [
     "SnapshotDeleted",
     "Step",
     "Synced",
+    "TableStorage",
     "Taken",
     "TakenBatch",
     "TopicDeleted",

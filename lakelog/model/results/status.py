@@ -57,6 +57,20 @@ class CleaningStatus(Result):
 
 
 @dataclass(frozen=True)
+class TableStorage(Result):
+    """The storage that one table takes.
+
+    Attributes:
+        live_bytes: The data files of its current version.
+        retained_bytes: Everything else in its directory: files of older versions, change files and the Delta log.
+            None unless it is on a local or mounted disk and has at most 200,000 files.
+    """
+
+    live_bytes: int
+    retained_bytes: int | None
+
+
+@dataclass(frozen=True)
 class TopicStatus(Result):
     """The current state of a topic.
 
@@ -67,6 +81,7 @@ class TopicStatus(Result):
         good_version: The newest version of the latest table that passed an audit.
         cleaning: The log cleaner's backlog.
         published: The lag of the published table, if the topic has one.
+        storage: The bytes of the ``log``, ``latest``, ``published`` and ``quarantine`` tables, if they were asked for.
     """
 
     _SHOWN = (
@@ -99,3 +114,4 @@ class TopicStatus(Result):
     good_version: int | None = None
     cleaning: CleaningStatus | None = None
     published: PublishedStatus | None = None
+    storage: dict[str, TableStorage] | None = None
