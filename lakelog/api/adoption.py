@@ -57,7 +57,7 @@ def adopt(
     existing = adoption.examine(context.spark, ref, keys, _split_names(order_by or (), "order_by"), time_column)
     ordering = {"compaction.strategy": "column", "compaction.strategy.column": ",".join(existing.order_by)}
     # Readers use the published table, so the latest table needs no reader but lakelog.
-    stored = {"deletion.vectors": "true", **(ordering if existing.order_by else {}), **given, SETTING: location}
+    stored = {settings.AUTO_VECTORS: "true", **(ordering if existing.order_by else {}), **given, SETTING: location}
     types, rule = _validate_topic(context, existing, stored)
     topic = _open_resumable(context, name, ref, types, rule)
     result = Adopted(

@@ -196,7 +196,7 @@ class BaseLake:
         """Create a topic from an existing Delta table, load its rows, and make that table the published table.
 
         The table keeps its name, columns, history, properties and rows. Stop the job that writes to it first. After an
-        interruption, repeat the call to resume. The topic's latest table gets deletion vectors.
+        interruption, repeat the call to resume. The topic's latest table gets deletion vectors once it is large.
 
         Args:
             name: The name of the new topic.

@@ -9,6 +9,7 @@ from lakelog.errors import Conflict, InvalidRequest, NotFound
 from lakelog.latest import derived_views
 from lakelog.latest.fresh import read_topic_state
 from lakelog.latest.merge import MergeOptions, StaleMerge, commit_merge, plan_merge, require_no_gap, require_same_log
+from lakelog.maintenance import configure
 from lakelog.metadata.extent import count_in_ranges
 from lakelog.metadata.log_rows import open_log
 from lakelog.metadata.progress import read_progress
@@ -57,6 +58,10 @@ def merge_topic(
         gate = _create_gate(log, acceptance, now=context.clock())
 
         try:
+            # That takes a commit, after which the table would not be at the expected version.
+            if not rebuild and expected_version is None and configure.enable_due_vectors(log, end):
+                end = context.prepare_write(pin=True)
+                log = context.log
             plan = plan_merge(log, options, now=context.clock(), known=end, from_rows=attempts.is_retry)
             if gate is not None and plan.winners is not None:
                 gate.admit(plan.winners)

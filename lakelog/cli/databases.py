@@ -12,8 +12,10 @@ from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, OptionalTopic, register_command
 from lakelog.cli.console.progress import show_progress
 from lakelog.cli.running import report_run
+from lakelog.cli.topics import DeletionVectors
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import CompareFlags
+from lakelog.model.config import ALL_VECTORS
 from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
@@ -50,6 +52,7 @@ def replicate(
     driver: Annotated[
         str | None, typer.Option(metavar="CLASS", help="The JDBC driver, if not that of PostgreSQL, MySQL or MariaDB.")
     ] = None,
+    deletion_vectors: DeletionVectors = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the plan, and write nothing.")] = False,
 ) -> None:
     """Copy a database's tables to Delta tables, and set up lakelog.toml to keep them current.
@@ -66,6 +69,8 @@ def replicate(
 
     given = {"user": user, "password": password, "driver": driver, "include": include, "exclude": exclude}
     section = build_section(url, {**given, "prefix": prefix, "cursor": cursor, "slot": slot})
+    if deletion_vectors:
+        section["settings"] = dict(ALL_VECTORS)
     name = name or choose_name(section)
     draft = Draft(name, section, root=call.root, config=call.config)
     database = draft.settings.databases[name]

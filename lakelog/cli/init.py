@@ -11,7 +11,9 @@ import typer
 
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, Inputs, TopicArgument, register_command
+from lakelog.cli.topics import DeletionVectors
 from lakelog.ingest.options import FILE_OPTIONS
+from lakelog.model.config import ALL_VECTORS
 from lakelog.model.names import TableRef, check_topic_name
 
 if TYPE_CHECKING:
@@ -51,6 +53,7 @@ def init(
         bool,
         typer.Option("--replace", help="Delete the topic and its published rows, so that all is loaded again."),
     ] = False,
+    deletion_vectors: DeletionVectors = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the section, and write nothing.")] = False,
     *,
     inputs: Annotated[Inputs, ("decode", "where", *FILE_OPTIONS)],
@@ -84,6 +87,7 @@ def init(
         accept=call.yes,
         start_over=start_over,
         dry_run=dry_run,
+        deletion_vectors=deletion_vectors,
     )
     source = request.source
     if isinstance(source, DirectorySource):
@@ -113,6 +117,8 @@ def init(
         draft.write()
         apply_declarations(lake, draft.settings.select_topics(topic), dry_run=False)
         table_properties.change(lake.spark, lake.topic(topic).bronze, succession)
+        if is_repeated and deletion_vectors:
+            lake.topic(topic).configure(ALL_VECTORS)
         published = target.locate(lake.topic(topic).log)
     _print_outcome(call, published, draft, topic, existing if is_repeated else section, dry_run=dry_run)
 

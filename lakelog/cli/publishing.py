@@ -11,9 +11,9 @@ from lakelog.cli.console.context import CommandContext, TopicArgument, register_
 from lakelog.cli.console.input import parse_settings
 from lakelog.cli.console.progress import show_progress
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
-from lakelog.cli.topics import Settings
+from lakelog.cli.topics import DeletionVectors, Settings
 from lakelog.job.commands.flags import PublishFlags
-from lakelog.model.config import parse
+from lakelog.model.config import ALL_VECTORS, parse
 from lakelog.model.names import check_topic_name
 from lakelog.model.results import Adopted, Published
 from lakelog.model.text import format_count
@@ -59,6 +59,7 @@ def adopt(
     ] = None,
     partitions: Annotated[int, typer.Option(help="Number of log partitions.")] = 1,
     setting: Settings = None,
+    deletion_vectors: DeletionVectors = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Check the table and its keys, and write nothing.")
     ] = False,
@@ -69,7 +70,7 @@ def adopt(
     writes to it first. To resume after an interruption, repeat the command.
     """
     check_topic_name(topic)
-    settings = parse(parse_settings(setting))
+    settings = parse({**(ALL_VECTORS if deletion_vectors else {}), **parse_settings(setting)})
     lake = call.lake(creating=True, files=[table])
     with show_progress(f"{topic}: adopting {table}", lake.spark):
         result = lake.adopt(

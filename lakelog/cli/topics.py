@@ -26,6 +26,13 @@ lakes = typer.Typer(
     help="Manage the lake's defaults and upgrade its tables.", no_args_is_help=True, rich_markup_mode=None
 )
 
+DeletionVectors = Annotated[
+    bool,
+    typer.Option(
+        "--deletion-vectors",
+        help="Write only the changed rows of the latest and the published table. Not every Delta reader supports this.",
+    ),
+]
 Settings = Annotated[
     list[str] | None, typer.Option("--set", "--config", metavar="NAME=VALUE", help="A setting. Repeatable.")
 ]

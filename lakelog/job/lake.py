@@ -69,6 +69,7 @@ class Lake(BaseLake):
         recursive: bool = False,
         decode: str | Mapping[str, Any] | None = None,
         where: str | None = None,
+        deletion_vectors: bool = False,
         yes: bool = False,
         replace: bool = False,
         dry_run: bool = False,
@@ -92,6 +93,8 @@ class Lake(BaseLake):
             recursive: Also load the files in subdirectories.
             decode: The format of messages, such as ``"debezium"``, as in `Topic.append`.
             where: Load only the rows that match this SQL condition.
+            deletion_vectors: Write only the changed rows of the latest and the published table. Not every Delta
+                reader supports this.
             yes: Accept what the data suggests for the key, the order, the deletes and ``sync``, where they are left
                 out. Otherwise the call raises an error that shows the suggestions.
             replace: Delete the topic and its published rows without asking, so that the source is loaded again.
@@ -117,7 +120,15 @@ class Lake(BaseLake):
         from lakelog.job.config.keywords import check_types, join_names, parse_location
         from lakelog.job.config.python_init import init_topic
 
-        check_types(delete_when=delete_when, sync=sync, types=types, yes=yes, replace=replace, dry_run=dry_run)
+        check_types(
+            delete_when=delete_when,
+            sync=sync,
+            types=types,
+            yes=yes,
+            replace=replace,
+            dry_run=dry_run,
+            deletion_vectors=deletion_vectors,
+        )
         return init_topic(
             self,
             topic,
@@ -133,6 +144,7 @@ class Lake(BaseLake):
                 **file_options,
             },
             types=types,
+            deletion_vectors=deletion_vectors,
             accept=yes,
             start_over=replace,
             dry_run=dry_run,

@@ -68,7 +68,7 @@ def count_initial_files(log: TopicLog, compared: ChangeSet) -> int:
     """Return the number of files for a table of only these changes, estimating their bytes from the log's size."""
     records = sum(counts["records"] for counts in compared.counts.values())
     size = open_table(log.spark, log.table).size() * compared.size // max(records, 1)
-    return layout.count_files(log.config, compared.size, size)
+    return layout.count_files(compared.size, size, has_vectors=log.config.flag("deletion.vectors"))
 
 
 def _hash_key() -> Column:

@@ -45,9 +45,9 @@ def compute_file_rows(table_rows: int, *, has_vectors: bool) -> int:
     return rows * DELETION_VECTOR_FACTOR if has_vectors else rows
 
 
-def count_files(config: TopicConfig, rows: int, size: int = 0, *, table_rows: int = 0) -> int:
+def count_files(rows: int, size: int = 0, *, table_rows: int = 0, has_vectors: bool) -> int:
     """Return the number of files for ``rows`` rows of about ``size`` bytes, which may be part of a larger table."""
-    file_rows = compute_file_rows(max(rows, table_rows), has_vectors=config.flag("deletion.vectors"))
+    file_rows = compute_file_rows(max(rows, table_rows), has_vectors=has_vectors)
     return max(1, math.ceil(rows / file_rows), math.ceil(size / MAX_FILE_BYTES))
 
 

@@ -283,7 +283,8 @@ class Upsert:
             self.compared.size, stored_rows + sum(counts["inserted"] for counts in self.compared.counts.values())
         )
         size = max(sum(self.compared.touched) if stored_rows else 0, self.ranked.octets["value"] if self.ranked else 0)
-        return layout.count_files(self.log.config, rows, size, table_rows=self._table_rows)
+        has_vectors = self.log.config.flag("deletion.vectors")
+        return layout.count_files(rows, size, table_rows=self._table_rows, has_vectors=has_vectors)
 
     def commit_by_offsets(self, replaced: Mapping[int, Collection[int]]) -> int:
         """Commit by removing the replaced rows from their files, and adding the changes in new, sorted files.

@@ -1,4 +1,4 @@
-"""Restore the file layout of the latest table: sort the buckets whose files overlap or have the wrong size."""
+"""Restore the file layout of the latest and the published table: sort files that overlap or have the wrong size."""
 
 from __future__ import annotations
 
@@ -9,10 +9,14 @@ from typing import TYPE_CHECKING
 
 from lakelog.latest import layout, silver
 from lakelog.metadata.control_rows import CONTROL_BUCKET
-from lakelog.model.config import TopicConfig
+from lakelog.model import limits
+from lakelog.model.names import TableRef
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import table_properties, tables
+from lakelog.publishing.conversion import Conversion, has_char, has_required_parts, index_fields
+from lakelog.publishing.definition import Definition
+from lakelog.publishing.layout import Layout
+from lakelog.storage import history, table_properties, tables
 from lakelog.storage.reader import open_table
 
 if TYPE_CHECKING:
@@ -46,10 +50,10 @@ class BucketLayout:
     largest: int
     depth: int
 
-    def needs_sorting(self, config: TopicConfig, table_rows: int) -> bool:
+    def needs_sorting(self, table_rows: int, *, has_vectors: bool) -> bool:
         """Return whether a rewrite pays off. The limits allow for the uneven files that a rewrite produces."""
-        file_rows = layout.compute_file_rows(table_rows, has_vectors=config.flag("deletion.vectors"))
-        needed = layout.count_files(config, self.rows, self.size, table_rows=table_rows)
+        file_rows = layout.compute_file_rows(table_rows, has_vectors=has_vectors)
+        needed = layout.count_files(self.rows, self.size, table_rows=table_rows, has_vectors=has_vectors)
         fits_one_file = table_rows <= file_rows and self.size * table_rows <= layout.MAX_FILE_BYTES * self.rows / 2
         return (
             self.depth > (LARGE_BUCKET_DEPTH if self.size > LARGE_BUCKET_BYTES else 1)
@@ -75,13 +79,14 @@ def cluster_latest_table(log: TopicLog) -> tuple[int, int]:
     table_properties.change(log.spark, log.silver, missing)
     with tables.translate_errors(log.silver):
         current = silver.read_for_rewrite(log)
-        buckets = measure_buckets(current)
+        buckets = measure_buckets(current.filter(F.col("bucket") > CONTROL_BUCKET), bucket="bucket", key="key")
     table_rows = sum(bucket.rows for bucket in buckets)
-    chosen = [bucket for bucket in buckets if bucket.needs_sorting(log.config, table_rows)]
+    has_vectors = log.config.flag("deletion.vectors")
+    chosen = [bucket for bucket in buckets if bucket.needs_sorting(table_rows, has_vectors=has_vectors)]
     if not chosen:
         return 0, 0
     rows, size = sum(bucket.rows for bucket in chosen), sum(bucket.size for bucket in chosen)
-    files = layout.count_files(log.config, rows, size, table_rows=table_rows)
+    files = layout.count_files(rows, size, table_rows=table_rows, has_vectors=has_vectors)
     where = f"bucket IN ({', '.join(str(bucket.bucket) for bucket in chosen)})"
     version = tables.replace(
         layout.sort_into_files(log.config, current.filter(where), files),
@@ -92,19 +97,65 @@ def cluster_latest_table(log: TopicLog) -> tuple[int, int]:
         options={"dataChange": stored.get("delta.enableRowTracking", "false")},
         conf=layout.KEEP_ORDER_CONF,
     )
-    before, after = (set(open_table(log.spark, log.silver, at).files()) for at in (version - 1, version))
+    return _count_replaced_files(log, log.silver, version)
+
+
+def cluster_published_table(log: TopicLog, table: TableRef) -> tuple[int, int]:
+    """Sort a published table by key if it needs that, and return the numbers of files (removed, added).
+
+    OPTIMIZE combines files regardless of their keys. It takes over if the table is tiny, has a layout of its owner's,
+    or cannot be overwritten with its own rows.
+    """
+    definition = Definition.read(log.spark, table)
+    stored = Layout.read(definition)
+    if stored.size <= limits.REWRITTEN_TABLE_BYTES or not stored.is_by_key or not _can_overwrite(definition):
+        return history.optimize(log.spark, table)
+    keys = Conversion(log.types, definition.schema).list_key_sql()
+    with tables.translate_errors(table):
+        current = tables.read_analyzed(log.spark, table)
+        whole = next(iter(measure_buckets(current, bucket="0", key=f"struct({', '.join(keys)})")), None)
+    if whole is None:
+        return history.optimize(log.spark, table)
+    if not whole.needs_sorting(whole.rows, has_vectors=stored.has_vectors):
+        return 0, 0
+    files = layout.count_files(whole.rows, whole.size, has_vectors=stored.has_vectors)
+    order = [F.expr(key) for key in keys]
+    version = tables.replace(
+        current.repartitionByRange(files, *order).sortWithinPartitions(*order),
+        table,
+        F.lit(True),
+        user_metadata=json.dumps({"lakelog": "maintain"}),
+        options={"dataChange": "false"},
+        conf=layout.KEEP_ORDER_CONF,
+    )
+    return _count_replaced_files(log, table, version)
+
+
+def _can_overwrite(definition: Definition) -> bool:
+    """Return whether the table can be measured, and overwritten with the rows that Spark reads from it."""
+    needs_conversion = any(
+        has_char(field.dataType) or has_required_parts(field.dataType) for field in definition.schema
+    )
+    # A column of that name hides the one that `measure_buckets` needs.
+    hides_files = "_metadata" in index_fields(definition.schema)
+    return not (needs_conversion or hides_files or "rowTracking" in definition.features or definition.computed)
+
+
+def _count_replaced_files(log: TopicLog, table: TableRef, version: int) -> tuple[int, int]:
+    before = set(open_table(log.spark, table, version - 1).files())
+    after = set(open_table(log.spark, table, version).files())
     return len(before - after), len(after - before)
 
 
-def measure_buckets(stored: DataFrame) -> list[BucketLayout]:
-    """Measure the layout of each bucket from its keys, which also works for key types without statistics."""
+def measure_buckets(stored: DataFrame, *, bucket: str, key: str) -> list[BucketLayout]:
+    """Measure each bucket from its keys, which also works for types without statistics. Both are SQL expressions."""
     from pyspark.sql import Window
 
     # Delta exposes the row index only in tables that support deletion vectors.
     has_index = "row_index" in stored.select("_metadata").select("_metadata.*").columns
-    rows = stored.filter(F.col("bucket") > CONTROL_BUCKET).selectExpr(
-        "bucket",
-        "key",
+    rows = stored.selectExpr(
+        f"{bucket} AS bucket",
+        f"{key} AS key",
         *[f"_metadata.{name}" for name in ("file_name", "file_size", "file_block_start")],
         "_metadata.row_index" if has_index else "-1 AS row_index",
         f"monotonically_increasing_id() DIV {layout.ROW_GROUP_ROWS} AS run",

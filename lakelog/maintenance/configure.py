@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Damaged, InvalidConfig
 from lakelog.latest import derived_views, evolution, views
+from lakelog.latest.initial_load import is_large_range
 from lakelog.log import state
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import LogEnd, read_log_end
-from lakelog.model import config
+from lakelog.model import config, limits
 from lakelog.model.config import RULE_SETTINGS
 from lakelog.model.log_state import CONFIGURE, Intent
 from lakelog.model.ordering import OrderingRule
@@ -23,6 +24,8 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import plan_type_changes
 from lakelog.snapshots import retention
 from lakelog.storage import table_properties, tables
+from lakelog.storage.catalog import DELETION_VECTORS, skip_if_restricted
+from lakelog.storage.reader import open_table
 from lakelog.storage.table_properties import COMMENTS, PREFIX, TYPES
 
 if TYPE_CHECKING:
@@ -71,6 +74,27 @@ def change_settings(
     retention.apply_retention(log, after, now=now)
     if derived_views.SETTINGS.intersection(settings):
         derived_views.create(dataclasses.replace(log, config=after, rule=rule))
+
+
+def enable_due_vectors(log: TopicLog, end: LogEnd) -> bool:
+    """Before a merge, turn on ``deletion.vectors`` if ``deletion.vectors.auto`` calls for it. Return whether it did.
+
+    Before a large first merge, the log's size decides, so that the files get the layout for deletion vectors at once.
+    """
+    if not log.config.flag(config.AUTO_VECTORS) or log.config.is_set(config.LATEST_VECTORS):
+        return False
+    merged = read_progress(log)
+    if merged.next == end.ends():
+        return False
+    is_large_load = merged.empty and is_large_range(merged.next, end.ends())
+    if open_table(log.spark, log.table if is_large_load else log.silver).size() <= limits.SMALL_TABLE_BYTES:
+        return False
+    with skip_if_restricted([]):
+        # The setting comes last, so that the next merge completes an interrupted switch.
+        table_properties.change(log.spark, log.silver, {DELETION_VECTORS: "true"})
+        table_properties.change(log.spark, log.table, {PREFIX + config.LATEST_VECTORS: "true"})
+        return True
+    return False
 
 
 def add_comments(log: TopicLog, comments: Mapping[str, str]) -> None:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from lakelog.errors import Conflict, Damaged, NotFound
 from lakelog.latest import erased, silver
 from lakelog.log.tokens import TOKEN_PARTITION
-from lakelog.maintenance.clustering import cluster_latest_table
+from lakelog.maintenance.clustering import cluster_latest_table, cluster_published_table
 from lakelog.maintenance.ledger_trimming import trim_ledger
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.commit_metadata import build_metadata
@@ -66,7 +66,7 @@ def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int) ->
     published = find_owned(log)
     if published is not None:
         with skip_if_restricted(skipped):
-            compacted["published"] = history.optimize(log.spark, published)
+            compacted["published"] = cluster_published_table(log, published)
     promoted = promote(log, now=now)
     retention.apply_retention(log, log.config, now=now)
     with skip_if_restricted(skipped), contextlib.suppress(Conflict):

@@ -21,6 +21,11 @@ LONG_MAX = 2**63 - 1
 Value = str | int | float | bool
 POLICIES = ("compact", "delete")
 INFERRED = "inferred.columns"
+LATEST_VECTORS = "deletion.vectors"
+AUTO_VECTORS = "deletion.vectors.auto"
+PUBLISHED_VECTORS = "publish.deletion.vectors"
+# The settings that --deletion-vectors stands for.
+ALL_VECTORS: Mapping[str, bool] = {LATEST_VECTORS: True, PUBLISHED_VECTORS: True}
 STRATEGIES = ("offset", "timestamp", "header", "column")
 
 
@@ -412,10 +417,24 @@ SETTINGS: Mapping[str, Setting] = {
             " applies only if the lake sets maintenance.interval.ms",
         ),
         Setting(
-            "deletion.vectors",
+            LATEST_VECTORS,
             False,
             _parse_boolean,
             "use deletion vectors in the latest table; merges are cheaper, but readers must support them",
+        ),
+        Setting(
+            AUTO_VECTORS,
+            False,
+            _parse_boolean,
+            "unless deletion.vectors is set, a merge turns it on once the latest table exceeds 8 MiB; init, replicate"
+            " and adopt set this",
+        ),
+        Setting(
+            PUBLISHED_VECTORS,
+            False,
+            _parse_boolean,
+            "use deletion vectors in the published table, from its next change on; if unset, the table's own property"
+            " decides",
         ),
         Setting(
             "publish.table",
@@ -572,6 +591,10 @@ class TopicConfig:
     def flag(self, name: str) -> bool:
         """Return a boolean setting."""
         return bool(self._effective[name].value)
+
+    def is_set(self, name: str) -> bool:
+        """Return whether the topic or the lake gives a setting a value."""
+        return self._effective[name].origin != "default"
 
     def effective(self) -> list[EffectiveSetting]:
         """List every setting with its value and origin, in reference order."""

@@ -26,7 +26,7 @@ from lakelog.model.retry import Attempts, raise_if_locked, retry_on_conflict
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing import alteration, columns, copies, ownership, restored, rewrite, rows, target
+from lakelog.publishing import alteration, columns, copies, ownership, restored, rewrite, rows, target, vectors
 from lakelog.publishing.alteration import Alteration
 from lakelog.publishing.changes import Changes
 from lakelog.publishing.conversion import REJECTION_MARKER, Conversion, fold_name
@@ -35,7 +35,7 @@ from lakelog.publishing.layout import Layout
 from lakelog.publishing.ownership import Predecessor
 from lakelog.publishing.rows import DELETED
 from lakelog.publishing.state import Cursor, Pending, TableState, find_pending, read_state
-from lakelog.storage import tables
+from lakelog.storage import table_properties, tables
 from lakelog.storage.commits import create_commit_tag
 from lakelog.storage.local_tables import scan_files
 from lakelog.storage.lock import table_lock
@@ -103,6 +103,7 @@ def publish(
             except Conflict as error:
                 raise_if_locked(error)
                 continue
+            vectors.suggest(log, table, state, after.commit)
             result = written if result is None else _add(result, written)
             # An erasure that began meanwhile may have looked for its key before this commit wrote it.
             stale = erased.read_erasures(log.spark, log.root, log.uuid) != write.erasures
@@ -212,8 +213,18 @@ class _Write:
         return self._definition.rows
 
     @cached_property
-    def _layout(self) -> Layout:
+    def _stored_layout(self) -> Layout:
         return Layout.read(self._definition, self.state.version)
+
+    @cached_property
+    def _layout(self) -> Layout:
+        """The layout after `_set_properties`."""
+        stored = self._stored_layout
+        return replace(stored, properties={**stored.properties, **vectors.plan_properties(self.log, stored)})
+
+    def _set_properties(self) -> None:
+        if changed := vectors.plan_properties(self.log, self._stored_layout):
+            table_properties.change(self.log.spark, self.table, changed)
 
     @cached_property
     def _conversion(self) -> Conversion:
@@ -246,7 +257,7 @@ class _Write:
 
     @property
     def _metadata(self) -> str:
-        cursor = replace(self._cursor, partitioned_by=list(self._conversion.partitioned_by))
+        cursor = replace(self._cursor, partitioned_by=self._layout.partitioned_by, advised=vectors.was_suggested(self.state))
         return cursor.to_commit_metadata(self.state.version)
 
     def require_allowed(self, overwrite: bool, predecessor: Predecessor | None) -> None:
@@ -276,6 +287,7 @@ class _Write:
         has_moved = self.state.cursor is None or not copies.is_same_origin(self.state.cursor.origin, cursor.origin)
         if self.pending.since is None or has_moved or cursor.time_column != self._last_time_column:
             ownership.record(log, definition.detail["id"], cursor)
+        self._set_properties()
         estimate = limits.estimate_rows(self._records, self._table_bytes) if self._is_small else None
         with small_statement(log.spark, estimate):
             method = self._write(plan)
@@ -311,6 +323,7 @@ class _Write:
                 " table again.",
                 name="SOURCE_CHANGED",
             )
+        self._set_properties()
         self.claim_unchecked()
 
     def claim_unchecked(self) -> None:

@@ -51,8 +51,9 @@ class Cursor:
         offsets: The first unmerged offset of each partition.
         types: A digest of the topic's types and comments.
         time_column: The column that has the time at which each row was published, if any.
-        partitioned_by: The table's partition columns, which spares the next publish a query. None if unknown.
+        partitioned_by: The table's partition columns, which spares `verify` a query. None if unknown.
         origin: From where to where it was published. See `copies`.
+        advised: Whether an earlier publish suggested deletion vectors.
     """
 
     topic: str
@@ -65,6 +66,7 @@ class Cursor:
     time_column: str = ""
     partitioned_by: list[str] | None = None
     origin: dict[str, str] | None = None
+    advised: bool = False
 
     @classmethod
     def at(cls, log: TopicLog, commit: Any, merged: Progress) -> Cursor:

@@ -232,6 +232,7 @@ def test_every_format_is_proposed_without_java(cli, without_java):
     assert section["value"] == "net_price DECIMAL(18,2)"
     assert section["settings"] == {
         "publish.table": True,
+        "deletion.vectors.auto": True,
         "input.hazards": "fail",
         "inferred.columns": "net_price,later",
     }

@@ -14,7 +14,6 @@ from lakelog import Lake
 from lakelog.latest import layout, upsert
 from lakelog.latest.offset_filters import build_offset_filter
 from lakelog.maintenance.clustering import BucketLayout
-from lakelog.model.config import TopicConfig
 from lakelog.storage import table_properties, tables
 from tests.table_sizes import set_table_size
 
@@ -196,4 +195,4 @@ def test_offset_filter_is_exact(spark):
 )
 def test_which_buckets_need_sorting(change, expected):
     bucket = replace(BucketLayout(0, files=11, size=10**6, rows=1000, stored_rows=1000, largest=120, depth=1), **change)
-    assert bucket.needs_sorting(TopicConfig({}), bucket.rows) == expected
+    assert bucket.needs_sorting(bucket.rows, has_vectors=False) == expected

@@ -40,7 +40,7 @@ def test_adopted_table_stays_as_it_is(lake, spark, tmp_path, cli):
     assert describe() == before
     assert DeltaTable(path).version() == 2
     customers = lake.topic("customers")
-    assert customers.config.flag("deletion.vectors")
+    assert customers.config.flag("deletion.vectors.auto")
     assert customers.publish().version is None
     again = lake.adopt("customers", path, key_columns=["id"], order_by="offset")
     assert again.resumed and DeltaTable(path).version() == 2

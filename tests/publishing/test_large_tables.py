@@ -10,9 +10,10 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog.latest import layout
-from lakelog.publishing import changes
+from lakelog.maintenance.clustering import cluster_published_table
+from lakelog.publishing import changes, target
 from lakelog.publishing.changes import Changes
-from tests.publishing.tables import create_customers, create_published, put, read_published, summarize
+from tests.publishing.tables import create_customers, create_published, put, read_feed, read_published, summarize
 from tests.table_sizes import set_table_size
 
 
@@ -87,3 +88,19 @@ def test_many_changes_narrow_a_table_to_little_more_than_their_keys(lake, spark,
     assert many.hashes is None
     assert kept >= {None, *range(0, 10_000, 20)}
     assert len(kept) < 750
+
+
+def test_maintenance_restores_key_order_and_changes_no_row(lake, small_files):
+    customers = create_customers(lake)
+    for first in (0, 1):
+        put(customers, **{f"k{key}": "a" for key in range(first, 60, 2)})
+        published = customers.publish()
+    assert not is_in_key_order(published.table)
+
+    table = target.locate(customers.log)
+    assert cluster_published_table(customers.log, table) == (4, 3)
+    assert cluster_published_table(customers.log, table) == (0, 0)
+    assert is_in_key_order(published.table)
+    assert read_published(customers) == [(key, "a") for key in range(60)]
+    assert read_feed(customers, published.version + 1) == []
+    assert customers.status().published.state == "current"

@@ -21,7 +21,7 @@ from lakelog.job.config import sample_checks
 from lakelog.job.config.sampling import Sample, choose_files
 from lakelog.log import ledger
 from lakelog.model import proposals
-from lakelog.model.config import INFERRED, did_you_mean
+from lakelog.model.config import AUTO_VECTORS, INFERRED, did_you_mean
 from lakelog.model.hints import quote_argument
 from lakelog.model.mapping import RowMapping, find_references
 from lakelog.model.names import TableRef, to_local_path
@@ -55,6 +55,7 @@ COMMENTS = {
     "value": "The other columns. To add or widen one, edit this line and run `lakelog apply`.",
     "order_by": "Of the changes to a row, the highest value wins, whenever it arrives.",
     "settings": "publish.table keeps an ordinary Delta table with the live rows.\n"
+    "deletion.vectors.auto keeps merges cheap as the topic grows. It does not affect that table.\n"
     "input.hazards stops a load whose rows are likely wrong.\n"
     "The types of inferred.columns widen to fit later input. Remove a name to make its type strict.",
     "sources": "`lakelog run --all` loads what is new here, exactly once.",
@@ -170,6 +171,8 @@ def build_section(
     if choices.sync is not None:
         source["sync"] = choices.sync
     settings: dict[str, Any] = {} if SETTING in defaults else {SETTING: True}
+    if AUTO_VECTORS not in defaults:
+        settings[AUTO_VECTORS] = True
     order = split_names(choices.order_by)
     if isinstance(sample, DerivedTopic):
         types, warnings = {"key": sample.key, "value": sample.value}, list(sample.warnings)

@@ -26,7 +26,7 @@ SOURCE_KEYWORDS: dict[str, type] = {
 }
 KEYWORDS: dict[str, type] = {
     **dict.fromkeys(("key_columns", "order_by", "delete_when", "types"), str),
-    **dict.fromkeys(("sync", "replace", "yes", "dry_run"), bool),
+    **dict.fromkeys(("sync", "replace", "yes", "dry_run", "deletion_vectors"), bool),
     **SOURCE_KEYWORDS,
 }
 OPTION = re.compile(

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from lakelog.api.configuration import configure_topic
 from lakelog.api.declarations import apply_declarations
 from lakelog.api.lake_table import LakeTable
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError, edit_message
@@ -17,6 +18,7 @@ from lakelog.job.config.init import NONE, Choices, describe_source, split_names
 from lakelog.job.config.keywords import parse_source_keywords, spell_as_keywords
 from lakelog.job.config.settings import parse_mapping
 from lakelog.job.config.topic_setup import Dialog, SetupRequest, derive_section, has_topic, make_room
+from lakelog.model.config import ALL_VECTORS
 from lakelog.model.names import check_topic_name, quote_identifier
 from lakelog.model.ordering import add_order_by
 from lakelog.model.records import format_ddl
@@ -58,6 +60,7 @@ def init_topic(
     source_keywords: Mapping[str, Any],
     *,
     types: str | None,
+    deletion_vectors: bool,
     accept: bool,
     start_over: bool,
     dry_run: bool,
@@ -74,6 +77,7 @@ def init_topic(
             accept=accept,
             start_over=start_over,
             dry_run=dry_run,
+            deletion_vectors=deletion_vectors,
         )
         is_repeated = not start_over and has_topic(lake, topic)
         section = _repeat(lake, request) if is_repeated else _create(lake, request)
@@ -107,6 +111,8 @@ def _repeat(lake: BaseLake, request: SetupRequest) -> dict[str, Any]:
     if not request.dry_run and settled != context.properties.get(SETTLED):
         table_properties.require_writable(context.name, context.properties)
         table_properties.change(lake.spark, context.bronze, {SETTLED: settled})
+    if request.deletion_vectors and not request.dry_run and not all(map(context.config.flag, ALL_VECTORS)):
+        configure_topic(context, ALL_VECTORS, value=None)
     return _describe_topic(context, source)
 
 

@@ -13,6 +13,7 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.job.config import init, sampling
 from lakelog.job.config.init import NONE, Choices
 from lakelog.job.config.sampling import Sample
+from lakelog.model.config import ALL_VECTORS, AUTO_VECTORS
 from lakelog.model.names import TableRef
 from lakelog.publishing import ownership, target
 from lakelog.sources.configured import parse_source
@@ -37,6 +38,7 @@ class SetupRequest:
         types: The columns whose types replace the inferred ones, as DDL.
         accept: Accept the proposals for the open choices.
         start_over: Delete the topic if it exists.
+        deletion_vectors: Use deletion vectors in the latest and the published table.
     """
 
     topic: str
@@ -47,6 +49,7 @@ class SetupRequest:
     accept: bool
     start_over: bool
     dry_run: bool
+    deletion_vectors: bool
 
     @property
     def source(self) -> Source:
@@ -106,6 +109,9 @@ def derive_section(
     section, warnings = init.build_section(spark, sample, choices, request.source_table, defaults)
     for warning in warnings:
         dialog.warn(warning)
+    if request.deletion_vectors:
+        others = {name: value for name, value in section.get("settings", {}).items() if name != AUTO_VECTORS}
+        section["settings"] = {**others, **ALL_VECTORS}
     return section
 
 

@@ -290,12 +290,12 @@ def _commit_by_offsets(
     control = upsert.guard_control_rows(
         silver.build_progress_frame(log, after, now), silver.read_for_rewrite(log), changes.progress.fingerprint
     )
-    conf = layout.KEEP_ORDER_CONF if log.config.flag("deletion.vectors") else layout.build_rewrite_conf()
+    has_vectors = log.config.flag("deletion.vectors")
+    files = layout.count_files(changes.counts["replaced"], has_vectors=has_vectors)
+    conf = layout.KEEP_ORDER_CONF if has_vectors else layout.build_rewrite_conf()
     with plan_once(log.spark):
         tables.replace(
-            layout.sort_into_files(
-                log.config, rows, layout.count_files(log.config, changes.counts["replaced"])
-            ).unionAll(control),
+            layout.sort_into_files(log.config, rows, files).unionAll(control),
             log.silver,
             f"bucket >= {CONTROL_BUCKET} AND (bucket = {CONTROL_BUCKET} OR"
             f" {build_offset_filter(offsets, log.partitions)})",

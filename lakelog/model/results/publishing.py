@@ -19,7 +19,7 @@ class Published(Result):
         inserted: Rows inserted. A rewrite inserts all rows.
         updated: Rows whose values changed.
         deleted: Rows deleted, except by a rewrite.
-        method: ``incremental`` read only the merged rows. ``compare`` read both tables, as after a restore.
+        method: ``incremental`` applied only the changed keys. ``compare`` joined both tables, as after a rebuild.
             ``rewrite`` wrote all rows, as into an empty table. None if there was nothing to publish.
     """
 

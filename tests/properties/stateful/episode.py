@@ -54,7 +54,8 @@ class Episode:
         self.config = {
             "compaction.strategy": strategy,
             **STRATEGIES[strategy],
-            "deletion.vectors": seed % 8 >= 4,
+            # With an odd seed, they come once the table counts as large.
+            "deletion.vectors.auto" if seed % 2 else "deletion.vectors": seed % 8 >= 4,
             "delete.retention.ms": STEP_MS,
         }
         if strategy in ("header", "column"):
