@@ -8,23 +8,17 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from benchmarks import (
-    append,
     catalog,
-    clean,
     continuous,
     debezium,
-    first,
-    gate,
     many_tables,
     merge,
-    publish,
-    reads,
     replicate,
     revert,
     s3,
     scale,
     scheduled,
-    snapshots,
+    warm,
     year,
 )
 from benchmarks.table import print_heading
@@ -39,20 +33,14 @@ def main() -> None:
         default="all",
         choices=[
             "scheduled",
+            "warm",
             "continuous",
             "year",
             "replicate",
             "tables",
             "scale",
-            "first",
             "merge",
-            "append",
-            "snapshot",
             "revert",
-            "publish",
-            "gate",
-            "clean",
-            "read",
             "debezium",
             "all",
         ],
@@ -62,7 +50,7 @@ def main() -> None:
     parser.add_argument(
         "--repeats",
         type=int,
-        help="for scheduled and year (default 1), replicate, tables and debezium (3): runs of each kind",
+        help="for scheduled and year (default 1), warm, replicate, tables and debezium (3): runs of each kind",
     )
     runs = parser.add_argument_group("scheduled")
     runs.add_argument("--rows", type=int, default=1_000_000, help="keys of the large topic (default 1000000)")
@@ -85,33 +73,18 @@ def main() -> None:
     loops.add_argument("--cycles", type=int, default=2000, help="small cycles of the measure age (default 2000)")
     sizes = parser.add_argument_group("scale (not part of all)")
     sizes.add_argument("--million", type=float, default=100, help="million keys (default 100)")
-    loads = parser.add_argument_group("first")
-    loads.add_argument("--records", default="4", help="million records of the first load (default 4)")
-    loads.add_argument("--loads", type=int, default=3, help="first loads of each kind (default 3)")
-    loads.add_argument("--baseline", type=Path, help="compare with the lakelog code in this checkout")
+    setups = parser.add_argument_group("warm")
+    setups.add_argument("--setups", default=",".join(warm.CASES), help="default %(default)s")
+    setups.add_argument("--scale", type=float, default=1.0, help="multiplies the keys and the changes (default 1)")
+    setups.add_argument("--age", type=int, default=30, help="runs before the last ones of newest (default 30)")
     merges = parser.add_argument_group("merge")
     merges.add_argument("--keys", default="1,4,10", help="million keys (default 1,4,10)")
     merges.add_argument("--batches", type=int, default=5, help="measured batches for each size (default 5)")
-    merges.add_argument("--chart", type=Path, help="draw the results into this file (needs matplotlib)")
-    appends = parser.add_argument_group("append")
-    appends.add_argument("--rounds", type=int, default=9, help="appends of each kind (default 9)")
-    appends.add_argument("--commits", type=int, default=10_000, help="commits of the long log (default 10000)")
-    restores = parser.add_argument_group("snapshot")
-    restores.add_argument("--tables", default="0.1,10", help="million keys of the tables compared (default 0.1,10)")
-    restores.add_argument("--restores", type=int, default=3, help="restores of each kind (default 3)")
     reverts = parser.add_argument_group("revert")
     reverts.add_argument("--size", type=float, default=4.0, help="million keys (default 4)")
     reverts.add_argument("--reverts", type=int, default=3, help="reverts that are measured (default 3)")
-    cleans = parser.add_argument_group("clean")
-    cleans.add_argument("--scale", type=float, default=1.0, help="multiple of five million records (default 1)")
-    cleans.add_argument("--cleans", type=int, default=2, help="cleans that are measured (default 2)")
-    asks = parser.add_argument_group("read")
-    asks.add_argument("--asks", type=int, default=5, help="repetitions of each read (default 5)")
     changes = parser.add_argument_group("debezium")
     changes.add_argument("--messages", type=int, default=1_000_000, help="messages to decode (default 1000000)")
-    publishes = parser.add_argument_group("publish")
-    publishes.add_argument("--published-keys", type=float, default=4, help="million keys of the table (default 4)")
-    publishes.add_argument("--publishes", type=int, default=3, help="measured batches (default 3)")
     options = parser.parse_args()
     if not set(options.places.split(",")) <= set(many_tables.PLACES):
         parser.error(f"--places {options.places}: choose from {', '.join(many_tables.PLACES)}")
@@ -161,25 +134,14 @@ def main() -> None:
         # The driver's memory is fixed when its JVM starts, so this benchmark gets its own process.
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(debezium.main, options.messages, options.repeats or 3).result()
-    if options.what in ("first", "all"):
-        first.main(int(float(options.records) * 1_000_000), options.loads, options.baseline)
+    if options.what in ("warm", "all"):
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            pool.submit(warm.main, options.setups.split(","), options.scale, options.repeats or 3, options.age).result()
     if options.what in ("merge", "all"):
         sizes = [int(float(keys) * 1_000_000) for keys in options.keys.split(",")]
-        merge.main(sizes, options.batches, contenders or list(merge.PARTS), options.work, options.chart)
-    if options.what in ("publish", "all"):
-        publish.main(int(options.published_keys * 1_000_000), options.publishes)
-    if options.what in ("append", "all"):
-        append.main(options.rounds, options.commits)
-    if options.what in ("snapshot", "all"):
-        snapshots.main([int(float(size) * 1_000_000) for size in options.tables.split(",")], options.restores)
+        merge.main(sizes, options.batches, contenders or list(merge.PARTS), options.work)
     if options.what in ("revert", "all"):
         revert.main(int(options.size * 1_000_000), options.reverts)
-    if options.what in ("gate", "all"):
-        gate.main(options.rounds)
-    if options.what in ("clean", "all"):
-        clean.main(options.cleans, options.scale)
-    if options.what in ("read", "all"):
-        reads.main(options.asks, options.commits)
 
 
 if __name__ == "__main__":

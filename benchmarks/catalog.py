@@ -57,7 +57,7 @@ def create_lake(spark, folder: Path, root: str) -> Callable[[], object]:
     """Create a published topic whose source is in the folder. Return the function that runs it."""
     write_configuration(folder, ["orders"])
     config = folder / "lakelog.toml"
-    config.write_text(config.read_text().replace('"./lake"', f'"{root}"') + 'settings = {"publish.table" = true}\n')
+    config.write_text(config.read_text().replace('"./lake"', f'"{root}"'))
     lake = Lake(spark, root)
     lake.apply(config)
     return lambda: lake.run(config, topic="orders")

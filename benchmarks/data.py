@@ -39,16 +39,6 @@ def write_batch(folder: Path, keys: int, number: int, *, narrow: bool = False) -
     )
 
 
-def write_dump(folder: Path, keys: int) -> Path:
-    """Write the first load again with 0.8% of its rows updated, 0.1% deleted and 0.1% added, and return its folder."""
-    base = f"(SELECT *, id % 1000 AS kind FROM '{write_base(folder, keys) / 'data.parquet'}')"
-    return _write(
-        folder / "dump",
-        "SELECT key, if(kind < 8, reverse(payload), payload) AS payload, version + (kind < 8)::INT AS version"
-        f" FROM {base} WHERE kind != 8 UNION ALL SELECT key || '+', payload, version FROM {base} WHERE kind = 9",
-    )
-
-
 def _write(folder: Path, query: str) -> Path:
     """Write a query's result, unless an earlier run did."""
     if not (folder / "data.parquet").exists():

@@ -2,8 +2,7 @@
 
 Each contender runs in its own process, through the table sizes in ascending order. It loads a table, applies batches of
 10,000 random keys, and checks the result against a recomputation from the input. The first table also gets three
-batches that warm up the JVM. The part ``reads`` measures lookups, fresh reads and appends without a JVM, and ``feed``
-the change feed and a full dump.
+batches that warm up the JVM.
 
 Results are printed as they arrive. With ``--work``, inputs, loaded lakes and results are kept for later runs.
 """
@@ -20,14 +19,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from benchmarks.contenders import COLUMNS, DIGEST, TITLES, LakelogTable, MergeTable, Steps, link_copy, start_session
-from benchmarks.data import write_base, write_batch, write_dump
+from benchmarks.data import write_base, write_batch
 from benchmarks.measure import PeakMemory, measure_block
 from benchmarks.table import Line, show
 
-PARTS = (*TITLES, "reads", "feed")
+PARTS = tuple(TITLES)
 WARM_UP_BATCHES = 3
-# Measurements that need only one table use the size that is closest to this.
-REFERENCE_KEYS = 4_000_000
 
 
 def read_results(work: Path) -> dict[tuple[str, int, str, str], dict]:
@@ -53,13 +50,9 @@ class Run:
 
     def __init__(self, spark, part: str, work: Path, sizes: Sequence[int], batches: int) -> None:
         self.spark, self.part, self.work, self.sizes, self.batches = spark, part, work, sorted(sizes), batches
-        self.reference = min(sizes, key=lambda keys: abs(keys - REFERENCE_KEYS))
 
     def execute(self) -> None:
         """Measure everything that belongs to this part."""
-        if self.part not in TITLES:
-            self.measure_reads() if self.part == "reads" else self.measure_change_feed()
-            return
         for keys in self.sizes:
             self.measure_random_batches(keys)
         if self.part == "lakelog":
@@ -119,33 +112,6 @@ class Run:
             self.check(table, keys, batches[keys])
             self.report(self.part, keys, "1% of the key range", samples[keys])
 
-    def measure_reads(self) -> None:
-        """Measure lookups, fresh reads and appends without a JVM. Each function checks its own results."""
-        from benchmarks import lookups, native_append
-
-        keys = self.reference
-        self.load_lake(keys, "lakelog-dv")
-        batch = write_batch(self.locate(keys, "data"), keys, 0)
-        iceberg = read_results(self.work).get(("iceberg", keys, "random keys", "merge"), {}).get("cpu_s")
-        root = self.copy_lake(keys, "lakelog-dv", "reads").folder
-        show(f"Appends, {keys:,} keys", native_append.measure(self.spark, root, batch, keys, iceberg))
-        show(f"Reads with deletion vectors, {keys:,} keys", lookups.measure(self.spark, root, batch, keys))
-        shutil.rmtree(root)
-
-    def measure_change_feed(self) -> None:
-        """Measure reading the changes of one merge, and applying a full dump."""
-        from benchmarks import change_feed, sync
-
-        keys = self.reference
-        self.load_lake(keys, "lakelog-dv")
-        batch = write_batch(self.locate(keys, "data"), keys, 0)
-        root = self.copy_lake(keys, "lakelog-dv", "feed").folder
-        show(f"Change feed, {keys:,} keys", change_feed.measure(self.spark, root, batch, keys))
-        shutil.rmtree(root)
-        root, data = self.copy_lake(keys, "lakelog-dv", "sync").folder, self.locate(keys, "data")
-        show(f"Full dump, {keys:,} keys", sync.measure(self.spark, root, data / "base", write_dump(data, keys)))
-        shutil.rmtree(root)
-
     def check(self, table: LakelogTable | MergeTable, keys: int, batches: Sequence[Path]) -> None:
         """Exit unless the table has the highest version of each key in the input. Then delete the table."""
         data = self.locate(keys, "data")
@@ -177,8 +143,8 @@ class Run:
         show(f"{TITLES[contender]}, {keys:,} keys: {workload}", lines)
 
 
-def main(sizes: list[int], batches: int, parts: list[str], work: Path | None, chart: Path | None) -> None:
-    """Run each part in its own process, and optionally draw the results."""
+def main(sizes: list[int], batches: int, parts: list[str], work: Path | None) -> None:
+    """Run each part in its own process."""
     if unknown := sorted(set(parts) - set(PARTS)):
         raise SystemExit(f"Unknown contender {unknown[0]!r}. Choose from {', '.join(PARTS)}.")
     with tempfile.TemporaryDirectory(prefix="lakelog-bench-") as temporary:
@@ -190,10 +156,6 @@ def main(sizes: list[int], batches: int, parts: list[str], work: Path | None, ch
             command = [sys.executable, "-m", "benchmarks.merge", part, *map(str, [work, batches, *sizes])]
             if subprocess.run(command, check=False).returncode:
                 raise SystemExit(f"{part} failed.")
-        if chart is not None:
-            from benchmarks.chart import draw_merges
-
-            draw_merges(read_results(work), chart)
 
 
 if __name__ == "__main__":

@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import statistics
 import tempfile
+import time
+from collections.abc import Callable
 from pathlib import Path
 
 from benchmarks import data
 from benchmarks.contenders import DIGEST, LakelogTable
-from benchmarks.native_append import measure_mean
+from benchmarks.measure import read_cpu_seconds
 from benchmarks.table import Line, show
 from lakelog import local_session
 
@@ -25,6 +27,14 @@ def main(keys: int, rounds: int) -> None:
             show(f"revert in {keys:,} keys, {title}", measure(table, Path(directory), keys, rounds, vectors=vectors))
 
 
+def measure_call(what: str, action: Callable[[], object]) -> Line:
+    """Measure one call."""
+    cpu = read_cpu_seconds()
+    wall = time.perf_counter()
+    action()
+    return Line(what, read_cpu_seconds() - cpu, time.perf_counter() - wall)
+
+
 def measure(table: LakelogTable, work: Path, keys: int, rounds: int, *, vectors: bool) -> list[Line]:
     """Return the median costs of the merge and the revert, and check the table against the inputs that remain."""
     kept = [data.write_base(work, keys)]
@@ -35,11 +45,11 @@ def measure(table: LakelogTable, work: Path, keys: int, rounds: int, *, vectors:
     topic.merge()
     for number in range(rounds + 1):
         bad = dict(table.upsert(data.write_batch(work, keys, 2 * number)))["append"]()
-        merges.append(measure_mean("merge of the batch", topic.merge))
+        merges.append(measure_call("merge of the batch", topic.merge))
         kept.append(data.write_batch(work, keys, 2 * number + 1))
         for _, step in table.upsert(kept[-1]):
             step()
-        reverts.append(measure_mean("revert of the batch", lambda bad=bad: topic.revert(bad)))
+        reverts.append(measure_call("revert of the batch", lambda bad=bad: topic.revert(bad)))
     winners = table.spark.read.parquet(*map(str, kept)).groupBy("key").max("version").toDF("key", "version")
     digest = (DIGEST[0], "bit_xor(xxhash64(key, version))")
     assert topic.latest().selectExpr(*digest).first() == winners.selectExpr(*digest).first()

@@ -23,7 +23,6 @@ from deltalake import DeltaTable
 
 from benchmarks.script import SCHEMA, upsert_with_delta_rs
 from benchmarks.table import Line, show
-from lakelog import Lake
 
 CONTENDERS = {
     "script": "script on lakelog's session",
@@ -34,6 +33,11 @@ CONTENDERS = {
     "delta-rs": "DuckDB and delta-rs",
 }
 SMALL_TOPICS, SMALL_KEYS, SMALL_CHANGES = 10, 1_000, 100
+# What ``lakelog init --key-columns id --order-by updated_at`` adds to the types and the source.
+INIT_SETUP = (
+    'order_by = "updated_at"\nsettings = {"publish.table" = true, "deletion.vectors.auto" = true,'
+    ' "input.hazards" = "fail", "inferred.columns" = "qty,amount,ordered_on"}\n'
+)
 REPOSITORY = Path(__file__).resolve().parent.parent
 
 
@@ -101,14 +105,14 @@ def write_rows(file: Path, keys: int, changes: int | None = None, number: int = 
     return file
 
 
-def write_configuration(folder: Path, names: Sequence[str]) -> None:
+def write_configuration(folder: Path, names: Sequence[str], setup: str = INIT_SETUP) -> None:
     """Declare the topics, each with a directory as its source. Named sources let the folder be copied."""
     key, value = SCHEMA.split(", ", 1)
     text = 'root = "./lake"\n'
     for name in names:
         (folder / "in" / name).mkdir(parents=True)
         source = f'{{directory = "./in/{name}", name = "{name}"}}'
-        text += f'[topics.{name}]\nkey = "{key}"\nvalue = "{value}"\nsources = [{source}]\n'
+        text += f'[topics.{name}]\nkey = "{key}"\nvalue = "{value}"\nsources = [{source}]\n{setup}'
     (folder / "lakelog.toml").write_text(text)
 
 
@@ -171,7 +175,9 @@ class Comparison:
         command = ["apply"] if case.start is None else ["run", "--all" if case.small else names[0], *options]
         seconds = run_job("lakelog", [*command, "--config", folder / "lakelog.toml"])
         for topic in names if files else ():
-            check_rows(Lake(folder / "lake").topic(topic).to_arrow(), files, f"{name}: {topic}")
+            check_rows(
+                DeltaTable(folder / "lake" / topic / "published").to_pyarrow_dataset(), files, f"{name}: {topic}"
+            )
         shutil.rmtree(self.work / name, ignore_errors=True)
         folder.rename(self.work / name)
         return seconds

@@ -90,7 +90,7 @@ class History:
 
 def build(spark, folder: Path, base: Path, changes: Path, days: int) -> None:
     """Create a topic that was loaded ``days`` ago, and has had a run every 15 minutes since."""
-    write_configuration(folder, ["t0"])
+    write_configuration(folder, ["t0"], setup="")
     shutil.copy2(base, folder / "in" / "t0")
     history, toml = History(folder, changes, days), folder / "lakelog.toml"
     lake = Lake(spark, folder / "lake", clock=history.lake.clock)

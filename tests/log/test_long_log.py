@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from benchmarks.append import write_long_log
 from lakelog.errors import ExpectedOffsetMismatch
+from tests.log.long_logs import write_long_log
 
 if TYPE_CHECKING:
     from lakelog import Lake

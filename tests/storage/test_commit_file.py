@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from benchmarks.append import write_long_log
 from lakelog.errors import Damaged, InvalidRecords, NotFound, TopicNotFound
 from lakelog.ingest.inputs.opening import parse_request
 from lakelog.ingest.staging import spark as staging
@@ -19,6 +18,7 @@ from lakelog.metadata.tail import advance_log_end, read_log_end
 from lakelog.model.names import TableRef
 from lakelog.storage import commit_file, tables
 from tests.conftest import CONNECT
+from tests.log.long_logs import write_long_log
 from tests.tables import read_versions
 
 if TYPE_CHECKING:
