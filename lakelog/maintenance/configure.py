@@ -89,12 +89,12 @@ def enable_due_vectors(log: TopicLog, end: LogEnd) -> bool:
     is_large_load = merged.empty and is_large_range(merged.next, end.ends())
     if open_table(log.spark, log.table if is_large_load else log.silver).size() <= limits.SMALL_TABLE_BYTES:
         return False
-    with skip_if_restricted([]):
+    skipped: list[str] = []
+    with skip_if_restricted(skipped):
         # The setting comes last, so that the next merge completes an interrupted switch.
         table_properties.change(log.spark, log.silver, {DELETION_VECTORS: "true"})
         table_properties.change(log.spark, log.table, {PREFIX + config.LATEST_VECTORS: "true"})
-        return True
-    return False
+    return not skipped
 
 
 def add_comments(log: TopicLog, comments: Mapping[str, str]) -> None:

@@ -103,11 +103,11 @@ def publish(
             except Conflict as error:
                 raise_if_locked(error)
                 continue
-            vectors.suggest(log, table, state, after.commit)
             result = written if result is None else _add(result, written)
             # An erasure that began meanwhile may have looked for its key before this commit wrote it.
             stale = erased.read_erasures(log.spark, log.root, log.uuid) != write.erasures
             if not (stale or after.diverged):
+                vectors.suggest(log, table, state, after.commit)
                 return result
 
 
@@ -257,7 +257,9 @@ class _Write:
 
     @property
     def _metadata(self) -> str:
-        cursor = replace(self._cursor, partitioned_by=self._layout.partitioned_by, advised=vectors.was_suggested(self.state))
+        cursor = replace(
+            self._cursor, partitioned_by=self._layout.partitioned_by, advised=vectors.was_suggested(self.state)
+        )
         return cursor.to_commit_metadata(self.state.version)
 
     def require_allowed(self, overwrite: bool, predecessor: Predecessor | None) -> None:

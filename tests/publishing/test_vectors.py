@@ -77,7 +77,7 @@ def test_a_wasteful_publish_says_so_once_and_its_advice_works(lake, monkeypatch)
         for changes in ({"k1": "a2"}, {"k1": "a3", "k2": "b2"}, {"k1": "a4"}):
             put(customers, **changes)
             customers.publish()
-    (warning,) = caught
+    (warning,) = [item for item in caught if item.category is LakelogWarning]
     assert f"configure({advice})" in str(warning.message)
 
     customers.configure(advice)
