@@ -103,8 +103,7 @@ class Definition:
     @cached_property
     def detail(self) -> Row:
         """The result of DESCRIBE DETAIL."""
-        with tables.translate_errors(self.table), small_statement(self.spark):
-            return self.spark.sql(f"DESCRIBE DETAIL {self.table.sql()}").collect()[0]
+        return tables.read_detail(self.spark, self.table)
 
     @property
     def partitioned_by(self) -> list[str]:

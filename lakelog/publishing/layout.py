@@ -14,6 +14,7 @@ from lakelog.publishing.definition import Definition
 from lakelog.storage.catalog import DELETION_VECTORS
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.local_tables import try_read
+from lakelog.storage.operation_conf import ADAPTIVE, SHUFFLE_PARTITIONS
 
 # With any of these, the owner has told Delta how to size the files.
 SIZING_PROPERTIES = ("delta.targetFileSize", "delta.autoOptimize.optimizeWrite", "delta.autoOptimize.autoCompact")
@@ -24,7 +25,8 @@ SORTED_JOIN_CONF = {
     # The number of tasks then follows the rewritten bytes and not the cluster's cores, so fewer files overlap.
     "spark.sql.adaptive.coalescePartitions.parallelismFirst": "false",
 }
-ONE_TASK_CONF = {"spark.sql.shuffle.partitions": "1", "spark.sql.adaptive.enabled": "false"}
+# Unlike `plan_once`, this also replaces a few shuffle partitions, whose files would overlap.
+ONE_TASK_CONF = {SHUFFLE_PARTITIONS: "1", ADAPTIVE: "false"}
 
 
 @dataclass(frozen=True)
@@ -76,9 +78,6 @@ class Layout:
         file_rows = int(FILE_ROWS_MARGIN * layout.compute_file_rows(table_rows, has_vectors=self.has_vectors))
         return {**layout.KEEP_ORDER_CONF, "spark.sql.files.maxRecordsPerFile": str(file_rows)}
 
-    def build_merge_conf(self, table_rows: int, *, in_one_task: bool) -> dict[str, str]:
+    def build_merge_conf(self, table_rows: int) -> dict[str, str]:
         """Build the session settings for a MERGE."""
-        conf = self.build_file_conf(table_rows)
-        if in_one_task:
-            return conf | ONE_TASK_CONF
-        return conf | SORTED_JOIN_CONF if self.is_by_key else conf
+        return self.build_file_conf(table_rows) | SORTED_JOIN_CONF if self.is_by_key else {}

@@ -31,7 +31,7 @@ from lakelog.publishing.alteration import Alteration
 from lakelog.publishing.changes import Changes
 from lakelog.publishing.conversion import REJECTION_MARKER, Conversion, fold_name
 from lakelog.publishing.definition import Definition
-from lakelog.publishing.layout import Layout
+from lakelog.publishing.layout import ONE_TASK_CONF, Layout
 from lakelog.publishing.ownership import Predecessor
 from lakelog.publishing.rows import DELETED
 from lakelog.publishing.state import Cursor, Pending, TableState, find_pending, read_state
@@ -40,6 +40,7 @@ from lakelog.storage.commits import create_commit_tag
 from lakelog.storage.local_tables import scan_files
 from lakelog.storage.lock import table_lock
 from lakelog.storage.reader import open_table
+from lakelog.storage.session_conf import override_conf
 from lakelog.storage.statement import lock_for_commit, plan_once, small_statement
 
 if TYPE_CHECKING:
@@ -503,17 +504,18 @@ class _Write:
                 # Delta then shuffles only the rows that pass this filter, and not their whole files.
                 conditions.append(changes.build_hash_filter(key_sql))
                 in_one_task = changes.count <= limits.SMALL_MERGE_RECORDS and self._table_rows <= MAX_FILTERED_ROWS
-        tables.merge(
-            changes.source,
-            self.table,
-            on=" AND ".join(conditions),
-            clauses=f"WHEN MATCHED AND s.{DELETED} THEN DELETE{update if assignments else ''}"
-            f" WHEN NOT MATCHED AND NOT s.{DELETED}"
-            f" THEN INSERT ({', '.join(values)}) VALUES ({', '.join(values.values())})",
-            adaptive=True,
-            user_metadata=self._metadata,
-            conf=conversion.merge_conf | self._layout.build_merge_conf(self._table_rows, in_one_task=in_one_task),
-        )
+        with override_conf(self.log.spark, ONE_TASK_CONF if in_one_task else {}, is_narrow=True):
+            tables.merge(
+                changes.source,
+                self.table,
+                on=" AND ".join(conditions),
+                clauses=f"WHEN MATCHED AND s.{DELETED} THEN DELETE{update if assignments else ''}"
+                f" WHEN NOT MATCHED AND NOT s.{DELETED}"
+                f" THEN INSERT ({', '.join(values)}) VALUES ({', '.join(values.values())})",
+                adaptive=True,
+                user_metadata=self._metadata,
+                conf=conversion.merge_conf | self._layout.build_merge_conf(self._table_rows),
+            )
 
     def _commit_cursor(self) -> None:
         """Commit the cursor without rows. Delta drops an empty write unless it has a transaction id."""
