@@ -5,15 +5,12 @@ from __future__ import annotations
 import glob
 import json
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.log.ledger import LedgerEntry
 from lakelog.model.text import format_count
 from lakelog.sources.files.listing import File
-
-if TYPE_CHECKING:
-    from lakelog.sources.files.directory import DirectorySource
+from lakelog.sources.files.settings import DirectorySettings
 
 WHERE = "on the source in lakelog.toml"
 
@@ -79,7 +76,7 @@ def build_order_error(first: str, second: str, readings: Sequence[str]) -> Inval
     )
 
 
-def build_changed_error(source: DirectorySource, file: File, entry: LedgerEntry, digest: str) -> Refused:
+def build_changed_error(source: DirectorySettings, file: File, entry: LedgerEntry, digest: str) -> Refused:
     """Build the error for a loaded file that now has other content, with the ``digest``."""
     fixes = [] if source.sync else ["To replace its records, revert it first. To append them too, rename the file."]
     if source.is_change_stream:

@@ -18,10 +18,10 @@ from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.deliveries import Delivery
 from lakelog.sources.files.file_rows import read_rows
 from lakelog.sources.files.listing import File
+from lakelog.sources.files.settings import DirectorySettings
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
-    from lakelog.sources.files.directory import DirectorySource
 
 # The ledger keeps this for good, so it must not quote the file, whose rows may have to be erased.
 SET_ASIDE = "set aside because it cannot be loaded"
@@ -32,7 +32,7 @@ def has_quarantine(topic: Topic) -> bool:
     return topic.config.text("quality.on.failure") == "quarantine"
 
 
-def hash_settings(topic: Topic, source: DirectorySource) -> str:
+def hash_settings(topic: Topic, source: DirectorySettings) -> str:
     """Hash the settings that decide whether a file is set aside."""
     settings = (sorted(source.files.items()), source.mapping.arguments(), topic.log.types, has_quarantine(topic))
     return hashlib.sha256(repr(settings).encode()).hexdigest()[:16]
@@ -44,7 +44,7 @@ def is_input_error(error: LakelogError) -> bool:
 
 
 def can_set_aside(
-    topic: Topic, source: DirectorySource, delivery: Delivery, contents: Contents, error: LakelogError
+    topic: Topic, source: DirectorySettings, delivery: Delivery, contents: Contents, error: LakelogError
 ) -> bool:
     """Return whether the topic has a quarantine, and the delivery itself is broken.
 
@@ -60,7 +60,7 @@ def can_set_aside(
     )
 
 
-def _is_broken(topic: Topic, source: DirectorySource, file: File, contents: Contents) -> bool:
+def _is_broken(topic: Topic, source: DirectorySettings, file: File, contents: Contents) -> bool:
     """Return whether a file cannot be unpacked or parsed, or has none of the columns that the source reads."""
     try:
         found = read_rows(file, FileOptions.of(**source.files), list_names("key", topic.types.key), 1)
@@ -73,7 +73,7 @@ def _is_broken(topic: Topic, source: DirectorySource, file: File, contents: Cont
     return is_damaged or expected.isdisjoint(map(fold_name, names))
 
 
-def explain_stop(error: LakelogError, source: DirectorySource, delivery: Delivery, *, waiting: int) -> None:
+def explain_stop(error: LakelogError, source: DirectorySettings, delivery: Delivery, *, waiting: int) -> None:
     """Make an input error name its file, and say how to pass over it. ``waiting`` counts the files that are left."""
     error.details = {**error.details, "source": str(source), "file": delivery.name}
     if not any(file.name in error.problem for file in delivery.files):

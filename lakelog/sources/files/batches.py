@@ -18,13 +18,13 @@ from lakelog.sources.files.bad_files import has_quarantine
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.plan import Load
+from lakelog.sources.files.settings import DirectorySettings
 from lakelog.storage.session import count_cores
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.topic import Topic
-    from lakelog.sources.files.directory import DirectorySource
 
 # The files and bytes that one append takes for every `BATCH_CORES` cores, and at least.
 BATCH_FILES = 200
@@ -55,7 +55,7 @@ class BatchLimit:
 
 
 def group_loads(
-    topic: Topic, source: DirectorySource, loads: Sequence[Load], contents: Contents
+    topic: Topic, source: DirectorySettings, loads: Sequence[Load], contents: Contents
 ) -> Iterator[list[Load]]:
     """Group consecutive files of one format, fingerprinting each as its batch is built.
 
@@ -80,7 +80,7 @@ def group_loads(
         yield list(batch.values())
 
 
-def _get_batch_key(topic: Topic, source: DirectorySource, file: File, contents: Contents) -> object:
+def _get_batch_key(topic: Topic, source: DirectorySettings, file: File, contents: Contents) -> object:
     """Return a key that is equal for files that can share an append, or None if the file must go alone."""
     options = replace(FileOptions.of(**source.files), mapping=source.mapping)
     try:

@@ -6,15 +6,13 @@ import posixpath
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from lakelog.ingest.inputs.opening import FORMATS
 from lakelog.log.ledger import LedgerEntry
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.name_order import get_series, get_stem, has_date, strip_codec
-
-if TYPE_CHECKING:
-    from lakelog.sources.files.directory import DirectorySource
+from lakelog.sources.files.settings import DirectorySettings
 
 # Checksums, signatures, markers and notes that senders put beside their data.
 COMPANION_EXTENSIONS = frozenset(
@@ -61,7 +59,7 @@ class Inventory:
     skipped: dict[str, str] = field(default_factory=dict)
 
 
-def take_inventory(source: DirectorySource, files: Sequence[File], entries: Mapping[str, LedgerEntry]) -> Inventory:
+def take_inventory(source: DirectorySettings, files: Sequence[File], entries: Mapping[str, LedgerEntry]) -> Inventory:
     """Sort a listing into deliveries and other files."""
     inventory = Inventory()
     markers = {posixpath.dirname(file.name): file for file in files if source.is_marker(file.name)}
@@ -106,7 +104,7 @@ def _get_extension(name: str) -> str:
     return posixpath.splitext(strip_codec(name))[1].lower().lstrip(".")
 
 
-def _find_companions(source: DirectorySource, names: Iterable[str], entries: Collection[str]) -> set[str]:
+def _find_companions(source: DirectorySettings, names: Iterable[str], entries: Collection[str]) -> set[str]:
     """Find the files that accompany the data.
 
     A file in an unknown format is one of them, unless it is named like the data or is all that there is. It may then be

@@ -29,12 +29,12 @@ from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.file_rows import read_rows
 from lakelog.sources.files.listing import File, ends_line, is_unchanged, list_files
 from lakelog.sources.files.plan import Load, Plan, plan_loads
+from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.moved import require_unmoved
 from lakelog.sources.protocol import ProgressCallback, build_batch, build_result, ignore_progress
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
-    from lakelog.sources.files.directory import DirectorySource
 
 LATE_LOAD = (
     "A LOAD file arrived after change files, so its rows replace those changes. If the changes are newer, set"
@@ -77,7 +77,7 @@ class Listing:
 
 
 def find_new_files(
-    topic: Topic, source: DirectorySource, files: Sequence[File] | None = None, *, find_copies: bool = True
+    topic: Topic, source: DirectorySettings, files: Sequence[File] | None = None, *, find_copies: bool = True
 ) -> Listing:
     """Plan the loads of ``files``, or of the whole directory. See `plan_loads`.
 
@@ -126,7 +126,7 @@ def _is_file_of(entry: LedgerEntry, file: File | None, contents: Contents) -> bo
 
 
 def append_new_files(
-    topic: Topic, source: DirectorySource, *, on_progress: ProgressCallback = ignore_progress
+    topic: Topic, source: DirectorySettings, *, on_progress: ProgressCallback = ignore_progress
 ) -> Taken:
     """Append the files of a directory that are not yet in the log.
 
@@ -150,7 +150,7 @@ def append_new_files(
     return report_plan(topic.name, source, loader.listing.plan, loader.done)
 
 
-def report_plan(topic: str, source: DirectorySource, plan: Plan, done: Sequence[TakenBatch] = ()) -> Taken:
+def report_plan(topic: str, source: DirectorySettings, plan: Plan, done: Sequence[TakenBatch] = ()) -> Taken:
     """Report the batches that were appended, and the files that were not. Those set aside come first."""
     skipped = sorted(plan.skipped.items(), key=lambda item: (item[1] == bad_files.SET_ASIDE, item[0]), reverse=True)
     return build_result(
@@ -168,7 +168,7 @@ def report_plan(topic: str, source: DirectorySource, plan: Plan, done: Sequence[
 class _Loader:
     """Appends the batches of a plan. A method that returns False has found that the plan is out of date."""
 
-    def __init__(self, topic: Topic, source: DirectorySource, on_progress: ProgressCallback) -> None:
+    def __init__(self, topic: Topic, source: DirectorySettings, on_progress: ProgressCallback) -> None:
         self.topic = topic
         self.source = source
         self.on_progress = on_progress
@@ -307,7 +307,7 @@ class _Loader:
         return {} if reason is None else {f"{reason} {dumps.ADVICE} {remedy}": 0}
 
 
-def append_batch(topic: Topic, source: DirectorySource, batch: Sequence[Load], listing: Listing) -> Appended | None:
+def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load], listing: Listing) -> Appended | None:
     """Append the files of a batch with their ledger entries. Return None if the directory has to be listed again."""
     files = [file for load in batch for file in load.delivery.files]
 

@@ -10,7 +10,6 @@ import itertools
 import posixpath
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
 
 from lakelog.log.ledger import LedgerEntry, Placement
 from lakelog.model.records import as_datetime
@@ -19,9 +18,7 @@ from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.deliveries import Delivery, Inventory, take_inventory
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.name_order import ARRIVAL, MODIFIED, NameOrder, get_stem, strip_codec
-
-if TYPE_CHECKING:
-    from lakelog.sources.files.directory import DirectorySource
+from lakelog.sources.files.settings import DirectorySettings
 
 # Some file systems have coarse modification times. Trust one only if the file was appended at least this much later.
 MTIME_TOLERANCE_MS = 3000
@@ -86,7 +83,7 @@ class Plan:
 
 
 def plan_loads(
-    source: DirectorySource,
+    source: DirectorySettings,
     files: Sequence[File],
     entries: Mapping[str, LedgerEntry],
     contents: Contents,
@@ -141,7 +138,7 @@ class _Planner:
 
     def __init__(
         self,
-        source: DirectorySource,
+        source: DirectorySettings,
         entries: Mapping[str, LedgerEntry],
         contents: Contents,
         plan: Plan,

@@ -1,0 +1,156 @@
+"""The settings of a directory source, and what they say about a file's name. No I/O."""
+
+from __future__ import annotations
+
+import fnmatch
+from abc import abstractmethod
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, ClassVar
+
+from lakelog.errors import InvalidConfig
+from lakelog.ingest.files.file_order import sort_paths
+from lakelog.ingest.files.tasks import get_codec
+from lakelog.ingest.inputs.opening import FORMATS
+from lakelog.ingest.options import FILE_OPTIONS
+from lakelog.model.mapping import RowMapping
+from lakelog.model.toml_tables import NonEmpty, SettingType
+from lakelog.sources.files.listing import File
+from lakelog.sources.files.name_order import FILE_ORDERS, NameOrder, strip_codec
+from lakelog.sources.protocol import Source, list_identities
+
+# Names of files that are still being written. Hadoop uses ._COPYING_; suffixes are compared in lower case.
+UNFINISHED_STARTS = ("_", ".", "~$")
+UNFINISHED_ENDS = (".tmp", ".part", ".partial", ".filepart", ".crdownload", "._copying_")
+
+
+@dataclass(frozen=True)
+class DirectorySettings(Source):
+    """Which files of a directory to load, and how to read them.
+
+    Attributes:
+        name: The source's name in the ledger; defaults to its path. A named source can be moved.
+        pattern: A shell pattern for the file names to include.
+        recursive: Include subdirectories, except symbolic links. A file's name is then its relative path.
+        files: The `FILE_OPTIONS` that are set.
+        decode: How to decode files of messages, as in `Topic.append`.
+        sync: Each file is a full dump, as in `Topic.sync`. With None, a run warns if the first files look like that.
+        declared: The ledger keys of all the topic's sources, if this one is from lakelog.toml.
+        exclude: Shell patterns for the files to pass over.
+        file_order: What decides which file is newer, one of `FILE_ORDERS`. With None, the names do, and a file that
+            arrives out of order is a hazard.
+        done_file: The name of the file that completes a dump in parts, or "" if the sender writes none.
+    """
+
+    KIND: ClassVar[str] = "directory"
+    SETTINGS: ClassVar[Mapping[str, SettingType]] = {
+        "pattern": NonEmpty,
+        "recursive": bool,
+        **{name: option.setting_type for name, option in FILE_OPTIONS.items()},
+        "decode": (str, dict),
+        "sync": bool,
+        "exclude": (list, NonEmpty),
+        "file_order": NonEmpty,
+        "done_file": str,
+    }
+
+    directory: str
+    name: str | None = None
+    pattern: str = "*"
+    recursive: bool = False
+    files: Mapping[str, Any] = field(default_factory=dict)
+    decode: str | Mapping[str, str] | None = None
+    mapping: RowMapping = RowMapping()
+    sync: bool | None = None
+    declared: tuple[str, ...] = field(default=(), compare=False)
+    exclude: tuple[str, ...] = ()
+    file_order: str | None = None
+    done_file: str = "_SUCCESS"
+
+    def __post_init__(self) -> None:
+        if self.file_order not in (None, *FILE_ORDERS):
+            raise InvalidConfig(
+                f"{self.directory}: there is no file_order {self.file_order!r}.",
+                fix=f"Use one of {', '.join(FILE_ORDERS)}.",
+                setting="file_order",
+            )
+        if self.file_order and self.is_change_stream:
+            raise InvalidConfig(
+                f"{self.directory}: file_order cannot be combined with decode or preset, which fix the order.",
+                fix="Remove it.",
+                setting="file_order",
+            )
+        if not all(isinstance(pattern, str) and pattern for pattern in self.exclude):
+            raise InvalidConfig(
+                f"{self.directory}: exclude must list file names or patterns, got {list(self.exclude)!r}.",
+                fix='Write it as exclude = ["d2.csv", "test_*"].',
+                setting="exclude",
+            )
+        if self.sync and (self.decode or self.mapping.partial or self.mapping.preset):
+            raise InvalidConfig(
+                f"{self.directory}: sync reads each file as the whole table, so it cannot be combined with decode,"
+                " preset, partial or ignore_nulls.",
+                fix="Remove one of them.",
+                setting="sync",
+            )
+
+    @property
+    def identity(self) -> str:
+        """The source's key in the ledger."""
+        return self.identities[0]
+
+    @property
+    def identities(self) -> tuple[str, ...]:
+        """All keys that the ledger may have for it."""
+        return list_identities(self.KIND, self.name, self.directory)
+
+    @property
+    def may_have_dumps(self) -> bool:
+        """Whether no setting says if its files hold changes or whole tables."""
+        mapping = self.mapping
+        return self.sync is None and not (self.decode or mapping.delete_when or mapping.preset or mapping.partial)
+
+    @property
+    def is_change_stream(self) -> bool:
+        """Whether a replication tool writes its files. Such a tool neither repeats nor rewrites one."""
+        return bool(self.decode or self.mapping.preset)
+
+    def __str__(self) -> str:
+        return self.directory
+
+    def takes(self, name: str) -> bool:
+        """Return whether a file's relative name matches the pattern."""
+        return self.pattern == "*" or fnmatch.fnmatchcase(name.rsplit("/", 1)[-1], self.pattern)
+
+    def is_unfinished(self, name: str) -> bool:
+        """Return whether a file's name marks it as still being written."""
+        return any(part.startswith(UNFINISHED_STARTS) for part in name.split("/")) or name.lower().endswith(
+            UNFINISHED_ENDS
+        )
+
+    def is_marker(self, name: str) -> bool:
+        """Return whether a file says that the dump in its folder is complete."""
+        return bool(self.sync) and name.rpartition("/")[2] == self.done_file
+
+    def excludes(self, name: str) -> bool:
+        """Return whether a file matches ``exclude``. It still does once it is compressed, or moved to a subfolder."""
+        return any(
+            fnmatch.fnmatchcase(f"/{spelling}", f"*/{pattern}")
+            for pattern in self.exclude
+            for spelling in (name, strip_codec(name))
+        )
+
+    def is_plain_csv(self, name: str) -> bool:
+        """Return whether a file is uncompressed CSV, the one format that can be cut anywhere and still be valid."""
+        form = self.files.get("format") or name.rpartition(".")[2].lower()
+        return FORMATS.get(form) == "csv" and not get_codec(name)
+
+    def sort(self, names: Collection[str], order: NameOrder | None = None) -> list[str]:
+        """Sort names for loading: by their dates, dump9 before dump10, and DMS files by their own rules."""
+        if self.is_change_stream:
+            return sorted(sort_paths(names), key=self.mapping.rank_file)
+        return (order or NameOrder(dict.fromkeys(names, 0), self.file_order)).sort(names)
+
+    @abstractmethod
+    def select_complete(self, files: Sequence[File]) -> list[File]:
+        """Return the first files that can be loaded now, as opposed to still growing."""
