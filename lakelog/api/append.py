@@ -11,10 +11,13 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api.configuration import require_publishable
 from lakelog.api.context import TopicContext
 from lakelog.errors import Conflict, InvalidConfig, InvalidRecords, InvalidRequest, LakelogError
+from lakelog.ingest.columns import list_awaited
 from lakelog.ingest.inputs import fitting
 from lakelog.ingest.inputs.drift import parse_with_drift
+from lakelog.ingest.inputs.json_lines import JsonLines
 from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, list_paths, mark_partial, open_input
+from lakelog.ingest.inputs.renames import advise_on_renames
 from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.limits import compute_record_limit
 from lakelog.ingest.messages.moved_keys import order_moved_keys
@@ -22,6 +25,7 @@ from lakelog.ingest.request import RecordSource, Request
 from lakelog.latest import adopted_keys, redelivery
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.latest.key_updates import flag_unknown_keys
+from lakelog.latest.known_keys import read_known_keys
 from lakelog.latest.partial import NO_RULES, complete_records
 from lakelog.latest.skipped_rows import flag_skipped_rows
 from lakelog.log import append
@@ -35,6 +39,7 @@ from lakelog.maintenance.revert import correction
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.changes import UNAVAILABLE
 from lakelog.model.config import INFERRED
+from lakelog.model.input_settings import ALIASES, ALL_COLUMNS, parse_aliases
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types, format_ddl, list_flat_columns
 from lakelog.model.results import Appended
@@ -130,7 +135,8 @@ def append_prepared(
                 captured = append.capture_end(context.log, replace(options, epoch=captured.end.epoch), end)
             now = context.clock()
             try:
-                result = _fit_if_invalid(context, options, functools.partial(parse_and_commit, captured, now))
+                with advise_on_renames(context.log, opened, mapping):
+                    result = _fit_if_invalid(context, options, functools.partial(parse_and_commit, captured, now))
                 break
             except Conflict as error:
                 if error.name != LOG_MOVED or options.as_of is not None:
@@ -164,10 +170,9 @@ def open_source(
 ) -> TabularInput | RecordSource:
     """Open an input under the topic's limit on the size of a record."""
     limit = compute_record_limit(context.config.number("max.message.bytes"))
-    opened = open_input(context.spark, source, replace(files, mapping=mapping), context.types, limit)
-    opened = fitting.clear_empty_texts(
-        opened, fitting.list_awaited(context.types.value, context.config.names(INFERRED))
-    )
+    files = replace(files, mapping=mapping, aliases=parse_aliases(context.config.text(ALIASES)))
+    opened = open_input(context.spark, source, files, context.types, limit)
+    opened = fitting.clear_empty_texts(opened, context.types, mapping, context.config.names(INFERRED))
     return mark_partial(opened) if mapping.partial else opened
 
 
@@ -262,9 +267,17 @@ def parse_input(
     With ``fit``, that includes wider types for the inferred columns.
     """
     raw, inferred = gate is not None and gate.rules.quarantine, log.config.names(INFERRED)
+    if (
+        policy == "add"
+        and ALL_COLUMNS in inferred
+        and isinstance(source, JsonLines)
+        and not (fit or mapping.transforms)
+    ):
+        # Looking for new fields takes a pass over the input. Leave it to the attempt that follows an invalid record.
+        policy = "fail"
 
     def parse(value: DataType) -> tuple[Request, DataType]:
-        awaited = fitting.list_awaited(value, inferred)
+        awaited = list_awaited(value, inferred)
         types, mapped = Types(log.types.key, fitting.accept_zones(value, fitting.list_present(value, inferred))), source
         ignore_unknown = policy == "ignore" and not awaited
         try:
@@ -288,7 +301,7 @@ def parse_input(
         request, value = parse(log.types.value)
         fitted, present = value, fitting.list_present(value, inferred)
         if not isinstance(source, TabularInput) or source.text:
-            for name in fitting.list_awaited(log.types.value, present):
+            for name in list_awaited(log.types.value, present):
                 fitted = fitting.refine_new_column(fitted, name, request.rows)
         if fit and present:
             fitted = fitting.fit_types(fitted, present, lambda trial: parse(trial)[0].rows)
@@ -298,7 +311,7 @@ def parse_input(
     wider = replace(log, types=Types(log.types.key, value))
     if gate is not None:
         gate.log = wider
-    return wider, resolve_changes(wider, request)
+    return wider, replace(resolve_changes(wider, request), read_known_keys=functools.partial(read_known_keys, log))
 
 
 def parse_and_evolve(

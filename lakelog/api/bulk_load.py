@@ -13,6 +13,7 @@ from lakelog.ingest.files.file_order import BY_CHARACTER, sort_paths
 from lakelog.ingest.identity import InputIdentity
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, list_paths
+from lakelog.ingest.inputs.renames import advise_on_renames
 from lakelog.log import bulk
 from lakelog.log.append import AppendOptions, CapturedEnd
 from lakelog.log.tokens import read_chunk_tokens
@@ -43,7 +44,7 @@ def load_files(
     _reject_correction(context, source, captured.end)
     opened = open_source(context, source, files, mapping)
     gate = create_append_gate(context, whole=True, now=now)
-    with translate_mapping_errors(mapping):
+    with translate_mapping_errors(mapping), advise_on_renames(context.log, opened, mapping):
         options = AppendOptions(problems=problems, gate=gate)
         request, captured = parse_and_evolve(context, opened, mapping, options, captured, now)
         request = flag_undone_deletes(context, request, captured.end)

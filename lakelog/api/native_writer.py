@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import functools
 import logging
 import threading
 import uuid
@@ -14,9 +15,9 @@ from typing import Any, cast
 from lakelog.api.context import TopicContext
 from lakelog.api.lake_table import LakeTable
 from lakelog.errors import Conflict, NotFound, TopicNotFound, build_needs_spark_error
-from lakelog.ingest.inputs.fitting import list_awaited
+from lakelog.ingest.columns import list_awaited
 from lakelog.ingest.staging.native import NativeBatch, collect_input, stage_input
-from lakelog.latest import adopted_keys, redelivery
+from lakelog.latest import adopted_keys, known_keys, redelivery
 from lakelog.log import append, bronze, native_append, state
 from lakelog.log.append import AppendOptions
 from lakelog.log.native_view import LogView
@@ -86,7 +87,8 @@ class NativeWriter:
         logging.getLogger("lakelog").debug("%s: appending with the native writer, without Spark", log.name)
         # Stage outside the table lock, so that other writers get their turn.
         records = collect_input(log, source)
-        batch = stage_input(log, records, now, listed=options.problems)
+        stage = functools.partial(stage_input, listed=options.problems, look_up=known_keys.look_up_keys, file=file)
+        batch = stage(log, records, now)
         attempts = Attempts(log.table, "the append failed", "Nothing was written. Retry later.", limit=bronze.ATTEMPTS)
         while attempts.start_next():
             with table_lock(None, log.table), self.current_view() as view:
@@ -97,7 +99,8 @@ class NativeWriter:
                 if original := _admit(view, options, check, now):
                     return original
                 if view.log is not log:
-                    log, batch = view.log, stage_input(view.log, records, now, listed=options.problems)
+                    log = view.log
+                    batch = stage(log, records, now)
                 if redelivery.is_checked(log, view.table.properties):
                     batch = replace(batch, warnings=batch.warnings | redelivery.check_native_records(log, batch.rows))
                 if newest := adopted_keys.find_newest_version(log, view.table.properties):

@@ -198,7 +198,13 @@ class _DumpComparer:
 
 def _advise_on_source_file(topic: str, paths: list[str], files: FileOptions, mapping: RowMapping) -> str:
     """Explain how to get a directory source past a dump. The command must read the file as the source does."""
-    options = {"format": files.form, **asdict(files.csv), **asdict(files.formats), **mapping.arguments()}
+    options = {
+        "format": files.form,
+        "record_path": files.record_path,
+        **asdict(files.csv),
+        **asdict(files.formats),
+        **mapping.arguments(),
+    }
     options["columns"] = files.csv.columns and ",".join(files.csv.columns)
     if len(set(map(os.path.dirname, paths))) > 1:
         # Folders such as depot=north become columns only below a directory that is named.

@@ -309,8 +309,9 @@ class Topic(Discoverable):
         null: str | None = None,
         skip_lines: int | None = None,
         columns: str | Sequence[str] | None = None,
-        date_format: str | None = None,
-        timestamp_format: str | None = None,
+        record_path: str | None = None,
+        date_format: str | Sequence[str] | None = None,
+        timestamp_format: str | Sequence[str] | None = None,
         decimal_comma: bool = False,
         thousands_separator: str | None = None,
         file_order: str | None = None,
@@ -334,8 +335,8 @@ class Topic(Discoverable):
           ``timestamp``, ``tombstone``, ``partition`` and ``expected_offset``. Spark's Kafka source has this form.
         - A DataFrame of flat columns: the fields of key and value, and optionally ``_headers``, ``_timestamp``,
           ``_tombstone``, ``_partition`` and ``_expected_offset``.
-        - A path or a list of paths: NDJSON, a JSON array or CSV (optionally ``.gz``, ``.bz2``, ``.zst`` or ``.lz4``),
-          or Parquet.
+        - A path or a list of paths: NDJSON, a JSON array or CSV (optionally ``.gz``, ``.bz2``, ``.zst``, ``.lz4`` or
+          ``.zip``), or Parquet.
         - A dict or an iterable of dicts, shaped like NDJSON lines and consumed in batches. Values may also be
           `bytes`, `Decimal`, `datetime`, `date`, `UUID` or NaN. ``timestamp`` is milliseconds or a `datetime`.
 
@@ -362,8 +363,9 @@ class Topic(Discoverable):
                 string, but an empty field is not accepted as the whole value unless the row is flagged as a delete.
             skip_lines: The number of lines above the CSV header. By default, it is detected.
             columns: The column names of CSV files that have no header, as a list or separated by commas.
-            date_format: The Spark pattern of dates in text, such as ``dd/MM/yyyy``.
-            timestamp_format: The Spark pattern of timestamps in text, such as ``dd/MM/yyyy HH:mm:ss``.
+            record_path: The array of records inside a JSON object, such as ``data`` or ``result.items``.
+            date_format: One or more Spark patterns of dates in text, such as ``dd/MM/yyyy``.
+            timestamp_format: One or more Spark patterns of timestamps in text, such as ``dd/MM/yyyy HH:mm:ss``.
             decimal_comma: Numbers have a decimal comma, as in ``19,90``.
             thousands_separator: The character that groups digits, such as the comma in ``1,250.50``.
             file_order: ``"given"`` loads files in the order of ``source``, and ``"path"`` sorts them by path. The
@@ -408,6 +410,7 @@ class Topic(Discoverable):
             "null": null,
             "skip_lines": skip_lines,
             "columns": columns,
+            "record_path": record_path,
             "date_format": date_format,
             "timestamp_format": timestamp_format,
             "decimal_comma": decimal_comma,
@@ -506,8 +509,9 @@ class Topic(Discoverable):
         null: str | None = None,
         skip_lines: int | None = None,
         columns: str | Sequence[str] | None = None,
-        date_format: str | None = None,
-        timestamp_format: str | None = None,
+        record_path: str | None = None,
+        date_format: str | Sequence[str] | None = None,
+        timestamp_format: str | Sequence[str] | None = None,
         decimal_comma: bool = False,
         thousands_separator: str | None = None,
         file_order: str | None = None,
@@ -531,8 +535,9 @@ class Topic(Discoverable):
             null: The unquoted CSV text that means NULL, as in `append`.
             skip_lines: The number of lines above the CSV header. By default, it is detected.
             columns: The column names of CSV files that have no header, as a list or separated by commas.
-            date_format: The Spark pattern of dates in text, such as ``dd/MM/yyyy``.
-            timestamp_format: The Spark pattern of timestamps in text, such as ``dd/MM/yyyy HH:mm:ss``.
+            record_path: The array of records inside a JSON object, such as ``data`` or ``result.items``.
+            date_format: One or more Spark patterns of dates in text, such as ``dd/MM/yyyy``.
+            timestamp_format: One or more Spark patterns of timestamps in text, such as ``dd/MM/yyyy HH:mm:ss``.
             decimal_comma: Numbers have a decimal comma, as in ``19,90``.
             thousands_separator: The character that groups digits, such as the comma in ``1,250.50``.
             file_order: ``"path"`` (the default) sorts the files by path, and ``"given"`` keeps their order.
@@ -565,6 +570,7 @@ class Topic(Discoverable):
             null=null,
             skip_lines=skip_lines,
             columns=columns,
+            record_path=record_path,
             date_format=date_format,
             timestamp_format=timestamp_format,
             decimal_comma=decimal_comma,

@@ -40,6 +40,10 @@ class TerminalDialog(Dialog):
         """Ask for confirmation, unless --yes gives it."""
         self._call.confirm(f"{text} Continue")
 
+    def offer(self, text: str) -> bool | None:
+        """Ask a question whose default is yes."""
+        return typer.confirm(text, True, err=True) if self._call.will_prompt else None
+
     def show_progress(self, text: str) -> AbstractContextManager[object]:
         """Show a spinner."""
         return output.show_spinner(text)

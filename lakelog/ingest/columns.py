@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, TypeGuard
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.model.input_settings import ALIASES, ALL_COLUMNS, EXCEPT
 from lakelog.model.names import quote_literal
 from lakelog.model.records import FLAT_FIELDS, KAFKA_FIELDS, RECORD_FIELDS, Types
 
@@ -56,6 +57,39 @@ def match_names(names: Collection[str], known: Collection[str]) -> dict[str, str
                 columns=[sources[target], name],
             )
     return {name: target for target, name in sources.items()}
+
+
+def match_aliases(names: Collection[str], aliases: Mapping[str, str]) -> dict[str, str]:
+    """Map each name that is an alias, in any spelling, to the column that it stands for.
+
+    Raises:
+        InvalidRequest: A column is there under two of its names.
+    """
+    columns = {fold_name(alias): column for alias, column in aliases.items()}
+    renames = {name: columns[fold_name(name)] for name in names if fold_name(name) in columns}
+    sources = {fold_name(name): name for name in names}
+    for name, column in renames.items():
+        if (other := sources.setdefault(fold_name(column), name)) != name:
+            raise InvalidRequest(
+                f"The input has both {other!r} and {name!r}, which {ALIASES} makes the same column.",
+                effect=NOTHING_WRITTEN,
+                fix="Remove one of them from the input, or remove the alias.",
+                column=name,
+            )
+    return renames
+
+
+def is_inferred(name: str, inferred: Collection[str]) -> bool:
+    """Return whether the items of ``inferred.columns`` include a column."""
+    items = set(map(fold_name, inferred))
+    return fold_name(name) in items or (ALL_COLUMNS in items and EXCEPT + fold_name(name) not in items)
+
+
+def list_awaited(value: Any, inferred: Collection[str]) -> list[str]:
+    """List the inferred columns that a value type does not have, because they have had no value yet."""
+    known = {ALL_COLUMNS, *map(fold_name, list_names("value", value))}
+    names = [name for name in inferred if not (ALL_COLUMNS in inferred and name.startswith(EXCEPT))]
+    return [name for name in names if fold_name(name) not in known and is_struct(value)]
 
 
 def build_match_sql(fields: str, known: Collection[str]) -> str:

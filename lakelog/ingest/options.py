@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -35,12 +36,14 @@ class InputOption:
     @property
     def setting_type(self) -> SettingType:
         """The option's type in lakelog.toml."""
-        if self.name == "columns":
+        if self.name in ("columns", "date_format", "timestamp_format"):
             return NonEmpty, list
         return NonEmpty if self.kind is str and self.name != "null" else self.kind
 
     def parse(self, value: Any) -> Any:
         """Return the value that a user means. A tab is hard to type, so ``\\t`` stands for it."""
+        if self.name.endswith("_format") and isinstance(value, list) and len(value) == 1:
+            return value[0]
         return "\t" if self.name == "delimiter" and value == "\\t" else value
 
 
@@ -58,8 +61,9 @@ FILE_OPTIONS = _by_name(
     ),
     InputOption("skip_lines", int, "N", "Number of lines above the CSV header. Default: detected."),
     InputOption("columns", str, "NAMES", "The columns of CSV files that have no header, separated by commas."),
-    InputOption("date_format", str, "PATTERN", "Date pattern, for example dd/MM/yyyy."),
-    InputOption("timestamp_format", str, "PATTERN", "Timestamp pattern, for example 'dd/MM/yyyy HH:mm:ss'."),
+    InputOption("record_path", str, "PATH", "The array of records inside a JSON object: data, or result.items."),
+    InputOption("date_format", list, "PATTERN", "Date pattern, for example dd/MM/yyyy. Repeatable."),
+    InputOption("timestamp_format", list, "PATTERN", "Timestamp pattern, for example 'dd/MM/yyyy HH:mm'. Repeatable."),
     InputOption("decimal_comma", bool, None, "Numbers have a decimal comma, as in 19,90."),
     InputOption("thousands_separator", str, "CHAR", "The character that groups digits, for example ',' in 1,250.50."),
 )
@@ -108,18 +112,22 @@ def format_option(name: str, value: object) -> str:
 
 @dataclass(frozen=True)
 class ValueFormats:
-    """How a file writes dates, timestamps and numbers as text. The two formats are Spark datetime patterns."""
+    """How a file writes dates, timestamps and numbers as text. A format is one or more Spark datetime patterns."""
 
-    date_format: str | None = None
-    timestamp_format: str | None = None
+    date_format: str | Sequence[str] | None = None
+    timestamp_format: str | Sequence[str] | None = None
     decimal_comma: bool = False
     thousands_separator: str | None = None
 
     def __post_init__(self) -> None:
         for name, example in (("date_format", "dd/MM/yyyy"), ("timestamp_format", "dd/MM/yyyy HH:mm:ss")):
-            pattern = getattr(self, name)
-            if pattern is not None and not (isinstance(pattern, str) and pattern.strip()):
-                raise InvalidRequest(f"{format_option(name, pattern)}: must be a pattern, for example {example!r}.")
+            given = getattr(self, name)
+            if given is None:
+                continue
+            patterns = tuple(given) if isinstance(given, (list, tuple)) else (given,)
+            if not patterns or not all(isinstance(pattern, str) and pattern.strip() for pattern in patterns):
+                raise InvalidRequest(f"{format_option(name, given)}: must be a pattern, for example {example!r}.")
+            object.__setattr__(self, name, patterns if len(patterns) > 1 else patterns[0])
         if not isinstance(self.decimal_comma, bool):
             raise InvalidRequest(f"decimal_comma={self.decimal_comma!r}: must be True or False.")
         option = format_option("thousands_separator", self.thousands_separator)
@@ -130,6 +138,11 @@ class ValueFormats:
                 f"{option}: this is also the decimal separator."
                 f" {'Leave out' if self.decimal_comma else 'Add'} {format_option('decimal_comma', True)}."
             )
+
+    def list_patterns(self, option: str) -> list[str]:
+        """List the patterns of ``date_format`` or ``timestamp_format``."""
+        given = getattr(self, option)
+        return [given] if isinstance(given, str) else list(given or ())
 
 
 def parse_columns(columns: object) -> tuple[str, ...] | None:

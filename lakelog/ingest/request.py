@@ -38,8 +38,10 @@ REST_OF_FILE = "REST_OF_FILE"
 FILE_NOTES = "warning_file"
 # The warning column for a row that ``delete_when`` probably misjudges. This is a hazard.
 DOUBTFUL_DELETE = "warning_doubtful_delete"
-# The warning column for a number with leading zeros. It is never rejected, because some exports pad all numbers.
+# The warning column for a number with leading zeros. Some exports pad all numbers, so only a column whose type was
+# inferred makes it a hazard. For that check, the second column lists the row's numbers: a folded ``name`` and ``text``.
 LEADING_ZEROS = "warning_leading_zeros"
+PADDED_NUMBERS = "padded_numbers"
 
 
 @dataclass(frozen=True)
@@ -66,6 +68,8 @@ class Request:
         files: The URIs of the files, if the plan of ``rows`` may not name them.
         large: The rows are the lines of JSON files that are large enough for Arrow to convert the usual ones.
         require_unchanged: Raises SOURCE_CHANGED if a text file has changed since it was opened.
+        new_columns: The columns that ``unknown.columns=add`` adds for these records.
+        read_known_keys: Reads the topic's keys, for the hazards of single rows. None if the rows were checked before.
     """
 
     rows: DataFrame
@@ -86,6 +90,8 @@ class Request:
     files: tuple[str, ...] = ()
     large: bool = False
     require_unchanged: Callable[[], None] = lambda: None
+    new_columns: tuple[str, ...] = ()
+    read_known_keys: Callable[[], DataFrame | None] | None = None
 
 
 def list_warning_columns(rows: DataFrame) -> list[str]:

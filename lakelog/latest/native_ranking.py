@@ -79,6 +79,10 @@ class NativeReader:
         """Yield every key that has a row, a tombstone or a remembered version, merged or not."""
         return (batch.column("key") for batch in self._overlay(state))
 
+    def read_columns(self, state: TopicState, names: Sequence[str]) -> Iterator[pyarrow.RecordBatch]:
+        """Yield some stored columns for the keys of `read_keys`."""
+        return (batch.select(list(names)) for batch in self._overlay(state))
+
     def read_history(self, get_state: Callable[[], TopicState], *, fresh: bool = False) -> Rows:
         """Return the rows of `history.build_history_sql`, in order. The records are held in memory."""
         position = "version" if self.log.rule.versioned else "offset"

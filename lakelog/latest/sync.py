@@ -10,6 +10,7 @@ from lakelog.errors import InvalidRecords
 from lakelog.ingest.inputs.tabular import get_column
 from lakelog.ingest.request import Request, list_warning_columns
 from lakelog.ingest.staging import spark as staging
+from lakelog.ingest.staging.row_hazards import build_suspects
 from lakelog.model import derived
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.records import build_timestamp
@@ -62,15 +63,15 @@ def compare_dump(
         outcome = F.col("outcome")
         rows = rows.withColumn("outcome", F.when((outcome == "inserted") & is_erased, "erased").otherwise(outcome))
     rows = frames.checkpoint_lazily(rows)
-    flags = [F.count_if(name).alias(name) for name in ("was_live", "lacks_fields", "tied")]
+    flags = [F.count_if(name).alias(name) for name in ("was_live", "is_doubtful", "tied")]
     groups = rows.groupBy("outcome").agg(F.count("*").alias("keys"), *flags).collect()
     dump.require_unchanged()
     counts = Counter({group["outcome"]: group["keys"] for group in groups})
     # The order of a dump's files does not matter.
     dump = replace(dump, hazards=())
     warnings = dict(dump.warnings)
-    if counts["invalid"] or any(group["lacks_fields"] for group in groups):
-        # A second pass locates invalid records, and finds the columns that an entire file lacks.
+    if counts["invalid"] or any(group["is_doubtful"] for group in groups):
+        # A second pass locates invalid records and hazards, and finds the columns that an entire file lacks.
         warnings |= staging.stage_request(log, dump, now).warnings
     if counts["invalid"]:
         key_text = "to_json(key)" if log.types.key.typeName() == "struct" else "string(key)"
@@ -98,11 +99,14 @@ def _classify_rows(log: TopicLog, dump: Request, current: DataFrame, now: int) -
     """Join the dump with the current rows, and add each key's ``outcome``, which is NULL if nothing changes."""
     from pyspark.sql import Window
 
-    records = dump.rows.withColumn("lacks_fields", F.size(get_column(dump.rows, "absent", "array<string>")) > 0)
-    new = staging.validate_records(log, records, now, keep=("lacks_fields",)).select(
+    is_doubtful = F.size(get_column(dump.rows, "absent", "array<string>")) > 0
+    for suspect in build_suspects(log, dump, now).values():
+        is_doubtful |= suspect.isNotNull()
+    records = dump.rows.withColumn("is_doubtful", is_doubtful)
+    new = staging.validate_records(log, records, now, keep=("is_doubtful",)).select(
         *("partition", "key", "value", "headers", "timestamp", "stamped", "tombstone"),
         *list_warning_columns(dump.rows),
-        "lacks_fields",
+        "is_doubtful",
         F.expr("problem IS NOT NULL OR key IS NULL AS invalid"),
     )
     # The window and the join need the same order, so the dump is sorted once.

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from lakelog.errors import InvalidConfig
+from lakelog.model import input_settings
 from lakelog.model.hints import copy_hint
 from lakelog.model.names import resolve_folder, resolve_root
 
@@ -188,7 +189,14 @@ SETTINGS: Mapping[str, Setting] = {
             INFERRED,
             "",
             str,
-            "value columns whose types widen to fit the input; one that the topic lacks is added with its first value",
+            "columns with guessed types; `*` = all, also new ones, except each `-NAME`. Value columns widen to fit"
+            " the input, and one that the topic lacks is added with its first value",
+        ),
+        Setting(
+            input_settings.ALIASES,
+            "",
+            lambda text: input_settings.format_aliases(input_settings.parse_aliases(text)),
+            "other names under which flat input may have a column, as in title=name,sku=id",
         ),
         Setting(
             "input.hazards",
@@ -196,6 +204,12 @@ SETTINGS: Mapping[str, Setting] = {
             _build_choice_parser("warn", "fail", "fail_except_missing", "ignore"),
             "how to handle valid input that probably damages data: warn, fail, fail_except_missing (a missing column"
             " only warns) or ignore",
+        ),
+        Setting(
+            input_settings.ALLOWED_HAZARDS,
+            "",
+            input_settings.normalize_hazards,
+            f"hazards that are not checked: any of {', '.join(input_settings.ROW_HAZARDS)}",
         ),
         Setting(
             "adopt.late.keys",

@@ -46,7 +46,7 @@ def propose_key(topic: str, types: Mapping[str, str], rows: Rows) -> list[str]:
         name
         for name, type_name in types.items()
         if type_name.startswith((*INTEGER_TYPES, "string", "decimal"))
-        and KEY_NAME.fullmatch(_split_words(name))
+        and is_key_name(name)
         and all(row.get(name) not in (None, "") for row in rows)
     ]
     own_names = ("id", "key", f"{topic}_id", f"{topic.removesuffix('s')}_id")
@@ -94,6 +94,11 @@ def propose_deletes(types: Mapping[str, str], rows: Rows) -> DeleteMarker | None
                 # A first export often has no delete yet. As a condition, text is true in all its usual spellings.
                 return DeleteMarker(name, column)
     return None
+
+
+def is_key_name(name: str) -> bool:
+    """Return whether a column's name suggests that it identifies something."""
+    return KEY_NAME.fullmatch(_split_words(name)) is not None
 
 
 def is_money(name: str) -> bool:

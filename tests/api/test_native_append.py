@@ -87,17 +87,17 @@ print([(row.offset, row.key.id) for row in log.catch_up()])
 def test_contending_writers_open_the_table_only_for_checkpoints(orders, monkeypatch, clock):
     shutil.rmtree(Path(orders.root, "orders/quarantine"))
     other = Lake(orders.root, clock=clock).topic("orders")
-    other.append(order(), token="warm")
+    other.append(order(revision=1), token="warm")
     log, opened, real = CommitLog(orders), [], opening._open_with_retry
     assert log.bootstrap().collect() == orders.read(0).collect()
     monkeypatch.setattr(opening, "_open_with_retry", lambda *arguments: opened.append(1) or real(*arguments))
     for number in range(55):
-        other.append(order(number), token=str(number))
+        other.append(order(number, revision=1), token=str(number))
         with pytest.raises(ExpectedOffsetMismatch) as caught:
-            log.append([order(0)])
+            log.append([order(0, revision=1)])
         assert caught.value.duplicate_of == (None if number else 5)
         assert [row.key.id for row in log.catch_up()] == [number]
-        log.append([{"ID": number, "status": "flat"}])
+        log.append([{"ID": number, "status": "flat", "revision": 1}])
     assert len(opened) == 1
     assert Path(orders.bronze.path, f"_delta_log/{100:020}.checkpoint.parquet").exists()
     assert (log.catch_up().count(), orders.ends()) == (0, {0: 115, 1: 4})

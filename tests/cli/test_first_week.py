@@ -234,7 +234,8 @@ def test_every_format_is_proposed_without_java(cli, without_java):
         "publish.table": True,
         "deletion.vectors.auto": True,
         "input.hazards": "fail",
-        "inferred.columns": "net_price,later",
+        "unknown.columns": "add",
+        "inferred.columns": "*,later",
     }
 
     Path("in/1.csv").unlink()
@@ -254,7 +255,7 @@ def test_empty_arrays_wait_for_a_type_and_empty_fields_are_reported(cli, without
     Path("in/1.json").write_text('{"id": 1, "tags": [], "geo": {"city": "Oslo", "zip": null}}')
     section = propose(cli)
     assert section["value"] == "geo STRUCT<city: STRING, zip: STRING>"
-    assert section["settings"]["inferred.columns"] == "tags"
+    assert section["settings"]["inferred.columns"] == "*,tags"
     assert "STRING was chosen for what has no value yet in geo" in cli("init t ./in --dry-run").err
 
 

@@ -6,7 +6,7 @@ from pyspark.sql.types import StringType, StructType
 from lakelog import InvalidRequest
 from lakelog.ingest.columns import is_flat, match_names
 from lakelog.ingest.options import ValueFormats
-from lakelog.ingest.values.times import choose_pattern
+from lakelog.ingest.values.times import choose_patterns
 from lakelog.model.records import Types
 
 
@@ -52,4 +52,4 @@ def test_key_column_is_a_record_field_or_a_business_column(key, value, names, st
 )
 def test_pattern_that_would_make_spark_guess_is_rejected(pattern, reason):
     with pytest.raises(InvalidRequest, match=f"timestamp_format=.*{reason}"):
-        choose_pattern("timestamp", ValueFormats(timestamp_format=pattern))
+        choose_patterns("timestamp", ValueFormats(timestamp_format=pattern))

@@ -34,7 +34,7 @@ from lakelog.ingest.files.tasks import (
     resolve_local_files,
     spread_rows,
 )
-from lakelog.ingest.limits import MAX_RECORD_BYTES
+from lakelog.ingest.limits import MAX_NESTING, MAX_RECORD_BYTES
 from lakelog.ingest.request import Request
 from lakelog.storage.errors import UNREADABLE_INPUT
 from lakelog.storage.file_reader import create_reader
@@ -51,8 +51,12 @@ class RecordError(ValueError):
     """A file cannot be split into records. The message starts with the line number."""
 
 
-def read_lines(spark: SparkSession, paths: Sequence[str], limit: int = MAX_RECORD_BYTES) -> Request:
+def read_lines(
+    spark: SparkSession, paths: Sequence[str], limit: int = MAX_RECORD_BYTES, record_path: str | None = None
+) -> Request:
     """Return a request whose rows (``src``, ``block``, ``text``) are the files' lines or array elements.
+
+    ``record_path`` names the array of records inside each top-level object.
 
     Raises:
         InvalidRequest: A file is corrupt, or a record is longer than ``limit``. Reading the rows may raise it too.
@@ -61,7 +65,12 @@ def read_lines(spark: SparkSession, paths: Sequence[str], limit: int = MAX_RECOR
     uris = list_input_files(text)
     local = resolve_local_files(spark, uris)
     states = read_states(spark, paths, uris)
-    kinds = {_inspect_remote(spark, paths, uris)} if local is None else {_inspect_local(path, limit) for path in local}
+    if record_path:
+        kinds = {"array"}
+    elif local is None:
+        kinds = {_inspect_remote(spark, paths, uris)}
+    else:
+        kinds = {_inspect_local(path, limit) for path in local}
     sizes = {uri: state.size for uri, state in states.items()}
     rows: DataFrame
     if kinds <= {"plain"}:
@@ -69,7 +78,8 @@ def read_lines(spark: SparkSession, paths: Sequence[str], limit: int = MAX_RECOR
         rows = text.selectExpr("_metadata.file_path AS src", "_metadata.file_block_start AS block", "value AS text")
         rows = spread_rows(rows, list(sizes.values())) if all(uri.endswith(".gz") for uri in uris) else rows
     else:
-        rows = map_files(spark, paths, functools.partial(read_batches, limit=limit), "src STRING, text BINARY")
+        read = functools.partial(read_batches, limit=limit, record_path=record_path)
+        rows = map_files(spark, paths, read, "src STRING, text BINARY")
         rows = spread_rows(rows.selectExpr("src", "0L AS block", "string(text) AS text"), list(sizes.values()))
     is_large = sum(sizes.values()) >= LARGE_INPUT_BYTES
     return Request(
@@ -107,7 +117,7 @@ def _inspect_local(path: str, limit: int) -> str:
 
 def _inspect_remote(spark: SparkSession, paths: Sequence[str], uris: Sequence[str]) -> str:
     """Classify remote files like `_inspect_local`, by what precedes the first object in one of them."""
-    if any(get_codec(uri) == "zstd" for uri in uris):
+    if any(get_codec(uri) in ("zstd", "zip") for uri in uris):
         return "unknown"
     pieces = create_reader(spark).option("lineSep", "{").text(list(paths)).filter("_metadata.file_block_start = 0")
     first = pieces.selectExpr("substring(binary(value), 1, 1000)").limit(1).collect()
@@ -135,7 +145,7 @@ def has_long_line(path: str, limit: int, line_ends: bytes = b"\r\n") -> bool:
 # ---- runs on executors ----
 
 
-def read_batches(src: str, data: Any, *, limit: int) -> Iterator[pyarrow.RecordBatch]:
+def read_batches(src: str, data: Any, *, limit: int, record_path: str | None = None) -> Iterator[pyarrow.RecordBatch]:
     """Yield a file's records as Arrow batches."""
     import pyarrow
 
@@ -145,7 +155,7 @@ def read_batches(src: str, data: Any, *, limit: int) -> Iterator[pyarrow.RecordB
 
     records, size = [], 0
     try:
-        for record in read_records(SampledStream(data), limit):
+        for record in read_records(SampledStream(data), limit, record_path):
             records.append(record)
             size += len(record)
             if size >= MAX_BATCH_CHARACTERS or len(records) >= MAX_BATCH_RECORDS:
@@ -159,10 +169,18 @@ def read_batches(src: str, data: Any, *, limit: int) -> Iterator[pyarrow.RecordB
         yield build(records)
 
 
-def read_records(stream: SampledStream, limit: int) -> Iterator[bytes]:
+def decode_stream(stream: SampledStream) -> TextIO:
+    """Open a JSON file as text, in the encoding of its byte order mark."""
+    return io.TextIOWrapper(io.BufferedReader(stream), *choose_codec(detect_encoding(stream.sample)))
+
+
+def read_records(stream: SampledStream, limit: int, record_path: str | None = None) -> Iterator[bytes]:
     """Yield the records of a JSON file in UTF-8. Blank lines are included, so that lines can be counted."""
-    text = io.TextIOWrapper(io.BufferedReader(stream), *choose_codec(detect_encoding(stream.sample)))
+    text = decode_stream(stream)
     layout = detect_json_layout(stream.sample)
+    if record_path and layout != "array":
+        yield from JsonSplitter(text, limit).split_wrapped(record_path)
+        return
     if layout != "lines":
         splitter = JsonSplitter(text, limit)
         yield from splitter.split_array() if layout == "array" else splitter.split_values()
@@ -189,21 +207,61 @@ class JsonSplitter:
 
     def split_array(self) -> Iterator[bytes]:
         """Yield the elements of an array."""
+        yield from self._read_elements()
+        if self._peek():
+            raise self._build_error("has text after the end of the array")
+
+    def split_wrapped(self, record_path: str) -> Iterator[bytes]:
+        """Yield the elements of the array at a dotted path, from each top-level object.
+
+        An object without that array, such as an API's error response, must not pass for an empty table.
+        """
+        while self._peek():
+            is_found = False
+            for path, elements in self.walk_value():
+                if path == record_path and elements is not None:
+                    is_found = True
+                    yield from elements
+            if not is_found:
+                raise self._build_error(f"has no array {record_path}, which record_path names")
+
+    def walk_value(self, path: tuple[str, ...] = ()) -> Iterator[tuple[str, Iterator[bytes] | None]]:
+        """Read one value. Yield the dotted path of each array with its elements, and of each scalar with None."""
+        if len(path) > MAX_NESTING:
+            raise self._build_error("is nested too deeply")
+        if self._peek() == "[":
+            elements = self._read_elements()
+            yield ".".join(path), elements
+            collections.deque(elements, maxlen=0)
+        elif self._skip("{"):
+            while not self._skip("}"):
+                name = self._read_value()
+                if not name.startswith(b'"') or not self._skip(":"):
+                    raise self._build_error("is not JSON: expected a name and a colon")
+                yield from self.walk_value((*path, json.loads(name)))
+                self._skip_comma("}", "object")
+        else:
+            self._read_value()
+            yield ".".join(path), None
+
+    def _read_elements(self) -> Iterator[bytes]:
         self._skip("[")
         while not self._skip("]"):
             yield self._read_value()
-            if not self._skip(",") and self._peek() != "]":
-                raise self._build_error("is not JSON: expected , or ]" if self._peek() else "the array is not closed")
-        if self._peek():
-            raise self._build_error("has text after the end of the array")
+            self._skip_comma("]", "array")
+
+    def _skip_comma(self, closer: str, kind: str) -> None:
+        if not self._skip(",") and self._peek() != closer:
+            reason = f"is not JSON: expected , or {closer}" if self._peek() else f"the {kind} is not closed"
+            raise self._build_error(reason)
 
     def _read_value(self) -> bytes:
         self._peek()
         while True:
             try:
                 end = self._decoder.raw_decode(self._buffer, self._position)[1]
-                # A number at the end of the buffer may continue.
-                if end < len(self._buffer) or not self._extend():
+                # A number at the end of the buffer may continue, also after "1." or "1e-".
+                if end < len(self._buffer) - 2 or not self._extend():
                     break
             except RecursionError:
                 raise self._build_error("is nested too deeply") from None

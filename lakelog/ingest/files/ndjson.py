@@ -12,7 +12,7 @@ from lakelog.ingest.files.canonical_json import CANONICAL
 from lakelog.ingest.files.json_layout import HAS_KEY, UNKNOWN_FIELDS, build_absent_sql, split_objects
 from lakelog.ingest.limits import TOO_DEEP, drop_if_too_deep, is_too_deep
 from lakelog.ingest.options import ValueFormats
-from lakelog.ingest.request import LEADING_ZEROS
+from lakelog.ingest.request import LEADING_ZEROS, PADDED_NUMBERS
 from lakelog.ingest.values import leading_zeros
 from lakelog.ingest.values import serialization as values
 from lakelog.ingest.values.texts import NO_FORMATS, escape_invalid_utf8, parse_text
@@ -162,6 +162,7 @@ def parse_lines(
         "row_order",
         *[column.alias(name) for name, column in columns.items()],
         leading_zeros.mark_json(F.col("text"), types).alias(LEADING_ZEROS),
+        leading_zeros.list_in_json(F.col("text"), types).alias(PADDED_NUMBERS),
         *(["text"] if keep_text else []),
     )
 

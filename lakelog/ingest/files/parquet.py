@@ -19,12 +19,14 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession
 
 MIXED_TIMESTAMPS = re.compile(r'data types "TIMESTAMP(_NTZ)?" and "TIMESTAMP(_NTZ)?"')
+# Spark reads Parquet's type for a column of only NULLs as INT, which conflicts with its type in the other files.
+MIXED_WITH_NULLS = re.compile(r'data types ("INT" and|"[^"]*" and "INT")')
 
 
 def read_parquet(spark: SparkSession, paths: Sequence[str]) -> DataFrame | None:
-    """Read Parquet files. Return None if only pyarrow can read their timestamps.
+    """Read Parquet files. Return None if only pyarrow can read them.
 
-    Those have nanoseconds, or a zone in only some of the files.
+    Their timestamps then have nanoseconds, or only some of the files have a zone, or a type for a column.
 
     A column missing from a file is NULL there, as it would be if the file were appended alone.
 
@@ -38,7 +40,11 @@ def read_parquet(spark: SparkSession, paths: Sequence[str]) -> DataFrame | None:
         rows.schema  # noqa: B018
         return rows
     except Exception as error:
-        if "PARQUET_TYPE_ILLEGAL" in str(error) or MIXED_TIMESTAMPS.search(str(error)):
+        if (
+            "PARQUET_TYPE_ILLEGAL" in str(error)
+            or MIXED_TIMESTAMPS.search(str(error))
+            or MIXED_WITH_NULLS.search(str(error))
+        ):
             return None
         if translated := _translate_schema_error(error, paths):
             raise translated from error

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import unquote
 
-from lakelog.ingest.files import detection
+from lakelog.ingest.files import archives, detection
 from lakelog.model.spark_functions import F
 from lakelog.storage.file_reader import create_reader
 from lakelog.storage.filesystem import to_volume_path
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     import pyarrow
     from pyspark.sql import DataFrame, DataFrameReader, SparkSession
 
-CODECS = {"gz": "gzip", "bz2": "bz2", "zst": "zstd", "zstd": "zstd", "lz4": "lz4"}
+CODECS = {"gz": "gzip", "bz2": "bz2", "zst": "zstd", "zstd": "zstd", "lz4": "lz4", "zip": "zip"}
 # The number of decompressed bytes from which a file's layout is detected.
 SAMPLE_BYTES = 1 << 20
 # The maximum characters and records in one Arrow batch.
@@ -89,7 +89,7 @@ def ship_modules(*names: str) -> None:
     """Send the code of modules with each plan that uses it, because executors may not have lakelog installed."""
     from pyspark import cloudpickle
 
-    for name in (detection.__name__, __name__, *names):
+    for name in (archives.__name__, detection.__name__, __name__, *names):
         cloudpickle.register_pickle_by_value(sys.modules[name])  # type: ignore[no-untyped-call]
 
 
@@ -153,7 +153,16 @@ def open_stream(path: str, content: bytes | None) -> Any:
     import pyarrow
 
     source = pyarrow.OSFile(path.partition(":")[2]) if content is None else pyarrow.BufferReader(content)
-    codec = get_codec(path)
+    return decompress(source, path)
+
+
+def decompress(source: Any, name: str) -> Any:
+    """Wrap a seekable pyarrow file in the decompression that its name calls for."""
+    import pyarrow
+
+    codec = get_codec(name)
+    if codec == "zip":
+        return archives.ZippedFile(source)
     return source if codec is None else pyarrow.CompressedInputStream(source, codec)
 
 
@@ -193,7 +202,7 @@ class SampledStream(io.RawIOBase):
 
 def describe_read_error(error: Exception, where: str = "") -> str:
     """Describe a failure to read, decompress or decode a file."""
-    if getattr(error, "errno", None):
+    if getattr(error, "errno", None) or isinstance(error, archives.ArchiveError):
         return f"cannot be read{where}: {error}"
     return f"cannot be read{where}: the file is corrupt or has the wrong extension ({error})"
 

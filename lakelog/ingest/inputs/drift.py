@@ -6,20 +6,30 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.ingest.columns import fold_name, is_struct, list_names
+from lakelog.ingest.columns import clean_name, fold_name, is_struct, list_names
 from lakelog.ingest.inputs.inference import infer_text_types
 from lakelog.ingest.inputs.json_lines import generalize
 from lakelog.ingest.inputs.tabular import ASSIGNED_COLUMNS, TabularInput, flatten_type, flatten_types
 from lakelog.ingest.request import RecordSource, Request
+from lakelog.ingest.values.texts import is_number
+from lakelog.model.names import quote_identifier
 from lakelog.model.records import FLAT_FIELDS, Types, make_nullable
 from lakelog.model.spark_functions import F
 from lakelog.model.widening import add_fields, build_struct, map_leaves, widen_column
+from lakelog.storage import frames
 
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
 # The inferred types of a field that has no value yet: only nulls, or only empty objects.
 UNTYPED = ("void", "struct<>")
+# The types that Spark reads for a pandas column of only None, NaN or empty lists. Each has SQL that counts the
+# column's values, and SQL for the same column without a type.
+ARBITRARY_TYPES = {
+    "int": ("count({})", "NULL"),
+    "double": ("count({})", "NULL"),
+    "array<int>": ("count(array_max({}))", "transform({}, item -> NULL)"),
+}
 
 
 def parse_with_drift(
@@ -30,13 +40,17 @@ def parse_with_drift(
     The types differ from the topic's only under ``add``, or by the ``awaited`` columns. A new field is not added until
     its type is known. Finding new fields costs one Spark job for JSON and messages, and one for CSV that has some.
     """
+    if isinstance(source, TabularInput) and source.may_be_untyped:
+        source = _clear_arbitrary_types(source.match_columns(types), types, awaited, adds_all=policy == "add")
     if policy != "add" and not awaited:
         return source.request(types, raw=raw, ignore_unknown=policy == "ignore"), types
     if isinstance(source, TabularInput):
         seen = _infer_value(source.match_columns(types), types)
     else:
         seen = source.infer_types(types).value
-    seen = respell_fields(seen, [*list_names("value", types.value), *awaited])
+    known = [*list_names("value", types.value), *awaited]
+    cleaned = [clean_name(name) for name in list_names("value", seen) if clean_name(name) not in (name, "")]
+    seen = respell_fields(seen, [*cleaned, *known])
     if policy != "add":
         seen = build_struct({name: kind for name, kind in flatten_type("value", seen).items() if name in awaited})
     complete = add_fields(types.value, seen)
@@ -45,7 +59,32 @@ def parse_with_drift(
     readable = fill_untyped(complete)
     request = source.request(Types(types.key, readable), raw=raw, ignore_unknown=policy == "ignore")
     rows = request.rows.withColumn("value", widen_column(F.col("value"), readable, wider))
-    return replace(request, rows=rows), Types(types.key, wider)
+    new_columns = tuple(name for name in list_names("value", wider) if name not in known)
+    return replace(request, rows=rows, new_columns=new_columns), Types(types.key, wider)
+
+
+def _clear_arbitrary_types(
+    table: TabularInput, types: Types, awaited: Collection[str], *, adds_all: bool
+) -> TabularInput:
+    """Make the columns VOID that have no value, if their type would be rejected or become that of a new column.
+
+    Cost: one Spark job, and none unless there is a column of such a type.
+    """
+    targets = flatten_types(types)
+    doubtful = {}
+    for name, data_type in table.columns.items():
+        if name in targets:
+            matters = not is_number(getattr(targets[name], "elementType", targets[name]).simpleString())
+        else:
+            matters = name not in FLAT_FIELDS and (adds_all or fold_name(name) in map(fold_name, awaited))
+        # A NULL in the column named value is a delete.
+        if table.flat and matters and name != "value" and data_type.simpleString() in ARBITRARY_TYPES:
+            doubtful[name] = [sql.format(quote_identifier(name)) for sql in ARBITRARY_TYPES[data_type.simpleString()]]
+    if not doubtful:
+        return table
+    counts = table.rows.selectExpr(*[count for count, _ in doubtful.values()]).collect()[0]
+    cleared = {name: F.expr(doubtful[name][1]) for name, count in zip(doubtful, counts, strict=True) if not count}
+    return table.with_rows(frames.set_columns(table.rows, cleared))
 
 
 def respell_fields(seen: DataType, known: Collection[str]) -> DataType:

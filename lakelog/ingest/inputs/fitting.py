@@ -14,14 +14,15 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import InvalidConfig, InvalidRequest
-from lakelog.ingest.columns import fold_name, is_struct, list_names
+from lakelog.ingest.columns import fold_name, is_inferred, is_struct, list_awaited, list_names
 from lakelog.ingest.inputs.guessing import guess_type
 from lakelog.ingest.inputs.inference import SPARE_DIGITS
-from lakelog.ingest.inputs.tabular import TabularInput, flatten_type
+from lakelog.ingest.inputs.tabular import TabularInput, flatten_type, flatten_types
 from lakelog.ingest.request import RecordSource
 from lakelog.ingest.values.scalars import INTEGER_LIMITS, MICROS_PER_DAY
+from lakelog.model.mapping import RowMapping, find_references
 from lakelog.model.names import quote_identifier
-from lakelog.model.records import list_nested_types
+from lakelog.model.records import FLAT_FIELDS, Types, list_nested_types
 from lakelog.model.spark_functions import F
 from lakelog.model.widening import MAX_PRECISION, add_fields, build_struct, count_digits, map_leaves, plan_type_changes
 from lakelog.storage import frames
@@ -38,21 +39,19 @@ TRIAL_DIGITS = (0, MAX_PRECISION, 6)
 
 def list_present(value: DataType, inferred: Collection[str]) -> list[str]:
     """List the inferred columns that the topic has, in its own spelling."""
-    folded = set(map(fold_name, inferred))
-    return [name for name in list_names("value", value) if fold_name(name) in folded and is_struct(value)]
+    return [name for name in list_names("value", value) if is_inferred(name, inferred) and is_struct(value)]
 
 
-def list_awaited(value: DataType, inferred: Collection[str]) -> list[str]:
-    """List the inferred columns that the topic does not have, because they have had no value yet."""
-    known = set(map(fold_name, list_names("value", value)))
-    return [name for name in inferred if fold_name(name) not in known and is_struct(value)]
-
-
-def clear_empty_texts(source: TabularInput | RecordSource, names: Collection[str]) -> TabularInput | RecordSource:
-    """Read ``""`` as NULL in some CSV columns, because exports that quote every field write NULL like that."""
-    if not names or not isinstance(source, TabularInput):
+def clear_empty_texts(
+    source: TabularInput | RecordSource, types: Types, mapping: RowMapping, inferred: Collection[str]
+) -> TabularInput | RecordSource:
+    """Read ``""`` as NULL in CSV columns that have no type yet. Exports that quote every field write NULL like that."""
+    if not inferred or not isinstance(source, TabularInput):
         return source
-    texts = [name for name in source.text if fold_name(name) in map(fold_name, names)]
+    read = [path[0] for path in find_references(*mapping.expressions)]
+    known = set(map(fold_name, (*flatten_types(types), *FLAT_FIELDS, *read)))
+    known -= set(map(fold_name, list_awaited(types.value, inferred)))
+    texts = [name for name in source.text if fold_name(name) not in known and is_inferred(name, inferred)]
     cleared = {name: F.expr(f"nullif({quote_identifier(name)}, '')") for name in texts}
     return source.with_rows(frames.set_columns(source.rows, cleared))
 
@@ -77,8 +76,7 @@ def widen_rejected_date(value: DataType, inferred: Collection[str], error: Inval
     if (error.details.get("expected"), error.details.get("actual")) != ("date", "timestamp"):
         return value
     path = error.details["column"].removeprefix("value.").replace("[]", "").split(".")
-    is_inferred = fold_name(path[0]) in map(fold_name, list_present(value, inferred))
-    return _add_time(value, path) if is_inferred else value
+    return _add_time(value, path) if is_struct(value) and is_inferred(path[0], inferred) else value
 
 
 def _add_time(current: DataType, path: list[str]) -> DataType:

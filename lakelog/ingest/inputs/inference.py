@@ -65,8 +65,9 @@ def types_like(
     delimiter: str = DEFAULT_DELIMITER,
     encoding: str = DEFAULT_ENCODING,
     skip_lines: int | None = None,
-    date_format: str | None = None,
-    timestamp_format: str | None = None,
+    record_path: str | None = None,
+    date_format: str | Sequence[str] | None = None,
+    timestamp_format: str | Sequence[str] | None = None,
     decimal_comma: bool = False,
     thousands_separator: str | None = None,
     columns: str | Sequence[str] | None = None,
@@ -93,6 +94,7 @@ def types_like(
         delimiter=delimiter,
         encoding=encoding,
         skip_lines=skip_lines,
+        record_path=record_path,
         date_format=date_format,
         timestamp_format=timestamp_format,
         decimal_comma=decimal_comma,
@@ -157,9 +159,8 @@ def infer_topic(
         raise InvalidRequest(f"With decode, like must be a file of messages, got {type(source).__name__}.")
     detect_format(paths, options.get("format"), messages=True)
     with tables.translate_errors(", ".join(paths[:3])), tables.translate_input_errors():
-        lines = read_lines(spark, [escape_path(resolve_relative_path(spark, path)) for path in paths]).rows.selectExpr(
-            "binary(text)"
-        )
+        named = [escape_path(resolve_relative_path(spark, path)) for path in paths]
+        lines = read_lines(spark, named, record_path=options.get("record_path")).rows.selectExpr("binary(text)")
         return derive_topic((bytes(line[0]) for line in lines.toLocalIterator()), Decoding.of(decode, "decode"), names)
 
 
@@ -304,9 +305,9 @@ def _build_text_schema(names: Sequence[str], summary: Any) -> StructType:
 
 def _build_type_counts(texts: Sequence[Column], formats: ValueFormats) -> Iterator[Column]:
     """Yield, for each string column, the aggregate counts from which `_choose_narrowest_type` picks a type."""
-    pattern = times.choose_pattern("date", formats)
+    patterns = [*times.choose_patterns("date", formats), *formats.list_patterns("timestamp_format")]
     # Nothing tells a count from 1970 from any other integer.
-    has_pattern = pattern is not None and times.EPOCH_SCALES.keys().isdisjoint({pattern, formats.timestamp_format})
+    has_pattern = bool(patterns) and times.EPOCH_SCALES.keys().isdisjoint(patterns)
     for index, written in enumerate(texts):
         text = numbers.normalize_separators(written, formats)
         may_be_time = written.rlike(r"\d" if has_pattern else DATE_LIKE)

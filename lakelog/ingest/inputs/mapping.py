@@ -237,7 +237,8 @@ def _analyze(table: TabularInput, option: str, expression: str) -> StructType:
         reason = _summarize(error).partition(" Did you mean")[0]
         raise InvalidRequest(
             f"Invalid {option} expression {expression!r}: {reason} Input columns: {', '.join(table.columns)}."
-            " Nothing was written."
+            " Nothing was written.",
+            columns=list(table.columns),
         ) from error
 
 

@@ -4,22 +4,24 @@ from __future__ import annotations
 
 import functools
 import os
+import zipfile
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidRequest
-from lakelog.ingest.columns import fold_name, is_struct, list_names
-from lakelog.ingest.files import arrow, csv, csv_files, delta, parquet, partitions
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.ingest.columns import fold_name, is_struct, list_names, match_aliases
+from lakelog.ingest.files import archives, arrow, csv, csv_files, delta, parquet, partitions
 from lakelog.ingest.files.detection import CsvSettings
 from lakelog.ingest.files.file_order import BY_CHARACTER, describe_reordering, list_as_given, rank_sources, sort_paths
 from lakelog.ingest.files.file_set import name_each_file_once, require_unchanged
 from lakelog.ingest.files.lines import read_lines
 from lakelog.ingest.files.ndjson import serialize_records
-from lakelog.ingest.files.tasks import escape_glob, get_codec, list_input_files
+from lakelog.ingest.files.tasks import describe_read_error, escape_glob, get_codec, list_input_files
 from lakelog.ingest.identity import is_hidden
 from lakelog.ingest.inputs.json_lines import JsonLines, require_string_map_keys
 from lakelog.ingest.inputs.plans import is_repeatable
+from lakelog.ingest.inputs.renames import rename_fields
 from lakelog.ingest.inputs.tabular import (
     ABSENT,
     BLOCK,
@@ -46,9 +48,9 @@ from lakelog.ingest.options import (
     format_option,
     parse_columns,
 )
-from lakelog.ingest.request import FILE_NOTES, LEADING_ZEROS, RecordSource, Request
+from lakelog.ingest.request import FILE_NOTES, LEADING_ZEROS, PADDED_NUMBERS, RecordSource, Request
 from lakelog.ingest.values import leading_zeros
-from lakelog.ingest.values.texts import has_usual_spelling, is_parsed
+from lakelog.ingest.values.texts import has_usual_spelling, is_number, is_parsed
 from lakelog.model.config import did_you_mean
 from lakelog.model.mapping import DMS, RowMapping, find_references
 from lakelog.model.names import TableRef, quote_identifier, to_local_path
@@ -56,7 +58,7 @@ from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
 from lakelog.storage import frames, tables
-from lakelog.storage.filesystem import is_file
+from lakelog.storage.filesystem import is_file, open_filesystem
 from lakelog.storage.location import resolve_local_path
 
 if TYPE_CHECKING:
@@ -72,6 +74,7 @@ class FileOptions:
     """How to read files: their format (by default from the extension), CSV dialect, decoding, values and order.
 
     ``mapping`` is what will be applied to the rows. Its preset and the columns that it reads affect the reading.
+    ``aliases`` are the topic's ``column.aliases``, which apply first.
     """
 
     form: str | None = None
@@ -80,6 +83,8 @@ class FileOptions:
     formats: ValueFormats = ValueFormats()
     order: str | None = None
     mapping: RowMapping = field(default=RowMapping(), compare=False)
+    record_path: str | None = None
+    aliases: Mapping[str, str] = field(default_factory=dict, compare=False)
 
     @classmethod
     def of(
@@ -91,8 +96,9 @@ class FileOptions:
         null: str | None = None,
         skip_lines: int | None = None,
         columns: str | Sequence[str] | None = None,
-        date_format: str | None = None,
-        timestamp_format: str | None = None,
+        record_path: str | None = None,
+        date_format: str | Sequence[str] | None = None,
+        timestamp_format: str | Sequence[str] | None = None,
         decimal_comma: bool = False,
         thousands_separator: str | None = None,
         file_order: str | None = None,
@@ -104,7 +110,9 @@ class FileOptions:
         if file_order not in (None, "path", "given"):
             raise InvalidRequest(f"{format_option('file_order', file_order)}: must be 'path' or 'given'.")
         formats = ValueFormats(date_format, timestamp_format, decimal_comma, thousands_separator)
-        return cls(format, dialect, decode, formats, file_order)
+        if record_path is not None and not (isinstance(record_path, str) and record_path):
+            raise InvalidRequest(f"{format_option('record_path', record_path)}: must name an array, such as 'data'.")
+        return cls(format, dialect, decode, formats, file_order, record_path=record_path)
 
 
 def parse_request(spark: SparkSession, source: Any, options: FileOptions | None, types: Types) -> Request:
@@ -149,18 +157,19 @@ def open_input(
             if options.decode:
                 return KafkaRecords(source, Decoding.of(options.decode, "decode"))
             table = _open_frame(source, repeatable=frames.is_cached(source) or is_repeatable(source))
-            return _mark_leading_zeros(table, options.mapping, flatten_types(types))
+            return _prepare_columns(table, options, flatten_types(types))
     if options.decode:
         raise InvalidRequest(f"decode requires files or a Spark DataFrame of messages, got {type(source).__name__}.")
     if isinstance(source, RecordSource):
         return source
     if arrow.is_arrow(source):
         table = _open_frame(arrow.to_spark_frame(spark, source), repeatable=True, held=True)
-        return _mark_leading_zeros(table, options.mapping, flatten_types(types))
+        return _prepare_columns(table, options, flatten_types(types))
     if isinstance(source, Iterable) and not isinstance(source, (bytes, bytearray)):
         require_string_map_keys(types)
         records = [source] if isinstance(source, Mapping) else source
-        return JsonLines(Request(serialize_records(spark, records, types), repeatable=True, held=True))
+        lines = JsonLines(Request(serialize_records(spark, records, types), repeatable=True, held=True))
+        return rename_fields(lines, options.aliases)
     raise InvalidRequest(
         f"append does not accept {type(source).__name__}.",
         fix="Pass a DataFrame (Spark, pandas, polars, Arrow), a path, a list of paths, a dict, or an iterable of"
@@ -201,7 +210,7 @@ def open_files(
     require_options_apply(form, options)
     if form == "parquet" and len(paths) == 1 and delta.is_table(spark, paths[0]):
         table = _open_frame(tables.read(spark, TableRef(path=paths[0])), repeatable=False)
-        return _mark_leading_zeros(table, options.mapping, types or {})
+        return _prepare_columns(table, options, types or {})
     named = [escape_path(path) for path in paths]
     exact = name_each_file_once(spark, named)
     opened: TabularInput | JsonLines
@@ -210,9 +219,11 @@ def open_files(
     elif form == "parquet":
         opened = _open_parquet(spark, exact, partial=options.mapping.partial)
     else:
-        opened = JsonLines(read_lines(spark, exact, limit))
+        opened = JsonLines(read_lines(spark, exact, limit, options.record_path))
     if isinstance(opened, TabularInput):
-        opened = _mark_leading_zeros(opened, options.mapping, types or {})
+        opened = _prepare_columns(opened, options, types or {})
+    elif not options.decode:
+        opened = rename_fields(opened, options.aliases)
     uris = list(opened.origin.files) or list_input_files(opened.origin.rows)
     if not options.decode:
         referenced = [path[0] for path in find_references(*options.mapping.expressions)]
@@ -242,6 +253,8 @@ def require_options_apply(form: str, options: FileOptions) -> None:
         raise InvalidRequest(
             f"delimiter, encoding, null, columns and skip_lines apply only to CSV; these files are {form}."
         )
+    if form != "ndjson" and options.record_path:
+        raise InvalidRequest(f"record_path applies only to JSON; these files are {form}.")
     if options.formats != ValueFormats() and (form == "parquet" or options.decode):
         raise InvalidRequest("Date and number formats apply only to CSV and JSON records, not to Parquet or messages.")
 
@@ -256,7 +269,7 @@ def build_csv_settings(
     options: FileOptions, known_names: Collection[str], keys: Sequence[str], limit: int = MAX_RECORD_BYTES
 ) -> CsvSettings:
     """Build the settings of the CSV reader. AWS DMS writes no header by default, so the topic's columns stand in."""
-    settings = csv.build_settings(options.csv, known_names, limit)
+    settings = csv.build_settings(options.csv, [*known_names, *options.aliases], limit)
     if options.mapping.preset != DMS:
         return settings
     if settings.columns or options.mapping.select or not keys:
@@ -299,6 +312,8 @@ def detect_format(paths: Sequence[str], stated: str | None, *, messages: bool = 
     formats = set()
     for path in paths:
         extension = "parquet" if delta.is_local_table(path) else _get_extension(path)
+        if get_codec(path) == "zip" and not f".{extension}".endswith(archives.DATA_ENDINGS):
+            extension = _find_zipped_extension(path)
         if extension not in FORMATS:
             extension = _find_part_extension(path)
         if extension not in FORMATS:
@@ -314,6 +329,23 @@ def _get_extension(path: str) -> str:
     """Return a file's extension in lower case, ignoring that of its compression."""
     name = path.rstrip("/").lower()
     return (name.rpartition(".")[0] if get_codec(name) else name).rpartition(".")[2]
+
+
+def _find_zipped_extension(path: str) -> str:
+    """Return the extension of the file in a zip archive, or an empty string if only Spark can open the archive."""
+    try:
+        system, inner_path = open_filesystem(path)
+        source = system.open_input_file(inner_path)
+    except (InvalidRequest, OSError):
+        return ""
+    try:
+        with source, zipfile.ZipFile(source) as archive:
+            extension = archives.choose_member(archive).lower().rpartition(".")[2]
+    except (*archives.ZIP_ERRORS, OSError, ValueError) as error:
+        raise InvalidRequest(f"{path} {describe_read_error(error)}.", effect=NOTHING_WRITTEN) from error
+    if extension == "parquet":
+        raise InvalidRequest(f"{path}: Parquet cannot be read inside a zip archive.", fix="Unpack it.")
+    return extension
 
 
 def _find_part_extension(path: str) -> str:
@@ -356,6 +388,7 @@ def _open_csv(
     # The topic's columns, by the folded name of the column that feeds them.
     traced = options.mapping.trace_columns({name: name for name in types})
     fed = {fold_name(source): name for source, name in traced.items()}
+    fed |= {fold_name(alias): fed[fold_name(name)] for alias, name in options.aliases.items() if fold_name(name) in fed}
     targets = {
         source: name for source, name in fed.items() if has_usual_spelling(types[name].simpleString(), options.formats)
     }
@@ -407,18 +440,25 @@ def _open_csv(
     )
 
 
-def _mark_leading_zeros(table: TabularInput, mapping: RowMapping, types: Mapping[str, DataType]) -> TabularInput:
-    """Add the warning about leading zeros for the strings that feed a number, also inside ``key`` and ``value``."""
-    fed = {fold_name(name): target for name, target in mapping.trace_columns(types).items()}
+def _prepare_columns(table: TabularInput, options: FileOptions, types: Mapping[str, DataType]) -> TabularInput:
+    """Apply the aliases, and mark leading zeros in the strings that feed a number, also inside key and value."""
+    table = table.rename(match_aliases(table.columns, options.aliases))
+    numbers = {name: name for name in types if is_number(types[name].simpleString())}
+    fed = {fold_name(name): target for name, target in options.mapping.trace_columns(numbers).items()}
     texts = {}
+    targets = {}
     for column, data_type in table.columns.items():
         is_side = column in ("key", "value") and is_struct(data_type)
         for name, inner in (flatten_type(column, data_type) if is_side else {column: data_type}).items():
             if inner.typeName() == "string" and fold_name(name) in fed:
                 text = f"{column}.{quote_identifier(name)}" if is_side else quote_identifier(name)
-                texts[text] = name, fed[fold_name(name)]
+                targets[text] = fed[fold_name(name)]
+                texts[text] = name, types[targets[text]]
     warning = leading_zeros.mark_texts(texts)
-    return table if warning is None else table.with_rows(table.rows.withColumn(EXTRA + LEADING_ZEROS, warning))
+    if warning is None:
+        return table
+    padded = F.when(warning.isNotNull(), leading_zeros.list_in_texts(targets))
+    return table.with_rows(table.rows.withColumns({EXTRA + LEADING_ZEROS: warning, EXTRA + PADDED_NUMBERS: padded}))
 
 
 def _open_parquet(spark: SparkSession, paths: Sequence[str], *, partial: bool) -> TabularInput:
@@ -435,6 +475,7 @@ def _open_parquet(spark: SparkSession, paths: Sequence[str], *, partial: bool) -
         location = [F.col("_metadata.file_path").alias(SRC), F.col("_metadata.file_block_start").alias(BLOCK)]
         rows = frame.select(*location, *map(quote_identifier, frame.columns))
         table = TabularInput(Request(rows, repeatable=True), flat="key" not in frame.columns)
+    table = replace(table, may_be_untyped=True)
     absent = footers.find_absent(F.col(SRC))
     return table if absent is None else table.with_rows(table.rows.withColumn(ABSENT, absent))
 

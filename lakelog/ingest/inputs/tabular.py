@@ -73,6 +73,7 @@ class TabularInput:
         text: The string columns to parse into the topic's types, as in CSV.
         null_is_delete: A NULL value is a delete. False for CSV unless the user specified the NULL text.
         mapped: The columns are the result of a mapping, which is always flat.
+        may_be_untyped: A column without values may have an arbitrary type, as in Parquet files from pandas.
     """
 
     origin: Request
@@ -80,6 +81,7 @@ class TabularInput:
     text: frozenset[str] = frozenset()
     null_is_delete: bool = True
     mapped: bool = False
+    may_be_untyped: bool = False
 
     @property
     def rows(self) -> DataFrame:
@@ -291,7 +293,8 @@ def validate_names(names: list[str], types: Types, *, flat: bool, ignore_unknown
     if missing:
         raise InvalidRequest(
             f"The records have no column {', '.join(missing)}, which the key requires."
-            f" Columns: {', '.join(names)}. Nothing was written."
+            f" Columns: {', '.join(names)}. Nothing was written.",
+            columns=missing,
         )
     unknown = [name for name in names if name not in known]
     if ignore_unknown and (flat or "value" in names):

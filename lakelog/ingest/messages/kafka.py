@@ -19,7 +19,7 @@ from lakelog.ingest.messages.spark_decoder import collect_tables, decode_message
 from lakelog.ingest.messages.tables import TableChoice, list_tables
 from lakelog.ingest.messages.types import TableTypes, TypeCollector
 from lakelog.ingest.messages.values import NANOSECOND_OPTION, InvalidMessage
-from lakelog.ingest.request import LEADING_ZEROS, RecordSource, Request
+from lakelog.ingest.request import LEADING_ZEROS, PADDED_NUMBERS, RecordSource, Request
 from lakelog.ingest.values import leading_zeros
 from lakelog.ingest.values.variant import UNKNOWN_FIELD_REMEDY
 from lakelog.model.changes import POSITION_ORDERING
@@ -214,6 +214,7 @@ class KafkaRecords(RecordSource):
             problem.alias("problem"),
             (F.when(problem.isNotNull(), _format_message()) if raw else F.lit(None).cast("string")).alias("raw"),
             leading_zeros.mark_json(F.concat_ws(" ", *documents), types).alias(LEADING_ZEROS),
+            leading_zeros.list_in_json(F.concat_ws(" ", *documents), types).alias(PADDED_NUMBERS),
         )
 
 

@@ -10,6 +10,7 @@ from lakelog.ingest.request import FILE_NOTES, REST_OF_FILE, list_warning_column
 from lakelog.ingest.staging import screening
 from lakelog.ingest.staging.hazards import list_masks
 from lakelog.ingest.staging.numbering import Group
+from lakelog.ingest.staging.row_hazards import list_suspects
 from lakelog.model.expected_offsets import UNCONDITIONAL
 from lakelog.model.records import build_constant
 from lakelog.model.row_rules import RowRules
@@ -44,6 +45,7 @@ def collect_groups(rows: DataFrame, now: int, rules: RowRules | None = None) -> 
         F.count_if(F.col("expected_offset") > UNCONDITIONAL).alias("conditional"),
         F.count_if(F.col("expected_offset") < UNCONDITIONAL).alias("below"),
         *[F.struct(F.bit_and(name), F.count(name)).alias(name) for name in list_masks(rows)],
+        *[F.count(name).alias(name) for name in list_suspects(rows)],
         *([] if rules is None else [*rules.counts(), F.count_if(~screening.is_accepted(rules)).alias("aside")]),
     )
     with plan_once(rows.sparkSession):

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import build_names_sql, list_names
 from lakelog.ingest.files.file_order import format_file_path
+from lakelog.ingest.inputs.tabular import DELETE_FLAGS, flatten_type
 from lakelog.ingest.request import DOUBTFUL_DELETE, LEADING_ZEROS, Request
-from lakelog.model.config import TopicConfig
+from lakelog.ingest.values.texts import is_number
+from lakelog.model.config import INFERRED, TopicConfig
+from lakelog.model.input_settings import EMPTY_ORDER
 from lakelog.model.records import UNUSED_FIELD
-from lakelog.model.text import format_count
+from lakelog.model.text import choose_hint, format_count
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row
@@ -24,7 +27,29 @@ SETTING = "input.hazards"
 MASK_PREFIX, FIELDS_PER_MASK = "absent_mask_", 62
 
 
-class MissingColumns(str):
+class Hazard(str):
+    """The description of a hazard, with what an error needs.
+
+    Attributes:
+        fix: How to deal with this hazard alone, if there is a way.
+        columns: The columns that the input lacks.
+        kind: The name of a single row's hazard in ``input.hazards.allowed``.
+    """
+
+    fix: str
+    columns: Sequence[str]
+    kind: str
+
+    def __new__(cls, text: str, *, fix: str = "", columns: Sequence[str] = (), kind: str = "") -> Hazard:
+        """Attach the attributes to the text."""
+        hazard = super().__new__(cls, text)
+        hazard.fix = fix
+        hazard.columns = columns
+        hazard.kind = kind
+        return hazard
+
+
+class MissingColumns(Hazard):
     """The description of value columns that an input lacks. JSON writers that omit nulls cause that all the time."""
 
 
@@ -53,8 +78,12 @@ def list_masks(rows: DataFrame) -> list[str]:
     return [name for name in rows.columns if name.startswith(MASK_PREFIX)]
 
 
-def check_hazards(log: TopicLog, request: Request, groups: Sequence[Row]) -> dict[str, int]:
+def check_hazards(
+    log: TopicLog, request: Request, groups: Sequence[Row], of_rows: Mapping[Hazard, int]
+) -> dict[str, int]:
     """Return the warnings for a staged request. Each group has the bitwise AND and the count of each mask.
+
+    ``of_rows`` are the hazards of single rows, from `row_hazards.confirm_suspects`.
 
     Raises:
         InvalidRequest: There is a hazard, and the topic rejects those.
@@ -69,6 +98,9 @@ def check_hazards(log: TopicLog, request: Request, groups: Sequence[Row]) -> dic
             masks[group["src"]] = masks.get(group["src"], mask) & mask
             counts[group["src"]] = counts.get(group["src"], 0) + parts[0][1]
     hazards = dict.fromkeys(request.hazards, 0)
+    is_files = any(group["src"] for group in groups) and request.changes is None and not request.offsets
+    if is_files:
+        hazards |= dict.fromkeys(_describe_new_flags(request.new_columns), 0)
     for group in groups:
         if sentence := group.asDict().get(DOUBTFUL_DELETE):
             hazards[sentence] = hazards.get(sentence, 0) + group["all"]
@@ -77,12 +109,63 @@ def check_hazards(log: TopicLog, request: Request, groups: Sequence[Row]) -> dic
         subject = format_file_path(sources[0]) if sources[0] else "The input"
         if len(sources) > 1:
             subject += f" (like {format_count(len(sources) - 1, 'other file')})"
-        missing = [name for bit, name in enumerate(names, 1) if mask >> bit & 1]
-        for sentence in describe_missing(subject, missing, log.rule.columns, only_keys=bool(mask & 1)):
+        absent = [name for bit, name in enumerate(names, 1) if mask >> bit & 1]
+        # A column that a later file of the batch adds has no values to lose.
+        missing = [name for name in absent if name not in request.new_columns]
+        sentences = describe_missing(subject, missing, log.rule.columns, only_keys=bool(mask & 1))
+        if is_files and not mask & 1:
+            sentences = _describe_rename(log, request, subject, absent) or sentences
+        for sentence in sentences:
             if request.changes is not None and missing and not mask & 1:
                 sentence = type(sentence)(sentence + _advise_rename(missing, names))
             hazards[sentence] = sum(counts[source] for source in sources)
-    return apply_policy(log.config, hazards)
+    return apply_policy(log.config, add_row_hazards(log, hazards, of_rows))
+
+
+def add_row_hazards(log: TopicLog, hazards: Mapping[str, int], of_rows: Mapping[Hazard, int]) -> dict[str, int]:
+    """Combine the hazards of an input and of its rows. If the ordering column is missing, it is not also empty."""
+    lacks_order = any(name in log.rule.columns for hazard in hazards for name in getattr(hazard, "columns", ()))
+    return {
+        **hazards,
+        **{item: count for item, count in of_rows.items() if not lacks_order or item.kind != EMPTY_ORDER},
+    }
+
+
+def _describe_rename(log: TopicLog, request: Request, subject: str, absent: Sequence[str]) -> list[str]:
+    """Describe a file that has a new column in place of a known one. Loading it would split the values between both."""
+    types = {name: kind.simpleString() for name, kind in flatten_type("value", log.types.value).items()}
+
+    def classify(name: str) -> str:
+        # A CSV column has no type of its own, and JSON writes times as text.
+        if request.numbered or types[name].startswith(("date", "timestamp")):
+            return "string"
+        return "number" if is_number(types[name]) else types[name].partition("<")[0]
+
+    new = [name for name in request.new_columns if name not in absent]
+    old = [name for name in absent if name not in (*request.new_columns, UNUSED_FIELD)]
+    if set(map(classify, new)).isdisjoint(map(classify, old)):
+        return []
+    sentence = (
+        f"{subject} has no column {', '.join(old[:10])}, but is the first to have {', '.join(new[:10])}, which looks"
+        " like a renaming."
+    )
+    return [Hazard(sentence, fix=f"If nothing was renamed, {_advise_declaration(new)}", columns=old)]
+
+
+def _describe_new_flags(new_columns: Sequence[str]) -> list[str]:
+    return [
+        Hazard(
+            f"The new column {name} may mark deletes, but its rows stay live.",
+            fix=f"If it does, set delete_when on the source. Otherwise {_advise_declaration([name])}",
+        )
+        for name in new_columns
+        if name.lower().strip("_") in DELETE_FLAGS
+    ]
+
+
+def _advise_declaration(names: Sequence[str]) -> str:
+    how = choose_hint("with configure()", "in lakelog.toml, and run `lakelog apply`")
+    return f"add {','.join(names)} to the topic's setting {INFERRED} {how}."
 
 
 def _advise_rename(missing: Sequence[str], names: Sequence[str]) -> str:
@@ -96,14 +179,19 @@ def describe_missing(subject: str, missing: Sequence[str], ordering: Collection[
     """Describe the effect of the value columns that a whole file or DataFrame lacks."""
     if only_keys:
         return [f"{subject} has keys but no values, which deletes those keys. If you mean to, set the tombstone flag."]
-    sentences = []
+    sentences: list[str] = []
     if names := [name for name in missing if name in ordering]:
         sentences.append(
-            f"{subject} has no ordering column {', '.join(names)}, so its updates lose to rows that have one."
+            Hazard(
+                f"{subject} has no ordering column {', '.join(names)}, so its updates lose to rows that have one.",
+                columns=names,
+            )
         )
     if names := [name for name in missing if name not in ordering and name != UNUSED_FIELD]:
         listed = ", ".join(names[:10]) + (f" and {len(names) - 10} more" if len(names) > 10 else "")
-        sentences.append(MissingColumns(f"{subject} has no column {listed}, so NULL replaces the current values."))
+        sentences.append(
+            MissingColumns(f"{subject} has no column {listed}, so NULL replaces the current values.", columns=names)
+        )
     return sentences
 
 
@@ -112,10 +200,17 @@ def apply_policy(config: TopicConfig, hazards: Mapping[str, int]) -> dict[str, i
     policy = config.text(SETTING)
     rejected = [hazard for hazard in hazards if policy == "fail" or not isinstance(hazard, MissingColumns)]
     if rejected and policy.startswith("fail"):
-        is_missing = all(isinstance(hazard, MissingColumns) for hazard in rejected)
-        raise InvalidRequest(
-            f"{' '.join(rejected)} Nothing was written. Correct the input, or set"
-            f" {SETTING}={'fail_except_missing' if is_missing else 'warn'} to accept it.",
-            hazards=list(map(str, rejected)),
-        )
+        raise _build_error(rejected)
     return {} if policy == "ignore" else {str(hazard): count for hazard, count in hazards.items()}
+
+
+def _build_error(rejected: Sequence[str]) -> InvalidRequest:
+    hazards = [hazard if isinstance(hazard, Hazard) else Hazard(hazard) for hazard in rejected]
+    fixes = list(dict.fromkeys(hazard.fix for hazard in hazards if hazard.fix))
+    if others := [hazard for hazard in hazards if not hazard.fix]:
+        policy = "fail_except_missing" if all(isinstance(hazard, MissingColumns) for hazard in others) else "warn"
+        fixes.append(f"Correct the input, or set {SETTING}={policy} to accept it.")
+    details: dict[str, Any] = {"hazards": list(map(str, hazards))}
+    if columns := [name for hazard in hazards for name in hazard.columns]:
+        details["columns"] = columns
+    return InvalidRequest(" ".join(hazards), effect=NOTHING_WRITTEN, fix=" ".join(fixes), **details)

@@ -7,10 +7,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from lakelog.errors import InvalidRequest, build_needs_spark_error
+from lakelog.ingest.columns import match_aliases
 from lakelog.ingest.files import arrow
 from lakelog.ingest.inputs.json_lines import require_string_map_keys
 from lakelog.ingest.inputs.opening import list_paths
-from lakelog.ingest.staging import hazards
+from lakelog.ingest.staging import hazards, native_hazards
 from lakelog.ingest.staging.invalid_records import summarize_problems
 from lakelog.ingest.staging.native_tables import RowParser
 from lakelog.ingest.staging.spark import build_negative_offsets_error
@@ -20,6 +21,7 @@ from lakelog.ingest.values import serialization as values
 from lakelog.ingest.values.native import LineParser
 from lakelog.ingest.values.native_records import NewColumn, Record, RecordProblem
 from lakelog.model.expected_offsets import UNCONDITIONAL
+from lakelog.model.input_settings import ALIASES, parse_aliases
 from lakelog.model.records import MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
 from lakelog.model.segments import PartitionBatch
 from lakelog.model.topic_log import TopicLog
@@ -56,10 +58,19 @@ def collect_input(log: TopicLog, source: Any) -> Any:
 
     if list_paths(source) or hasattr(type(source), "sparkSession"):
         raise build_needs_spark_error("Appending files or a Spark DataFrame", log.root)
+    aliases = parse_aliases(log.config.text(ALIASES))
+
+    def rename(names: Sequence[Any]) -> list[Any]:
+        renames = match_aliases([name for name in names if isinstance(name, str)], aliases)
+        return [renames.get(name, name) for name in names]
+
+    def rename_record(item: Any) -> Any:
+        return dict(zip(rename(list(item)), item.values(), strict=True)) if isinstance(item, Mapping) else item
+
     if arrow.is_arrow(source):
         table = arrow.normalize_table(source)
         check_size(table.num_rows, table.nbytes)
-        return table
+        return table.rename_columns(rename(table.column_names))
     if not isinstance(source, Iterable) or isinstance(source, (bytes, bytearray)):
         raise InvalidRequest(
             f"append does not accept {type(source).__name__}. Pass a DataFrame (pandas, polars, Arrow), a dict, or an"
@@ -67,15 +78,26 @@ def collect_input(log: TopicLog, source: Any) -> Any:
         )
     require_string_map_keys(log.types)
     lines, size = [], 0
-    for line in values.serialize_records([source] if isinstance(source, Mapping) else source, vars(log.types)):
+    items = [source] if isinstance(source, Mapping) else source
+    for line in values.serialize_records(map(rename_record, items) if aliases else items, vars(log.types)):
         lines.append(line)
         size += len(line)
         check_size(len(lines), size)
     return lines
 
 
-def stage_input(log: TopicLog, collected: Any, now: int, *, listed: int) -> NativeBatch:
+def stage_input(
+    log: TopicLog,
+    collected: Any,
+    now: int,
+    *,
+    listed: int,
+    look_up: native_hazards.LookUp = lambda log, keys: (),
+    file: str = "",
+) -> NativeBatch:
     """Convert, validate and summarize the result of `collect_input`.
+
+    ``look_up`` reads the keys of records that may be a hazard, and ``file`` is where the records came from.
 
     Raises:
         InvalidRequest: Columns or expected offsets are invalid.
@@ -101,6 +123,8 @@ def stage_input(log: TopicLog, collected: Any, now: int, *, listed: int) -> Nati
         others.append(record)
     shares = {partition: _summarize(partition, share, now) for partition, share in by_partition.items()}
     conditional = any(record.conditional for record in rows)
+    of_rows = native_hazards.find_hazards(log, rows, collected, now, look_up=look_up, file=file)
+    found = hazards.add_row_hazards(log, found, of_rows)
     warnings = hazards.apply_policy(log.config, found) | ({} if log.config.text(hazards.SETTING) == "ignore" else zeros)
     return NativeBatch(rows, by_partition, shares, conditional, warnings)
 

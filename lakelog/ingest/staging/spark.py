@@ -22,6 +22,7 @@ from lakelog.ingest.staging.groups import (
 from lakelog.ingest.staging.hazards import check_hazards, list_masks, prepare_checks
 from lakelog.ingest.staging.invalid_records import list_problems, summarize_problems
 from lakelog.ingest.staging.numbering import SLICE, Group, Slices, add_group_columns
+from lakelog.ingest.staging.row_hazards import build_suspects, confirm_suspects
 from lakelog.ingest.staging.screening import Screening
 from lakelog.model.config import LONG_MAX, TopicConfig
 from lakelog.model.expected_offsets import UNCONDITIONAL
@@ -201,7 +202,8 @@ def stage_request(
     Cost: one Spark job. Materialized rows are held in memory and spill to local disk.
     """
     checked = log.config.flag("check.expected.offsets")
-    rows = validate_records(log, prepare_checks(log, request), now)
+    suspects = build_suspects(log, request, now)
+    rows = validate_records(log, frames.set_columns(prepare_checks(log, request), suspects), now, keep=list(suspects))
     deferred: RowRules | None = None
     if rules is not None and assume and request.repeatable:
         rules, deferred = rules.split_by_effect()
@@ -224,10 +226,12 @@ def stage_request(
     if rules is None:
         _require_valid(rows, groups, positions, request, listed)
         batch = _build_batch(rows, groups)
-        return replace(batch, warnings={**batch.warnings, **check_hazards(log, request, groups)})
+        of_rows = confirm_suspects(log, request, rows, groups, positions, None)
+        return replace(batch, warnings={**batch.warnings, **check_hazards(log, request, groups, of_rows)})
     all_or_nothing = not rules.quarantine or bool(conditional and checked)
     _require_valid(rows, groups, positions, request, listed, of_files=not all_or_nothing)
     results = screening.summarize_rules(rules, rows, groups, positions)
+    of_rows = confirm_suspects(log, request, rows, groups, positions, rules)
     if deferred is not None:
         rows = evaluate_rules(rows.drop(VIOLATIONS), log.types, deferred, now, unless="problem")
         batch = replace(_build_batch(rows.withColumn("problem", _build_rule_problem(deferred)), groups), assumed=True)
@@ -239,7 +243,9 @@ def stage_request(
         results = replace(results, problems=list_problems(failing, request, positions, listed))
     else:
         batch = _build_batch(screening.select_accepted(rows, rules), groups, screening.compute_renumbering(groups))
-    return replace(batch, screening=results, warnings={**batch.warnings, **check_hazards(log, request, groups)})
+    return replace(
+        batch, screening=results, warnings={**batch.warnings, **check_hazards(log, request, groups, of_rows)}
+    )
 
 
 def build_negative_offsets_error(count: int) -> InvalidRequest:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from typing import TYPE_CHECKING
 
@@ -130,8 +131,8 @@ def _list_time_hints(type_name: str, formats: ValueFormats) -> dict[str, str]:
         hints[rf"{rest}:[\d.]+ ?{times.ABBREVIATION}"] = (
             "three-letter time zones are ambiguous, use an offset (+01:00) or a region (Europe/London)"
         )
-    if pattern := times.choose_pattern(type_name, formats):
-        return hints | {rest: f"it does not match the format {pattern}"}
+    if times.choose_patterns(type_name, formats):
+        return hints | {rest: _advise_another_pattern(option, formats)}
     return hints | {
         r"\d{5}(\.\d+)?": "if it is a spreadsheet's day number, format the cells as dates and save the file again",
         r"-?\d+(\.\d+)?": f"if it counts from 1970, specify {format_option(option, 'epoch_millis')} (as pandas"
@@ -141,6 +142,18 @@ def _list_time_hints(type_name: str, formats: ValueFormats) -> dict[str, str]:
         # A date format also reads timestamps, with or without seconds.
         rf"(?!{times.DATE_PATTERN})\w+[-/. ]\w+[-/. ]\d{rest}": _suggest_formats("date_format", ""),
     }
+
+
+def _advise_another_pattern(option: str, formats: ValueFormats) -> str:
+    stated = next(name for name in (option, "date_format", "timestamp_format") if formats.list_patterns(name))
+    patterns = formats.list_patterns(stated)
+    reason = f"it does not match the format {' or '.join(patterns)}"
+    if len(patterns) > 1:
+        reason += ", or they read it differently"
+    listed = f"{stated} = {json.dumps([*patterns, 'PATTERN'], ensure_ascii=False)}"
+    return f"{reason}; to accept several, " + choose_hint(
+        f"pass {listed}", f"repeat --{stated.replace('_', '-')}, or set {listed} on the source in lakelog.toml"
+    )
 
 
 def _suggest_formats(option: str, clock: str) -> str:

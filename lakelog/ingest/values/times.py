@@ -50,39 +50,51 @@ PATTERN_FIELD = re.compile(r"yy|yyyy|M{1,4}|dd?|DDD|HH?|hh?|mm?|ss?|S{1,9}|a|VV|
 
 def parse_time(text: Column, type_name: str, formats: ValueFormats) -> Column:
     """Parse a ``date``, ``timestamp`` or ``timestamp_ntz``. A stated format replaces all spellings but ISO 8601."""
-    pattern = choose_pattern(type_name, formats)
-    if pattern is None:
+    patterns = choose_patterns(type_name, formats)
+    if not patterns:
         return _parse_iso(text, type_name, fallback=_rewrite_as_iso(text))
-    if pattern in EPOCH_SCALES:
-        scale = EPOCH_SCALES[pattern]
-        stated = convert_micros((parse_decimal(text, 18, scale) * 10**scale).cast("bigint"), type_name)
-    elif type_name == "date" and "H" not in pattern.upper():
-        # As in ISO 8601, a date may be written as midnight.
-        stated = _parse_pattern(text, type_name, pattern + OPTIONAL_CLOCK)
-    else:
-        stated = _parse_pattern(text, type_name, pattern)
-    resembles_iso = pattern.startswith("yyyy-d")
+    readings = [_parse_stated(text, type_name, pattern) for pattern in patterns]
+    stated = readings[0]
+    if len(readings) > 1:
+        # d/M/yyyy and M/d/yyyy both read 2/4/2026. The lambda evaluates the readings once.
+        distinct = F.array_distinct(F.array_compact(F.array(*readings)))
+        stated = F.transform(F.array(distinct), lambda found: F.when(F.size(found) == 1, F.get(found, 0)))[0]
+    resembles_iso = any(pattern.startswith("yyyy-d") for pattern in patterns)
     return stated if resembles_iso else F.coalesce(stated, _parse_iso(text, type_name, fallback=text))
 
 
-def choose_pattern(type_name: str, formats: ValueFormats) -> str | None:
-    """Return the stated format of a type. Each option stands in for the other, so both order day and month alike.
+def _parse_stated(text: Column, type_name: str, pattern: str) -> Column:
+    if pattern in EPOCH_SCALES:
+        scale = EPOCH_SCALES[pattern]
+        return convert_micros((parse_decimal(text, 18, scale) * 10**scale).cast("bigint"), type_name)
+    if type_name == "date" and "H" not in pattern.upper():
+        # As in ISO 8601, a date may be written as midnight.
+        return _parse_pattern(text, type_name, pattern + OPTIONAL_CLOCK)
+    return _parse_pattern(text, type_name, pattern)
+
+
+def choose_patterns(type_name: str, formats: ValueFormats) -> list[str]:
+    """Return the stated formats of a type. Each option stands in for the other, so both order day and month alike.
 
     Raises:
         InvalidRequest: A pattern is invalid, or would make Spark guess.
     """
-    date, timestamp = formats.date_format, formats.timestamp_format
-    for option, pattern in (("date_format", date), ("timestamp_format", timestamp)):
-        if pattern is not None and pattern not in EPOCH_SCALES and (reason := _find_pattern_problem(pattern)):
+    dates = _validate_patterns("date_format", formats)
+    timestamps = _validate_patterns("timestamp_format", formats)
+    if type_name == "date":
+        return dates or timestamps
+    return timestamps or [date if date in EPOCH_SCALES else date + OPTIONAL_CLOCK for date in dates]
+
+
+def _validate_patterns(option: str, formats: ValueFormats) -> list[str]:
+    patterns = formats.list_patterns(option)
+    for pattern in patterns:
+        if pattern not in EPOCH_SCALES and (reason := _find_pattern_problem(pattern)):
             raise InvalidRequest(
                 f"{format_option(option, pattern)}: {reason}. Nothing was written. Use a Spark datetime pattern such"
                 f" as 'dd/MM/yyyy' or 'M/d/yyyy h:mm a', or one of {', '.join(EPOCH_SCALES)}."
             )
-    if type_name == "date":
-        return date or timestamp
-    if timestamp or date is None or date in EPOCH_SCALES:
-        return timestamp or date
-    return date + OPTIONAL_CLOCK
+    return patterns
 
 
 def _strip_literals(pattern: str) -> str:

@@ -137,7 +137,7 @@ class _Converter:
         if name in numbers.FLOATS:
             number = F.try_variant_get(json, "$", name)
             return F.when(tag == "STRING", parsed).when((tag != "BOOLEAN") & numbers.is_finite(number), number)
-        if name in times.DATETIME_PATTERNS and times.choose_pattern(name, self.formats) is None:
+        if name in times.DATETIME_PATTERNS and not times.choose_patterns(name, self.formats):
             millis = F.try_variant_get(json, "$", "bigint")
             is_evident = F.abs(millis.cast("double")).between(*times.EVIDENT_MILLIS)
             counted = F.when(is_evident, times.convert_valid_micros(millis * 1000, name))

@@ -16,16 +16,16 @@ from lakelog.ingest.inputs.mapping import apply_mapping
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.ingest.staging import hazards
-from lakelog.ingest.values import numbers
 from lakelog.job.config import sample_checks
 from lakelog.job.config.sampling import Sample, choose_files
 from lakelog.log import ledger
 from lakelog.model import proposals
 from lakelog.model.config import AUTO_VECTORS, INFERRED, did_you_mean
 from lakelog.model.hints import quote_argument
+from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, PADDED_KEY
 from lakelog.model.mapping import RowMapping, find_references
 from lakelog.model.names import TableRef, to_local_path
-from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types, list_nested_types
+from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
 from lakelog.model.text import choose_hint
 from lakelog.model.widening import build_struct
 from lakelog.publishing.state import read_table_state
@@ -39,7 +39,6 @@ from lakelog.storage import filesystem, frames, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
-    from pyspark.sql.types import DataType
 
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
@@ -48,8 +47,6 @@ if TYPE_CHECKING:
 # The value of an option that declines its proposal.
 NONE = "none"
 KEYWORDS = ("and", "or", "not", "in", "is", "like", "null", "true", "false", NONE)
-# The types that `fitting` can widen.
-WIDENABLE = (*numbers.INTEGERS, "decimal", "float", "date")
 COMMENTS = {
     "key": "The columns that identify a row.",
     "value": "The other columns. To add or widen one, edit this line and run `lakelog apply`.",
@@ -57,7 +54,7 @@ COMMENTS = {
     "settings": "publish.table keeps an ordinary Delta table with the live rows.\n"
     "deletion.vectors.auto keeps merges cheap as the topic grows. It does not affect that table.\n"
     "input.hazards stops a load whose rows are likely wrong.\n"
-    "The types of inferred.columns widen to fit later input. Remove a name to make its type strict.",
+    "The types of inferred.columns widen to fit later input. Append ,-NAME to make one type strict.",
     "sources": "`lakelog run --all` loads what is new here, exactly once.",
 }
 
@@ -188,8 +185,11 @@ def build_section(
         types, inferred, warnings = _derive_types(spark, sample, keys, order, source)
         if hazards.SETTING not in defaults:
             settings[hazards.SETTING] = "fail_except_missing" if sample.has_gaps else "fail"
-        if inferred:
-            settings[INFERRED] = ",".join(inferred)
+        if ALLOWED_HAZARDS not in defaults and sample_checks.has_fixed_width_keys(sample, keys):
+            settings[ALLOWED_HAZARDS] = PADDED_KEY
+        if "directory" in source and "unknown.columns" not in defaults:
+            settings["unknown.columns"] = "add"
+        settings[INFERRED] = ",".join(inferred)
         if "kafka" in source:
             source |= _describe_messages(sample, keys, source)
         elif not (order or choices.sync or "preset" in source):
@@ -221,7 +221,7 @@ def _find_columns(sample: Sample, names: Sequence[str], option: str) -> list[str
 def _derive_types(
     spark: SparkSession | None, sample: Sample, keys: Sequence[str], order: Sequence[str], source: Mapping[str, Any]
 ) -> tuple[dict[str, str], list[str], list[str]]:
-    """Return the key and value types, the columns that may change to fit later input, and warnings.
+    """Return the key and value types, the items of ``inferred.columns``, and warnings.
 
     A column that only marks deletes is not part of the table. An empty one is added when its type is known.
     """
@@ -239,7 +239,7 @@ def _derive_types(
     read = {path[0].lower() for path in find_references(condition, source.get("where"))}
     values = [name for name in inferred if name not in (*keys, *FLAT_FIELDS)]
     awaited = [name for name in values if drop_untyped(columns[name]) is None and name.lower() not in read]
-    changing = [name for name in values if name in awaited or _can_widen(columns[name])]
+    changing = [ALL_COLUMNS, *awaited, *(EXCEPT + name for name in sample.declared)]
     warnings += sample_checks.find_doubtful_types(sample, inferred, awaited)
     warnings += sample_checks.find_stray_texts(sample, [name for name in inferred if name.lower() not in read])
     columns = {name: columns[name] for name in columns if name not in awaited}
@@ -255,10 +255,6 @@ def _derive_types(
     if marker and is_marker_read:
         warnings += sample_checks.find_missed_deletes(marker, condition)
     return types, changing, warnings
-
-
-def _can_widen(data_type: DataType) -> bool:
-    return any(nested.simpleString().partition("(")[0] in WIDENABLE for nested in list_nested_types(data_type))
 
 
 def _check_mapping(sample: Sample, mapping: RowMapping, types: Types) -> None:

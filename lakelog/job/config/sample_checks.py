@@ -50,7 +50,8 @@ def check_order(sample: Sample, name: str) -> list[str]:
         raise InvalidRequest(
             f"The ordering column {name} has values such as {date!r}, which would be compared as text, so older changes"
             " could win. Nothing was written. Add their pattern, for example --timestamp-format 'M/d/yyyy H:mm' or"
-            f" 'd/M/yyyy H:mm:ss'. To compare them as text, add {_format_type_option(name, 'STRING')}."
+            " 'd/M/yyyy H:mm:ss', and repeat the option if there are several. To compare them as text, add"
+            f" {_format_type_option(name, 'STRING')}."
         )
     if all(re.fullmatch(r"\d+", text) for text in texts) and len(set(map(len, texts))) > 1:
         raise InvalidRequest(
@@ -61,6 +62,12 @@ def check_order(sample: Sample, name: str) -> list[str]:
         f"{name} was not recognized as a time or a number, so it is ordered as text. If it is a time, repeat the"
         " command with --replace and --timestamp-format."
     ]
+
+
+def has_fixed_width_keys(sample: Sample, keys: Sequence[str]) -> bool:
+    """Return whether a key column is padded to one width, as a database pads a CHAR."""
+    columns = [set(_list_texts(sample, name)) for name in keys]
+    return any(len(set(map(len, texts))) == 1 and sum(text != text.strip() for text in texts) > 1 for texts in columns)
 
 
 def find_doubtful_types(sample: Sample, names: Sequence[str], awaited: Sequence[str]) -> list[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -14,7 +15,7 @@ from lakelog.errors import InvalidRequest, extend_message
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.files.ndjson import serialize_records
 from lakelog.ingest.files.partitions import parse_folders
-from lakelog.ingest.files.tasks import get_codec
+from lakelog.ingest.files.tasks import SAMPLE_BYTES, get_codec
 from lakelog.ingest.inputs.guessing import guess_text_type, guess_type
 from lakelog.ingest.inputs.inference import clean_names, infer_columns, infer_topic
 from lakelog.ingest.inputs.json_lines import JsonLines
@@ -28,7 +29,7 @@ from lakelog.model.records import Types
 from lakelog.model.widening import MAX_PRECISION, add_fields, build_struct, count_digits
 from lakelog.sources.files.batches import BATCH_BYTES
 from lakelog.sources.files.directory import DirectorySource, sort_names
-from lakelog.sources.files.file_rows import FileRows, read_rows
+from lakelog.sources.files.file_rows import FileRows, open_unpacked, read_rows
 from lakelog.sources.files.listing import File
 from lakelog.sources.kafka import reader as kafka_reader
 from lakelog.sources.kafka.source import KafkaSource
@@ -42,8 +43,8 @@ if TYPE_CHECKING:
 SAMPLE_ROWS = 5000
 # The number of files from which the types are inferred, which covers a few years of daily exports.
 SAMPLE_FILES = 1000
-# Up to this size, all rows are read without Spark. A compressed file counts several times.
-MAX_LOCAL_BYTES, COMPRESSION_RATIO = 16 << 20, 5
+# Up to this size after unpacking, all rows are read without Spark.
+MAX_LOCAL_BYTES = 16 << 20
 
 
 @dataclass(frozen=True)
@@ -103,8 +104,7 @@ def sample_directory(
     if source.decode:
         return infer_topic(start_spark(), [file.path for file in files], keys, source.decode, **source.files)
     options = FileOptions.of(**source.files, file_order="path")
-    size = sum(file.size * (COMPRESSION_RATIO if get_codec(file.name) else 1) for file in files)
-    is_complete = size <= MAX_LOCAL_BYTES and not (options.formats.date_format or options.formats.timestamp_format)
+    is_complete = not (options.formats.date_format or options.formats.timestamp_format) and _is_small(files)
     groups: dict[tuple[str, object], dict[File, FileRows]] = {}
     for file in files:
         found = read_rows(file, options, keys, None if is_complete else SAMPLE_ROWS // len(files) + 1)
@@ -131,6 +131,17 @@ def sample_directory(
         samples.append(Sample(schema, rows, inputs, notes, has_gaps=form == "ndjson"))
     sample = reduce(_combine_samples, samples)
     return replace(sample, warnings=(*sample.warnings, *_describe_skipped_folders(source)))
+
+
+def _is_small(files: Sequence[File]) -> bool:
+    """Return whether files unpack to at most `MAX_LOCAL_BYTES`. Reading a corrupt file's rows reports it."""
+    room = MAX_LOCAL_BYTES - sum(file.size for file in files if not get_codec(file.name))
+    for file in files:
+        if room >= 0 and get_codec(file.name):
+            with contextlib.suppress(OSError, ValueError), open_unpacked(file) as data:
+                while room >= 0 and (chunk := data.read(SAMPLE_BYTES)):
+                    room -= len(chunk)
+    return room >= 0
 
 
 def _guess_columns(form: str, layout: Any, rows: Sequence[Mapping[str, Any]], options: FileOptions) -> StructType:

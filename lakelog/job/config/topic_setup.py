@@ -10,10 +10,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
-from lakelog.job.config import init, sampling
+from lakelog.job.config import init, layouts, sampling
 from lakelog.job.config.init import NONE, Choices
 from lakelog.job.config.sampling import Sample
 from lakelog.model.config import ALL_VECTORS, AUTO_VECTORS
+from lakelog.model.hints import quote_argument
 from lakelog.model.names import TableRef
 from lakelog.publishing import ownership, target
 from lakelog.sources.configured import parse_source
@@ -77,6 +78,10 @@ class Dialog(ABC):
         """Let the user settle the open choices, or return None if nobody can answer."""
         return None
 
+    def offer(self, text: str) -> bool | None:
+        """Return whether the user accepts a proposal, or None if nobody can answer."""
+        return None
+
     def show_progress(self, text: str) -> AbstractContextManager[object]:
         """Show that a slow step is running."""
         return nullcontext()
@@ -90,6 +95,7 @@ def derive_section(
     Raises:
         InvalidRequest: The source cannot be sampled, a choice does not fit it, or a proposal was not accepted.
     """
+    request = _settle_record_path(_settle_pattern(request, dialog), dialog)
     source = request.source
     choices = request.choices
     keys = init.split_names(choices.key_columns)
@@ -118,6 +124,55 @@ def derive_section(
 def format_columns(sample: Sample) -> str:
     """Format the names and types of a sample's columns."""
     return ", ".join(f"{column.name} {column.dataType.simpleString().upper()}" for column in sample.schema)
+
+
+def _settle_pattern(request: SetupRequest, dialog: Dialog) -> SetupRequest:
+    """Select the topic's files if the directory holds several tables, or else stop with a pattern for each."""
+    source = request.source
+    if not isinstance(source, DirectorySource) or source.decode or "pattern" in request.source_table:
+        return request
+    tables = layouts.find_tables(source, init.split_names(request.choices.key_columns))
+    if not tables:
+        return request
+    listed = "; ".join(f"--pattern {quote_argument(name)} has {', '.join(tables[name][:6])}" for name in tables)
+    reason = f"{source} seems to hold several tables: {listed}."
+    alternative = "To load all files into one table, add --pattern '*'."
+    own = [pattern for pattern in tables if layouts.name_table(pattern) == request.topic]
+    if len(own) != 1:
+        fix = f"Set up one topic for each, with its --pattern. {alternative}"
+        raise InvalidRequest(reason, effect=NOTHING_WRITTEN, fix=fix, patterns=list(tables))
+    return _propose_option(request, dialog, "pattern", own[0], reason=reason, alternative=alternative)
+
+
+def _settle_record_path(request: SetupRequest, dialog: Dialog) -> SetupRequest:
+    """Select the array of records if the JSON files wrap them in an object."""
+    source = request.source
+    if not isinstance(source, DirectorySource) or source.decode or "record_path" in request.source_table:
+        return request
+    files = sampling.choose_files(source)
+    # The array of one file may be empty.
+    for file in dict.fromkeys((files[-1], files[0])):
+        if paths := layouts.find_record_paths(file, source, init.split_names(request.choices.key_columns)):
+            reason = f"{file.name} seems to have its records in {' or '.join(paths)}."
+            alternative = "If the outer object is the record, name its key with --key-columns."
+            return _propose_option(request, dialog, "record_path", paths[0], reason=reason, alternative=alternative)
+    return request
+
+
+def _propose_option(
+    request: SetupRequest, dialog: Dialog, name: str, value: str, *, reason: str, alternative: str
+) -> SetupRequest:
+    """Add a setting to the source if the user accepts it. Raises `InvalidRequest` if nobody decides."""
+    option = f"--{name.replace('_', '-')} {quote_argument(value)}"
+    answer = dialog.offer(f"{reason} Use {option}?")
+    if answer is False:
+        return request
+    if answer is None:
+        if not (request.accept or request.dry_run):
+            fix = f"Add {option} to the command, or --yes to accept it. {alternative}"
+            raise InvalidRequest(reason, effect=NOTHING_WRITTEN, fix=fix, proposed={name: value})
+        dialog.inform(f"{reason} Using {option}.")
+    return replace(request, source_table={**request.source_table, name: value})
 
 
 def _settle_choices(request: SetupRequest, dialog: Dialog, sample: Sample) -> Choices:

@@ -13,7 +13,7 @@ from lakelog.ingest.files import arrow, csv, lines
 from lakelog.ingest.files.detection import CsvSettings, HeaderError, detect_csv_layout
 from lakelog.ingest.files.ndjson import ORIENT_HINT
 from lakelog.ingest.files.partitions import parse_folders
-from lakelog.ingest.files.tasks import SampledStream, describe_read_error, get_codec
+from lakelog.ingest.files.tasks import SampledStream, decompress, describe_read_error
 from lakelog.ingest.inputs.guessing import parse_fraction
 from lakelog.ingest.inputs.opening import FileOptions, build_csv_settings, detect_format, require_options_apply
 from lakelog.ingest.limits import MAX_RECORD_BYTES
@@ -37,20 +37,25 @@ class FileRows(NamedTuple):
     notes: Sequence[str] = ()
 
 
+def open_unpacked(file: File) -> Any:
+    """Open a file as a byte stream, decompressing it according to its extension."""
+    system, path = open_filesystem(file.path)
+    return decompress(system.open_input_file(path), file.name)
+
+
 def read_rows(file: File, options: FileOptions, keys: Sequence[str], limit: int | None) -> FileRows:
     """Read up to ``limit`` rows of a file. The key columns help to find the header of a CSV file."""
-    form, (system, path) = detect_format([file.path], options.form), open_filesystem(file.path)
+    form = detect_format([file.path], options.form)
     require_options_apply(form, options)
     try:
-        if form == "parquet":
-            with system.open_input_file(path) as data:
+        with open_unpacked(file) as data:
+            if form == "parquet":
                 found = _read_parquet(data, limit)
-        else:
-            with system.open_input_stream(path, compression=get_codec(file.name)) as data:
-                if form == "csv":
-                    found = _read_csv(file.path, SampledStream(data), build_csv_settings(options, keys, keys), limit)
-                else:
-                    found = FileRows(form, None, list(itertools.islice(_parse_json(SampledStream(data)), limit)))
+            elif form == "csv":
+                found = _read_csv(file.path, SampledStream(data), build_csv_settings(options, keys, keys), limit)
+            else:
+                rows = _parse_json(SampledStream(data), options.record_path)
+                found = FileRows(form, None, list(itertools.islice(rows, limit)))
     except HeaderError as error:
         raise InvalidRequest(f"{file.path}, line {error.args[0]}: {error.args[1]}. Nothing was written.") from error
     except lines.RecordError as error:
@@ -79,8 +84,8 @@ def _read_csv(path: str, stream: SampledStream, settings: CsvSettings, limit: in
     return FileRows("csv", tuple(layout.names), rows, notes)
 
 
-def _parse_json(stream: SampledStream) -> Iterator[dict[str, Any]]:
-    for number, record in enumerate(lines.read_records(stream, MAX_RECORD_BYTES), start=1):
+def _parse_json(stream: SampledStream, record_path: str | None) -> Iterator[dict[str, Any]]:
+    for number, record in enumerate(lines.read_records(stream, MAX_RECORD_BYTES, record_path), start=1):
         try:
             # NaN and Infinity are not JSON, and int() rejects them.
             row = json.loads(record, parse_float=parse_fraction, parse_constant=int) if record.strip() else {}

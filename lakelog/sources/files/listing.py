@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import InvalidRequest, NotFound, NotReady
-from lakelog.ingest.files.tasks import get_codec
+from lakelog.ingest.files.tasks import decompress
 from lakelog.ingest.identity import BLOCK_BYTES
 from lakelog.log.ledger import Unpacked
 from lakelog.model.arguments import is_text
@@ -218,14 +218,10 @@ def fingerprint_file(file: File, limit: int = sys.maxsize) -> Fingerprint:
 
 def hash_unpacked(file: File) -> Unpacked | None:
     """Hash what a compressed file holds. Return None if it cannot be unpacked."""
-    import pyarrow
-
     digest = hashlib.sha256()
     size = 0
     with _open_file(file) as stream, contextlib.suppress(OSError, ValueError):
-        for block in _read_blocks(
-            pyarrow.CompressedInputStream(stream, get_codec(file.name)), MAX_UNPACKED_RATIO * file.size
-        ):
+        for block in _read_blocks(decompress(stream, file.name), MAX_UNPACKED_RATIO * file.size):
             size += len(block)
             digest.update(block)
         # What lies beyond the limit may differ, so only the same compressed bytes count as equal.

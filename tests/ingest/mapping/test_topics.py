@@ -55,8 +55,8 @@ def test_only_an_accepted_batch_adds_columns(lake):
         topic.append([record, {"key": {"id": "x"}, "value": {}}])
     with pytest.raises(ExpectedOffsetMismatch):
         topic.append(record, expected_offset={0: 5})
-    with pytest.raises(InvalidRequest, match="Cannot add unit price"):
-        topic.append(lake.spark.sql("SELECT 1 id, 2 `unit price`"))
+    with pytest.raises(InvalidRequest, match="Cannot add cost"):
+        topic.append(lake.spark.sql("SELECT 1 id, named_struct('unit price', 2) cost"))
     assert lake.topic("t").types == before
     result = topic.append(iter([record]), expected_offset={0: 0})
     assert list(result.warnings) == ["Added to the topic under unknown.columns=add: lines.element.tax bigint."]

@@ -1,0 +1,95 @@
+"""``init`` finds the tables of a directory, and the records of a JSON document."""
+
+import gzip
+import json
+from pathlib import Path
+
+import pytest
+
+from lakelog.job.config import sampling
+from lakelog.sources.files.directory import DirectorySource
+
+ORDERS = "id,qty\n1,2\n"
+DEPOTS = "id,city\n1,Oslo\n"
+
+
+@pytest.fixture
+def init(cli, tmp_path, monkeypatch):
+    """Write files, and return the result of a dry run for the topic orders."""
+    monkeypatch.chdir(tmp_path)
+    Path("in").mkdir()
+
+    def run(files, options=""):
+        for name, text in files.items():
+            Path("in", name).write_text(text)
+        answer = cli(f"init orders ./in --dry-run --json {options}")
+        assert answer.code == 0, answer
+        return json.loads(answer.out)["section"]
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "pattern"),
+    [
+        ("orders_1.csv", "depots_1.csv", "orders_*"),
+        ("orders.csv", "depots.csv", "orders.*"),
+        ("orders_2026-01-02.csv", "orders_depots_2026-01-02.csv", "orders_[0-9]*"),
+        ("20260102_orders.csv", "20260102_late_orders.csv", "*[0-9]_orders.*"),
+    ],
+)
+def test_each_table_gets_a_pattern(init, own, other, pattern):
+    section = init({own: ORDERS, other: DEPOTS})
+    assert (section["sources"][0]["pattern"], section["value"]) == (pattern, "qty BIGINT")
+
+
+def test_tables_are_not_chosen_or_joined_silently(init, cli):
+    assert init({"orders_1.csv": ORDERS, "depots_1.csv": DEPOTS}, "--pattern '*'")["value"] == "city STRING, qty BIGINT"
+    for command in ("init t ./in --yes", "init orders ./in"):
+        answer = cli(command)
+        assert answer.code == 2
+        assert "--pattern 'depots_*' has id, city; --pattern 'orders_*' has id, qty" in answer.err
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"north.csv": ORDERS, "south.csv": ORDERS},
+        {"full.csv": ORDERS, "changes_1.csv": "id,qty,note\n1,2,x\n"},
+        {"d1.csv": ORDERS, "d2.csv": DEPOTS},
+        {"a3f9-07bc.csv": ORDERS, "91de-ff2a.csv": DEPOTS},
+    ],
+)
+def test_one_table_needs_no_pattern(init, files):
+    assert "pattern" not in init(files)["sources"][0]
+
+
+@pytest.mark.parametrize(
+    ("document", "options", "path"),
+    [
+        ({"count": 2, "data": [{"id": 1, "qty": 1}]}, "", "data"),
+        ({"request_id": "a", "data": [{"id": 1}], "links": [{"to": "a"}, {"to": "b"}]}, "", "data"),
+        ({"result": {"few": [{"id": 1}], "all": [{"id": 1}, {"id": 2}]}}, "", "result.all"),
+        ({"order_id": 1, "lines": [{"sku": "a"}]}, "", None),
+        ({"order_id": 1, "lines": [{"sku": "a"}]}, "--key-columns sku", "lines"),
+        ({"name": "a", "data": [{"name": "b"}]}, "--key-columns name", None),
+        ([{"id": 1, "data": [{"id": 2}]}], "", None),
+    ],
+)
+def test_the_array_of_records_is_proposed(init, document, options, path):
+    assert init({"1.json": json.dumps(document)}, options)["sources"][0].get("record_path") == path
+
+
+def test_keys_of_a_fixed_width_are_allowed_their_padding(init):
+    assert init({"1.csv": "id,qty\nA1  ,1\nB22 ,2\n"})["settings"]["input.hazards.allowed"] == "padded_key"
+    assert "input.hazards.allowed" not in init({"1.csv": "id,qty\nA1 ,1\nA1,2\n"})["settings"]
+
+
+def test_a_file_that_unpacks_to_too_much_is_left_to_spark(tmp_path, monkeypatch):
+    def start_spark():
+        raise InterruptedError
+
+    monkeypatch.setattr(sampling, "MAX_LOCAL_BYTES", 10_000)
+    (tmp_path / "1.csv.gz").write_bytes(gzip.compress((ORDERS + "1,2\n" * 3000).encode()))
+    with pytest.raises(InterruptedError):
+        sampling.sample_directory(start_spark, DirectorySource(str(tmp_path)), ["id"])
