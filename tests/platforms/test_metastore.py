@@ -20,6 +20,11 @@ from tests.job import catalogs
 from tests.races.processes import build_environment
 
 HIVE = {"spark.sql.catalogImplementation": "hive"}
+MISSING_DERBY = {
+    **HIVE,
+    "spark.hadoop.javax.jdo.option.ConnectionURL": "jdbc:derby:absent",
+    "spark.hadoop.hive.hmshandler.retry.attempts": "0",
+}
 # Runs several commands on one JVM, and then prints the published rows.
 FIRST_COMMANDS = """
 from pyspark.sql import SparkSession
@@ -75,12 +80,19 @@ def test_first_commands_in_a_local_metastore(tmp_path):
 
 @pytest.mark.long
 def test_missing_metastore_is_not_ready(tmp_path):
-    write_config(tmp_path, "sales", {**HIVE, "spark.hadoop.javax.jdo.option.ConnectionURL": "jdbc:derby:absent"})
+    write_config(tmp_path, "sales", MISSING_DERBY)
 
     result = run_python(tmp_path, "-m", "lakelog.cli.main", "topic", "list")
 
     assert result.returncode == NotReady.exit_code
     assert "(NOT_READY)" in result.stderr and "Database 'absent' not found" in result.stderr
+    assert ";create=true" in result.stderr
+
+
+@pytest.mark.long
+def test_own_session_that_allows_no_attempt_is_named(tmp_path):
+    script = f"import lakelog; lakelog.Lake(lakelog.local_session(config={MISSING_DERBY}), 'sales').topics()"
+    assert "because hive.hmshandler.retry.attempts is 0" in run_python(tmp_path, "-c", script).stderr
 
 
 def test_innermost_cause_is_reported():

@@ -15,15 +15,24 @@ from lakelog.model.names import resolve_folder
 DATABASE_DIRECTORY, WAREHOUSE_DIRECTORY = "metastore_db", "spark-warehouse"
 WAREHOUSE = ".warehouse.dir"
 SERVER_SETTINGS = ("hive.metastore.uris", "javax.jdo.option.ConnectionURL")
+ATTEMPTS = "hive.hmshandler.retry.attempts"
 # Hive would try for 20 seconds at each statement to open a database that another process holds.
 EMBEDDED_CONF = {
-    "spark.hadoop.hive.hmshandler.retry.attempts": "1",
+    f"spark.hadoop.{ATTEMPTS}": "1",
     "spark.hadoop.hive.hmshandler.retry.interval": "200ms",
 }
 JAVA_OPTIONS = "spark.driver.defaultJavaOptions"
 UNOPENED = re.compile(r"Unable to instantiate [\w.]+MetaStoreClient")
-# Derby's error code for a database that another process has open.
-LOCKED = "XSDB6"
+# Hive's only message if it is allowed no attempt, whether or not the database could be opened.
+NOT_ATTEMPTED = "Unable to create persistence manager"
+# By a text in the stack trace. The codes are Derby's for a database that another process holds, and for a missing one.
+REMEDIES = {
+    "XSDB6": "A local metastore serves one process at a time. Wait for the other one, or keep the metastore in a"
+    " database server.",
+    "XJ004": "Correct the path in javax.jdo.option.ConnectionURL, or add ;create=true to it for a new metastore.",
+    NOT_ATTEMPTED: f"Set {ATTEMPTS} to 1 or more.",
+}
+GENERAL_REMEDY = "Check that it is running, and check its address and credentials in the Spark settings."
 
 
 def place_metastore(config: Mapping[str, str], folder: Path) -> dict[str, str]:
@@ -36,6 +45,8 @@ def place_metastore(config: Mapping[str, str], folder: Path) -> dict[str, str]:
     has_site_file = _has_site_file(config)
     is_embedded = not has_site_file and not any(name.endswith(SERVER_SETTINGS) for name in config)
     config = {**(EMBEDDED_CONF if is_embedded else {}), **config}
+    # Despite its name, the setting counts the first attempt too.
+    config |= {name: "1" for name, text in config.items() if name.endswith(ATTEMPTS) and text == "0"}
     beside = folder / DATABASE_DIRECTORY
     working = Path(DATABASE_DIRECTORY).absolute()
     if is_embedded and working.is_dir() and working.resolve() != beside.resolve():
@@ -70,10 +81,8 @@ def translate_unopened(error: BaseException, table: object) -> NotReady | None:
     # PySpark leaves the Java stack trace out of the message. Its classic and Connect errors spell the name differently.
     trace = getattr(error, "_stackTrace", None) or getattr(error, "_stacktrace", None) or str(error)
     causes = re.findall(r"^Caused by: (.+)", trace, re.MULTILINE) or str(error).splitlines()[:1]
-    remedy = (
-        "A local metastore serves one process at a time. Wait for the other one, or keep the metastore in a database"
-        " server."
-        if LOCKED in trace
-        else "Check that it is running, and check its address and credentials in the Spark settings."
-    )
-    return NotReady(f"{table}: the Hive metastore cannot be opened: {causes[-1].strip().rstrip('.')}. {remedy}")
+    cause = causes[-1].strip().rstrip(".")
+    if NOT_ATTEMPTED in cause:
+        cause = f"Hive did not try, because {ATTEMPTS} is 0"
+    remedy = next((remedy for text, remedy in REMEDIES.items() if text in trace), GENERAL_REMEDY)
+    return NotReady(f"{table}: the Hive metastore cannot be opened: {cause}.", fix=remedy)
