@@ -7,6 +7,7 @@ Every other change is read from the table's change data feed.
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from lakelog.errors import LakelogError, NotFound, Refused
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.metadata.commit_effects import read_effect
 from lakelog.metadata.commit_metadata import describe_commit, preserves_data
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.mapping import RowMapping
@@ -47,6 +49,8 @@ if TYPE_CHECKING:
 APPEND_OPERATIONS = ("WRITE", "STREAMING UPDATE")
 NO_VERSION = -1
 EXTRA_HISTORY = 100
+# Commits that change no row are recorded as read once they are this old, before Delta expires them.
+PASS_OVER_SECONDS = 86_400
 RELOAD_ADVICE = (
     "Load the table into a new topic. Giving the source another name also reloads it, but rows that were deleted from"
     " the table then stay live in this topic."
@@ -109,7 +113,7 @@ class TableSource(Source):
             return None
         count = table.version - (_find_consumed_version(self, last) or 0)
         later: list[Any] = table.history(count) if count > 0 else []
-        if len(later) != count:
+        if len(later) != count or _are_due_to_pass(later):
             return None
         return Backlog(sum(map(_changes_rows, later)), None, _build_result(topic.name, self, [], _get_version(last)))
 
@@ -144,6 +148,7 @@ class TablePosition:
         epoch: The log epoch in which the position is valid. A restore rewinds it.
         rewrites: A description of each of those versions that is not known to be a plain append.
         unlabeled: Those among ``rewrites`` whose writer did not say whether it appended.
+        commits: The rows of the history after ``taken``, by version.
     """
 
     identity: str
@@ -152,6 +157,7 @@ class TablePosition:
     epoch: int
     rewrites: dict[int, str]
     unlabeled: Collection[int] = ()
+    commits: Mapping[int, Row] = field(default_factory=dict)
 
 
 def find_position(topic: Topic, source: TableSource) -> TablePosition:
@@ -207,7 +213,8 @@ def find_position(topic: Topic, source: TableSource) -> TablePosition:
     versions = [version for version in wanted if _changes_rows(commits[version])]
     rewrites = {version: describe_commit(commits[version]) for version in versions if not _is_append(commits[version])}
     unlabeled = [version for version in rewrites if _is_unlabeled(commits[version])]
-    return TablePosition(identity, consumed, versions, end.epoch, rewrites, unlabeled)
+    later = {version: commits[version] for version in wanted}
+    return TablePosition(identity, consumed, versions, end.epoch, rewrites, unlabeled, later)
 
 
 def _read_last_entry(topic: Topic, source: TableSource) -> LedgerEntry | None:
@@ -228,6 +235,12 @@ def _get_version(entry: LedgerEntry) -> int:
 def _changes_rows(commit: Row) -> bool:
     operation = str(commit["operation"]).upper()
     return not preserves_data(commit) and not (operation.startswith("CREATE TABLE") and "SELECT" not in operation)
+
+
+def _are_due_to_pass(commits: Collection[Row]) -> bool:
+    """Return whether the unread commits are only upkeep, such as VACUUM, and one is old by the system's clock."""
+    cutoff = time.time_ns() / 1e9 - PASS_OVER_SECONDS
+    return not any(map(_changes_rows, commits)) and any(row["timestamp"].timestamp() < cutoff for row in commits)
 
 
 def _get_mode(commit: Row) -> str | None:
@@ -263,6 +276,10 @@ def ingest(topic: Topic, source: TableSource, *, on_progress: ProgressCallback =
     position = find_position(topic, source)
     consumed = position.taken
     try:
+        if _are_due_to_pass(position.commits.values()):
+            entry = LedgerEntry(str(consumed), 0, position.identity, more={"to": max(position.commits)})
+            if try_append(topic, [], SourceToken.of(source.identity, [entry]), position.epoch) is not None:
+                consumed = max(position.commits)
         while pending := [version for version in position.versions if consumed is None or version > consumed]:
             rows, version = _read_next(topic, source, position, pending[0])
             entry = LedgerEntry(
@@ -287,13 +304,13 @@ def ingest(topic: Topic, source: TableSource, *, on_progress: ProgressCallback =
 
 def _read_next(topic: Topic, source: TableSource, position: TablePosition, version: int) -> tuple[DataFrame, int]:
     """Return the records of a version and the last version they cover, which is a later one after a reload."""
-    from lakelog.sources.table_changes import build_records
+    from lakelog.sources.table_changes import build_records, drop_erased
 
     def read(at: int) -> DataFrame:
         return history.read_pinned(topic.spark, source.ref, at)
 
     if position.taken is None or version == 0:
-        return read(version), version
+        return drop_erased(topic._context, read(version), source.mapping), version
     try:
         if version not in position.rewrites:
             current = read(version)
@@ -306,9 +323,13 @@ def _read_next(topic: Topic, source: TableSource, position: TablePosition, versi
                 if (added := _find_appended(read(version), read(version - 1))) is not None:
                     return added, version
             changes = change_feed.read_changes(topic.spark, source.ref, version)
+            if changes is None and read_effect(topic.spark, source.ref, position.commits[version]).is_harmless:
+                return read(version).filter(F.lit(False)), version
             if changes is None and source.reload_without_feed:
-                changes = change_feed.Changes(removed=read(version - 1), added=read(position.versions[-1]))
-                return build_records(changes, changes.added, topic.types, source.mapping), position.versions[-1]
+                current = read(position.versions[-1])
+                added = drop_erased(topic._context, current, source.mapping)
+                changes = change_feed.Changes(removed=read(version - 1), added=added)
+                return build_records(changes, current, topic.types, source.mapping), position.versions[-1]
             if changes is not None:
                 return build_records(changes, read(version), topic.types, source.mapping), version
     except NotFound as error:
