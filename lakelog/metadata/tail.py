@@ -13,6 +13,7 @@ from typing import Any
 
 from lakelog.errors import Damaged
 from lakelog.metadata import inspection, native_inspection
+from lakelog.metadata.commit_effects import is_harmless_to_log
 from lakelog.metadata.commit_metadata import HISTORY_CHECK_LIMIT, parse_metadata, read_latest_metadata
 from lakelog.metadata.log_rows import STATE_SEGMENT, open_log
 from lakelog.model.hints import verify_hint
@@ -109,7 +110,7 @@ def check_latest_commit(log: TopicLog, bronze: TableReader | None = None) -> tup
             _, problems = inspection.check_log(log)
         return not problems and matches_tails(_read_tails(table, list(range(log.partitions)), {}), metadata)
 
-    return read_latest_metadata(log.table, table.history, is_intact)
+    return read_latest_metadata(log.table, table.history, is_intact, lambda commit: is_harmless_to_log(log, commit))
 
 
 def matches_tails(tails: Mapping[int, Tail], metadata: Mapping[str, Any]) -> bool:

@@ -88,7 +88,7 @@ def test_metrics_decide_without_access_to_the_files(metrics, is_harmless):
 def test_commits_that_change_no_row_stop_nothing(customers):
     spark = customers.spark
     published = target.locate(customers.log)
-    for table in [published]:
+    for table in (customers.bronze, published):
         folder = find_folder(customers, table)
         DeltaTable(folder).alter.set_table_description("Customers")
         compacted = spark.table(table.sql()).coalesce(1)
