@@ -1486,7 +1486,8 @@ class Topic(Discoverable):
         - Observed values and error messages can quote any record, so they are removed from all of the topic's
           verdicts and run reports. Counts, rules and names are kept.
         - The key's digest is stored in ``_lakelog/erased``, even if the key was not found. No restore, import or
-          requeue in this lake can bring its old records back. New records with the key are accepted as usual.
+          requeue in this lake can bring its old records back. Dumps, full reads and comparisons leave the key out
+          until a record for it is appended.
 
         Old data files and the min/max statistics in ``_delta_log`` can contain the key until their retention ends.
         ``held`` lists them with that date. Call `erase` again afterwards to get a ``complete`` receipt.
