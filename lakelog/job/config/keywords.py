@@ -93,9 +93,9 @@ def check_types(**keywords: object) -> None:
 
 def spell_as_keywords(message: str) -> str:
     """Rewrite the options that a message of ``init`` advises, so that ``--null NA`` reads ``null='NA'``."""
-    message = re.sub(r"`lakelog init (--[^`]+)`", r"\1", message).replace("the command", "the call")
+    message = re.sub(r"`lakelog\sinit (--[^`]+)`", r"\1", message).replace("the command", "the call")
     # Other commands, which are in backticks, keep their options.
-    parts = re.split(r"(`lakelog [^`]*`)", message)
+    parts = re.split(r"(`lakelog\s[^`]*`)", message)
     return "".join(part if part.startswith("`lakelog ") else OPTION.sub(_spell_option, part) for part in parts)
 
 
