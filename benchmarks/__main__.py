@@ -13,6 +13,7 @@ from benchmarks import (
     debezium,
     many_tables,
     merge,
+    remote,
     replicate,
     revert,
     s3,
@@ -33,6 +34,7 @@ def main() -> None:
         default="all",
         choices=[
             "scheduled",
+            "remote",
             "warm",
             "continuous",
             "year",
@@ -50,7 +52,7 @@ def main() -> None:
     parser.add_argument(
         "--repeats",
         type=int,
-        help="for scheduled and year (default 1), warm, replicate, tables and debezium (3): runs of each kind",
+        help="for scheduled and year (default 1), remote, warm, replicate, tables and debezium (3): runs of each kind",
     )
     runs = parser.add_argument_group("scheduled")
     runs.add_argument("--rows", type=int, default=1_000_000, help="keys of the large topic (default 1000000)")
@@ -134,6 +136,9 @@ def main() -> None:
         # The driver's memory is fixed when its JVM starts, so this benchmark gets its own process.
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(debezium.main, options.messages, options.repeats or 3).result()
+    if options.what in ("remote", "all"):
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            pool.submit(remote.main, options.repeats or 3).result()
     if options.what in ("warm", "all"):
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(warm.main, options.setups.split(","), options.scale, options.repeats or 3, options.age).result()

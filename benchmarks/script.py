@@ -13,15 +13,15 @@ SCHEMA = (
 )
 
 
-def start_stock_session():
-    """Start Spark with Delta, a 4 GB heap and otherwise Spark's own defaults."""
+def start_stock_session(more=()):
+    """Start Spark with Delta, a 4 GB heap, the settings in ``more``, and otherwise Spark's own defaults."""
     from pyspark.sql import SparkSession
 
     from lakelog.storage.local_spark.prerequisites import fetch_delta_jars
     from lakelog.storage.session import DELTA_CONF, LOOPBACK
 
     jars = ",".join(map(str, fetch_delta_jars(print)))
-    settings = {**DELTA_CONF, **LOOPBACK, "spark.jars": jars, "spark.driver.memory": "4g"}
+    settings = {**DELTA_CONF, **LOOPBACK, "spark.jars": jars, "spark.driver.memory": "4g", **dict(more)}
     return SparkSession.builder.config(map=settings | {"spark.sql.session.timeZone": "UTC"}).getOrCreate()
 
 

@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 ROWS_UNREAD = "LAKELOG_ROWS_UNREAD"
 # Sorts after every offset.
 LAST_GROUP = 2**63 - 1
+# Each window has a fixed cost, so this many offsets share one.
+WINDOW_OFFSETS = 32
 
 
 def is_small(table: TableReader, records: int) -> bool:
@@ -103,8 +105,8 @@ def commit(log: TopicLog, compared: ChangeSet, before: Progress, after: Progress
     rows = stored.selectExpr("*", "true AS is_stored").unionAll(added.selectExpr("*", "false")).coalesce(1)
 
     is_control = f"bucket <=> {CONTROL_BUCKET}"
-    # The control rows share a window. Other rows get tiny ones, because Spark holds a window in memory.
-    grouped = rows.selectExpr("*", f"if({is_control}, {LAST_GROUP}L, offset) AS row_group")
+    # The control rows share a window. Other rows get small ones, because Spark holds a window in memory.
+    grouped = rows.selectExpr("*", f"if({is_control}, {LAST_GROUP}L, offset DIV {WINDOW_OFFSETS}) AS row_group")
     fingerprint = build_fingerprint_sql(f"is_stored AND {is_control}", "PARTITION BY row_group")
     # The window has sorted the control rows to the end, so their position counts the other rows.
     numbered = (

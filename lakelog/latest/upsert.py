@@ -125,7 +125,7 @@ def prepare_upsert(
     ranked = None
     if is_small:
         table_bytes = reader.size()
-        rows = limits.estimate_rows(records, table_bytes)
+        rows = limits.estimate_rows(records, table_rows=state.totals()["inserted"], table_bytes=table_bytes)
         with small_statement(log.spark, rows):
             ranked, compared = small_merge.compare(log, state, ends, bronze_version, table_bytes=table_bytes)
     elif state.empty and is_large_range(state.next, ends):
@@ -162,15 +162,16 @@ def write_progress(log: TopicLog, before: Progress, after: Progress, *, now: int
     """Replace only the control rows, in one commit. Return False if they no longer match ``before``."""
     control = silver.build_progress_frame(log, after, now, replaces=before)
     try:
-        tables.merge(
-            control,
-            log.silver,
-            on=f"t.bucket = {CONTROL_BUCKET} AND t.bucket = s.bucket AND t.partition = s.partition"
-            f" AND s.match_digest = {ROW_DIGEST_SQL}",
-            clauses=f"WHEN MATCHED THEN UPDATE SET * {ABORT_CLAUSE}",
-            scatter=False,
-            user_metadata=after.to_commit_metadata(),
-        )
+        with small_statement(log.spark):
+            tables.merge(
+                control,
+                log.silver,
+                on=f"t.bucket = {CONTROL_BUCKET} AND t.bucket = s.bucket AND t.partition = s.partition"
+                f" AND s.match_digest = {ROW_DIGEST_SQL}",
+                clauses=f"WHEN MATCHED THEN UPDATE SET * {ABORT_CLAUSE}",
+                scatter=False,
+                user_metadata=after.to_commit_metadata(),
+            )
     except Conflict as error:
         raise_if_locked(error)
         return False

@@ -302,7 +302,8 @@ def read_token_rows(log: TopicLog, condition: str, **strings: str) -> list[tuple
     """Read the matching rows of the token partition, each with its parsed content. ``ms`` is the append time."""
     rows = open_log(log).select(
         "SELECT segment, `offset`, epoch, batch, control, unix_millis(appended_at) AS ms FROM t"
-        f" WHERE `partition` = {TOKEN_PARTITION} AND ({condition})",
+        # With a filter on partition columns alone, Delta would run another job to total the table's files.
+        f" WHERE `partition` = {TOKEN_PARTITION} AND control IS NOT NULL AND ({condition})",
         **strings,
     )
     return [(row, json.loads(row["control"])) for row in rows]

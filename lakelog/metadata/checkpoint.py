@@ -43,23 +43,20 @@ class Checkpoint:
 
     def to_row(self, partition: int, epoch: int, topic: str, batch: str) -> tuple[Any, ...]:
         """Serialize the checkpoint as a control row."""
-        segment_sizes = [[base, *sizes] for base, sizes in sorted(self.segments.items())]
-        content: dict[str, Any] = {
-            "type": "checkpoint",
-            "topic": topic,
-            "sequence": self.sequence,
-            "dirty": self.dirty,
-            "at": self.at,
-        }
-        content |= {"segments": segment_sizes, "before": self.before, "after": self.after}
+        content = {"type": "checkpoint", "topic": topic, **json.loads(self.to_json())}
         return build_control_row(partition, CLEANER_SEGMENT, -1 - self.sequence, epoch, content, batch)
+
+    def to_json(self) -> str:
+        """Serialize the checkpoint for `parse_checkpoint`."""
+        sizes = [[base, *sizes] for base, sizes in sorted(self.segments.items())]
+        return json.dumps({**vars(self), "segments": sizes})
 
 
 def read_checkpoints(bronze: TableReader) -> dict[int, tuple[int, Checkpoint]]:
     """Return the epoch and content of the newest checkpoint of each partition that has one."""
     rows = bronze.select(f"""
         SELECT `partition`, min_by(epoch, `offset`) AS epoch, min_by(control, `offset`) AS control
-        FROM t WHERE segment = {CLEANER_SEGMENT} AND `partition` >= 0 GROUP BY `partition`
+        FROM t WHERE segment = {CLEANER_SEGMENT} AND `partition` >= 0 AND `offset` < 0 GROUP BY `partition`
     """)
     return {row["partition"]: (row["epoch"], parse_checkpoint(row["control"])) for row in rows}
 

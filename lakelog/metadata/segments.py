@@ -19,8 +19,9 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.storage import commit_cache
 from lakelog.storage.reader import TableReader
 
-# The key of the segments, as their batch rows describe them, in the commit cache.
+# The keys in the commit cache of the segments, as their batch rows describe them, and of the cleaner's checkpoints.
 APPENDED_SEGMENTS = "appended segments"
+CHECKPOINTS = "checkpoints"
 Key = TypeVar("Key")
 Value = TypeVar("Value")
 
@@ -56,7 +57,7 @@ def read_available(log: TopicLog, end: LogEnd) -> tuple[SegmentLayout, dict[int,
 
     appended, errors = query_with_fallback(end.tails, read_appended)
     checkpoints = commit_cache.recall_in_run(
-        log.table, end.version, "checkpoints", lambda: read_checkpoints(bronze), lasting=True
+        log.table, end.version, CHECKPOINTS, lambda: read_checkpoints(bronze), lasting=True
     )
     return assemble(appended, checkpoints, end), errors
 

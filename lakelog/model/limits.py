@@ -2,7 +2,7 @@
 
 # Statements over at most this many records run without code generation.
 INTERPRETED_MAX_ROWS = 10_000
-# A merge or a publish does so only if its table also has at most this many bytes.
+# A merge or a publish does so only if its table also has at most that many rows, and this many bytes.
 INTERPRETED_MAX_BYTES = 256 << 10
 
 # A table of up to this many bytes is small. Up to so many records are merged and published with the plans that read it
@@ -30,6 +30,6 @@ BROADCAST_MAX_BYTES = 64 << 20
 BRIEF_MAX_BYTES = 64 << 20
 
 
-def estimate_rows(records: int, table_bytes: int) -> int | None:
+def estimate_rows(records: int, *, table_rows: int, table_bytes: int) -> int | None:
     """Return the ``rows`` of `small_statement` for applying records to a table. None keeps code generation."""
-    return records if table_bytes <= INTERPRETED_MAX_BYTES else None
+    return records if table_rows <= INTERPRETED_MAX_ROWS and table_bytes <= INTERPRETED_MAX_BYTES else None

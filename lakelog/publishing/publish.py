@@ -291,7 +291,9 @@ class _Write:
         if self.pending.since is None or has_moved or cursor.time_column != self._last_time_column:
             ownership.record(log, definition.detail["id"], cursor)
         self._set_properties()
-        estimate = limits.estimate_rows(self._records, self._table_bytes) if self._is_small else None
+        estimate = None
+        if self._is_small:
+            estimate = limits.estimate_rows(self._records, table_rows=self._table_rows, table_bytes=self._table_bytes)
         with small_statement(log.spark, estimate):
             method = self._write(plan)
         after = read_state(log, self.table)

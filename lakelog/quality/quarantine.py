@@ -88,7 +88,8 @@ def add_truncated(log: TopicLog, leave: Mapping[int, int], *, before: int, sourc
     )
     truncated = truncated.filter(F.col("control").isNull() & (F.col("offset") >= first) & (F.col("epoch") < before))
     rows = [row for row in loads.Appends(log).rows if row.end > leave.get(row.partition, row.end)]
-    add_removed(log, truncated, rows, reason=RESTORED, source=source, now=now)
+    with small_statement(log.spark, sum(row.records for row in rows)):
+        add_removed(log, truncated, rows, reason=RESTORED, source=source, now=now)
 
 
 def add_removed(

@@ -71,12 +71,14 @@ class _Trust(NamedTuple):
 class _Run:
     """The tables that a run watches, in order, and the commits that it takes to be their newest.
 
-    ``local`` has those of its tables that are checked on every read instead.
+    ``local`` has those of its tables that are checked on every read instead. ``undated`` has the tables of
+    `watch_settings`, each with the values that were read from it at an unknown version.
     """
 
     watched: list[TableRef] = field(default_factory=list)
     trusted: dict[TableRef, _Trust] = field(default_factory=dict)
     local: set[TableRef] = field(default_factory=set)
+    undated: dict[TableRef, _Trust | None] = field(default_factory=dict)
 
 
 _commits: dict[TableRef, CachedCommit] = {}
@@ -101,6 +103,12 @@ def watch(spark: SparkSession | None, *tables: TableRef) -> None:
         run.watched += [table for table in tables if table not in run.watched and table not in run.local]
 
 
+def watch_settings(table: TableRef) -> None:
+    """Let the current run trust what `recall` reads from a table, even if only a Spark job could tell its version."""
+    if (run := _current_run.get()) is not None:
+        run.undated[table] = None
+
+
 @contextlib.contextmanager
 def read_afresh() -> Iterator[None]:
     """Trust nothing in a block, for an operation whose safety depends on when it reads."""
@@ -115,6 +123,7 @@ def end_trust() -> None:
     """Make the current run look for newer commits, because another writer has been at work."""
     if (run := _current_run.get()) is not None:
         run.trusted.clear()
+        run.undated = dict.fromkeys(run.undated)
 
 
 def get_trusted(table: TableRef, version: int | None = None) -> CachedCommit | None:
@@ -156,8 +165,19 @@ def recall(
     spark: SparkSession | None, table: TableRef, key: Hashable, read: Callable[[], T], *, lasting: bool = False
 ) -> T:
     """Return a value of a table's current state. ``read`` runs after the newest commit was looked up."""
-    newest = find_newest(spark, table)
+    newest = find_newest(spark, table) or _get_undated(table)
     return read() if newest is None else newest.recall(key, read, lasting=lasting)
+
+
+def _get_undated(table: TableRef) -> CachedCommit | None:
+    run = _current_run.get()
+    if run is None or table not in run.undated:
+        return None
+    trust = run.undated[table]
+    if trust is None or time.monotonic() > trust.until:
+        trust = _Trust(CachedCommit(version=-1, identity=None), time.monotonic() + TRUST_SECONDS)
+        run.undated[table] = trust
+    return trust.commit
 
 
 def find_in_run(table: TableRef, version: int) -> CachedCommit | None:

@@ -48,7 +48,13 @@ def resolve_local_path(spark: SparkSession | None, location: str) -> str | None:
 def locate_schema(spark: SparkSession, table: TableRef) -> str:
     """Return where a catalog table's schema stores its tables, or an empty string if the catalog does not show it."""
     schema = ".".join(table.name[:-1]) or spark.catalog.currentDatabase()
-    full_name = schema if "." in schema else f"{spark.catalog.currentCatalog()}.{schema}"
+    if "." in schema:
+        full_name = schema
+    elif _has_local_driver(spark):
+        full_name = f"{spark.catalog.currentCatalog()}.{schema}"
+    else:
+        # No lock depends on the answer, so it is not worth a request to notice USE CATALOG at once.
+        full_name = f"{id(spark)}.{schema}"
     location, found_at = _schema_locations.get(full_name, ("", -math.inf))
     if time.monotonic() - found_at > SCHEMA_LOCATION_SECONDS:
         # The write that follows creates a missing schema, or reports an inaccessible one.

@@ -116,7 +116,11 @@ class SparkReader:
         return history.read_commits(self.spark, self.ref)
 
     def size(self) -> int:
-        return int(tables.read_detail(self.spark, self.ref)["sizeInBytes"])
+        def read() -> int:
+            return int(tables.read_detail(self.spark, self.ref)["sizeInBytes"])
+
+        trusted = commit_cache.get_trusted(self.ref)
+        return read() if trusted is None else trusted.recall("size", read)
 
     def files(self) -> list[str]:
         with tables.translate_errors(self.ref), small_statement(self.spark):

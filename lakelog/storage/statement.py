@@ -103,10 +103,10 @@ def _limit_planning(spark: SparkSession, settings: Mapping[str, str]) -> context
     chosen = session_conf.read(spark, SHUFFLE_PARTITIONS)
     if chosen is None:
         partitions = str(min(session_conf.count_metadata_partitions(spark), FEW_SHUFFLE_PARTITIONS))
-        narrow = {**settings, ADAPTIVE: "false", SHUFFLE_PARTITIONS: partitions}
-        return override_conf(spark, narrow, is_narrow=True)
-    is_few = chosen.isdigit() and int(chosen) <= FEW_SHUFFLE_PARTITIONS
-    return override_conf(spark, {**settings, ADAPTIVE: "false"} if is_few else settings)
+        settings = {**settings, ADAPTIVE: "false", SHUFFLE_PARTITIONS: partitions}
+    elif chosen.isdigit() and int(chosen) <= FEW_SHUFFLE_PARTITIONS:
+        settings = {**settings, ADAPTIVE: "false"}
+    return override_conf(spark, settings, is_narrow=True)
 
 
 @contextlib.contextmanager

@@ -17,6 +17,7 @@ from lakelog.maintenance import small_files
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage.deltars import writing
 from tests.api.sources.inputs import DAY
+from tests.interleaving import run_before_first_call
 from tests.job.lazy_runs import deliver, run_lazily
 from tests.quality.test_quarantine import create_gated_topic, make_record
 
@@ -160,3 +161,17 @@ def test_small_files_of_the_quarantine_are_combined(lake, tmp_path, monkeypatch)
     monkeypatch.setattr(small_files, "MIN_FILES_TO_COMPACT", 2)
     assert small_files.combine_small_files(topic.log, topic._context.prepare_write())["quarantine"][1] == 1
     assert topic.quarantined().count() == 2
+
+
+def test_a_lease_through_spark_is_conditional_and_all_or_nothing(lake, monkeypatch):
+    monkeypatch.setenv("LAKELOG_METADATA_READER", "spark")
+    lake._context.table.create()
+    run_before_first_call(monkeypatch, lease, "_try_insert", lambda: lease.acquire(lake, "b", "rival"))
+
+    leases = lease.acquire_free(lake, {"a": "1", "b": "2"})
+
+    assert {topic: held.run for topic, held in leases.items()} == {"a": "1", "b": "rival"}
+    table = DeltaTable(f"{lake.root}/_lakelog/runs")
+    assert sorted(table.to_pyarrow_dataset().to_table()["run_id"].to_pylist()) == ["1", "rival"]
+    # Delta checks a commit against concurrent ones only if it has read the table.
+    assert [commit["isBlindAppend"] for commit in table.history(2)] == [False, False]

@@ -143,3 +143,24 @@ def test_a_run_never_publishes_over_a_newer_publish(orders, monkeypatch):
     assert orders.run() == ["append", "merge"]
     assert orders.read_published() == {1: "new", 2: "shipped"}
     assert orders.report.after["merged"] == orders.report.after["ends"] == {"0": 4}
+
+
+def test_the_next_process_gets_the_cleaners_findings_from_the_report(catalog, clock, tmp_path, monkeypatch):
+    monkeypatch.setenv(READER_VARIABLE, "spark")
+    orders = Orders.create(catalog, tmp_path / "in", **{"publish.table": False, "segment.ms": 5000})
+
+    def run_in_new_process():
+        with act_as_another_process():
+            return orders.run()
+
+    orders.deliver("1.csv", {1: "new"})
+    run_in_new_process()
+    orders.deliver("2.csv", {1: "paid"})
+    with monkeypatch.context() as patch:
+        patch.setattr(segments, "_read_appended_segments", lambda *args: pytest.fail("read the segments"))
+        assert run_in_new_process() == ["append", "merge"]
+    (carried,) = [step.report for step in orders.report.steps if step.step == "clean"]
+    assert carried == orders.topic.plan_cleaning(roll_idle=True).to_dict()
+
+    clock.tick(6000)
+    assert run_in_new_process() == ["clean"]

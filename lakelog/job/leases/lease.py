@@ -13,7 +13,6 @@ taken over.
 
 from __future__ import annotations
 
-import contextlib
 import json
 import logging
 import time
@@ -32,8 +31,10 @@ from lakelog.model.retry import MAX_ATTEMPTS, Attempts, raise_if_locked
 from lakelog.model.text import choose_hint
 from lakelog.storage import frames, tables
 from lakelog.storage.deltars.table import Table
+from lakelog.storage.errors import has_error_marker
 from lakelog.storage.lock import table_lock
 from lakelog.storage.reader import TableReader, open_table
+from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -48,6 +49,8 @@ POLL_SECONDS = 5.0
 # The query for the leases also finds the report of a previous run that ended at most this long ago.
 RECENT_MS = 2 * 86_400_000
 RUN_IN_PROGRESS, LEASE_LOST = "RUN_IN_PROGRESS", "LEASE_LOST"
+# Error marker raised from SQL when another run has the number of a lease.
+LEASE_TAKEN = "LAKELOG_LEASE_TAKEN"
 LOGGER = logging.getLogger("lakelog")
 # The reports of runs that have ended, by run id.
 Reports = Mapping[str, Mapping[str, Any]]
@@ -154,12 +157,12 @@ def acquire_free(
     )
     attempts = Attempts(names, error=exhausted)
     while attempts.start_next():
-        with table_lock(None, ref) if spark is None else contextlib.nullcontext():
+        with table_lock(None, ref) if spark is None else small_statement(spark):
             table = open_table(spark, ref)
             latest = read_latest(table, run_ids, recent_ms=None if known else lake.clock() - RECENT_MS, known=known)
             now, holder = lake.clock(), LeaseHolder.here()
             leases = {topic: last for topic, last in latest.items() if last.is_live(now)}
-            # An earlier attempt may have inserted some of its leases.
+            # An earlier attempt may have committed although it reported a conflict.
             leases |= {topic: offered[topic] for topic, last in leases.items() if last == offered.get(topic)}
             free = [topic for topic in run_ids if topic not in leases]
             for topic in free:
@@ -175,26 +178,31 @@ def acquire_free(
 
 
 def _try_insert(spark: SparkSession | None, table: TableReader, leases: Sequence[Lease]) -> bool:
-    """Insert the leases whose numbers are not taken. Return whether all were inserted."""
+    """Insert all of the leases, unless the number of one is taken. Return whether they were inserted."""
     rows = [lease.row() for lease in leases]
     if spark is None:
         assert isinstance(table, Table)
         return runs_table.append_after(table, rows)
-    number = "get_json_object({}.report, '$.number')"
+    offered = frames.create_local_frame(spark, RUNS_SCHEMA, rows).selectExpr("*", "false AS is_stored")
+    # The scan is part of the transaction, so it conflicts with a lease that another run commits meanwhile.
+    stored = tables.read_analyzed(spark, table.ref).filter(f"verb = '{ROW_TYPE}'")
+    stored = stored.selectExpr("topic", "report", "true AS is_stored")
+    # One task sees both, which takes half the jobs of a MERGE.
+    both = offered.unionByName(stored, allowMissingColumns=True).coalesce(1)
+    is_taken = "max(is_stored) OVER (PARTITION BY topic, get_json_object(report, '$.number')) AS is_taken"
+    free = both.selectExpr("*", is_taken).filter(
+        f"CASE WHEN is_stored THEN false WHEN is_taken THEN CAST(raise_error('{LEASE_TAKEN}') AS BOOLEAN) ELSE true END"
+    )
     try:
-        is_inserted = tables.merge_few_rows(
-            frames.create_local_frame(spark, RUNS_SCHEMA, rows).coalesce(1),
-            table.ref,
-            on=f"t.verb = '{ROW_TYPE}' AND t.topic = s.topic AND {number.format('t')} = {number.format('s')}",
-            clauses="WHEN NOT MATCHED THEN INSERT *",
-        )
+        tables.append(free.drop("is_stored", "is_taken"), table.ref)
     except Conflict as error:
         raise_if_locked(error)
         return False
-    if not is_inserted or len(leases) == 1:
-        return is_inserted
-    holders = read_newest(open_table(spark, table.ref))
-    return all(holders.get(lease.topic) == lease for lease in leases)
+    except Exception as error:
+        if not has_error_marker(error, LEASE_TAKEN):
+            raise
+        return False
+    return True
 
 
 def renew_if_due(lake: BaseLake, lease: Lease, *, lease_ms: int = LEASE_MS) -> Lease:

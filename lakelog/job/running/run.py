@@ -28,7 +28,8 @@ from lakelog.job.reporting import report_files
 from lakelog.job.reporting.backlog import find_backlog_after_run
 from lakelog.job.running.engines import Engines
 from lakelog.job.running.provenance import get_versions, has_versions, hash_configuration, read_topic_state
-from lakelog.job.running.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext, StepResult
+from lakelog.job.running.steps import CLEANING_FINDINGS, IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext, StepResult
+from lakelog.maintenance.cleaner.findings import load_findings
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, Result, Run, Step
 from lakelog.model.warning import record_warnings, warn
@@ -37,6 +38,8 @@ from lakelog.sources.configured import Lookup
 from lakelog.sources.protocol import ProgressCallback, Source
 from lakelog.storage import commit_cache
 
+# Spark has to replay the log of the runs table to count its files, so only one of this many runs does that.
+RUNS_PER_FILE_CHECK = 8
 LOGGER = logging.getLogger("lakelog")
 
 
@@ -178,7 +181,8 @@ def record(engines: Engines, results: Sequence[Run], signals: Signals) -> list[R
     if isinstance(recorded, str) and spark is not None and signals.late is not None:
         # Ctrl-C also kills the JVM, so try again without Spark.
         recorded = runs_table.record(lake.root, results, None)
-    if recorded is True and signals.received is None and signals.late is None:
+    is_checked = spark is None or any((result.lease or 0) % RUNS_PER_FILE_CHECK == 0 for result in results)
+    if recorded is True and is_checked and signals.received is None and signals.late is None:
         lease.compact_if_due(lake)
     return [replace(result, recorded=recorded) for result in results]
 
@@ -211,6 +215,7 @@ def build_unstarted(root: str, name: str, error: LakelogError, now: int, run_id:
 def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals: Signals) -> None:
     """Run the steps in order, and raise the error of the first one that fails."""
     lake, watcher, lease_ms = engines.cheapest, request.watcher, request.lease_ms
+    commit_cache.watch_settings(runs_table.get_runs_table(lake.root))
     work = _open_topic(engines, request, state)
     request.on_open(work.reader)
     state.lease = state.lease or lease.acquire(
@@ -226,6 +231,8 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     work.is_idle = has_same_tables and work.previous["configuration"] == state.configuration
     state.before = work.previous["after"] if work.is_idle else _read_state(work)
     bad_file: LakelogError | None = None
+    if work.is_idle and (findings := work.previous["schedule"].get("cleaning")):
+        load_findings(work.reader.log, findings, state.before["bronze"], state.before["silver"])
     for step in STEPS:
         if signals.received is not None:
             raise Interrupted(signals.received)
@@ -316,7 +323,11 @@ def _has_idle_tables(work: RunContext) -> bool:
 def _pass_on(work: RunContext, before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, Any]:
     """Return the schedule for the next run. Drop the findings if the tables have changed since they were made."""
     is_current = work.checked == (after.get("bronze"), after.get("silver")) and before.get("epoch") == after["epoch"]
-    return {name: value for name, value in work.schedule.items() if is_current or name not in ("idle_until", "sources")}
+    return {
+        name: value
+        for name, value in work.schedule.items()
+        if is_current or name not in (*CLEANING_FINDINGS, "sources")
+    }
 
 
 def _add_lease_renewal(lake: BaseLake, state: _RunState, progress: ProgressCallback, lease_ms: int) -> ProgressCallback:

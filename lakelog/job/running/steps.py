@@ -18,6 +18,7 @@ from lakelog.api import cleaning, publishing, snapshots
 from lakelog.api.merge import confirm_merged
 from lakelog.api.topic import Topic
 from lakelog.errors import Conflict, Damaged, LakelogError, NotReady
+from lakelog.maintenance.cleaner.findings import save_findings
 from lakelog.metadata.progress import COUNTS, read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import DONE, FAILED, NOTHING, SKIPPED, Cleaned, Merged, Published, PublishedStatus
@@ -40,6 +41,8 @@ NO_LOOKUP = Lookup()
 MAX_IDLE_MS = 86_400_000
 # Between maintenance runs, the files of tokens and loads are compacted after this many commits to the log.
 COMPACTION_COMMITS = 40
+# What the clean step adds to the schedule. It holds only while the tables have had no commit.
+CLEANING_FINDINGS = ("idle_until", "cleaning")
 T = TypeVar("T")
 
 
@@ -252,6 +255,8 @@ def clean(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     idle = work.inspect(lambda topic: cleaning.confirm_clean(topic._context, horizon_ms=MAX_IDLE_MS))
     if idle is not None:
         work.schedule["idle_until"], work.checked = idle.until, idle.versions
+        if (found := save_findings(work.reader.log, *idle.versions)) is not None:
+            work.schedule["cleaning"] = found
         plan = idle.plan
     else:
         with commit_cache.read_afresh():
@@ -272,7 +277,7 @@ def recall_clean(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     """Repeat the empty cleaning plan of an idle topic, and pass on until when it holds."""
     earlier = work.recall("clean")
     after = work.previous["after"]
-    work.schedule["idle_until"] = work.previous["schedule"]["idle_until"]
+    work.schedule |= {name: value for name, value in work.previous["schedule"].items() if name in CLEANING_FINDINGS}
     work.checked = after["bronze"], after["silver"]
     plan = earlier["report"]
     return StepResult(NOTHING, _age_plan(plan, work), earlier["why"], octets={"log": plan["octets_before"]})

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, replace
 
 from lakelog.maintenance.cleaner.cleaning_plan import CleaningPlan
@@ -75,6 +75,11 @@ def confirm_nothing_due(
     return NothingToClean(result, now + wait, (end.version, progress.version))
 
 
+def build_expiry_key(log: TopicLog) -> Hashable:
+    """Return the key of the next expiry in the commit cache, which has the settings that it depends on."""
+    return ("expiry", log.config.cleans_by("compact"), log.config.number("tombstone.version.retention.ms"))
+
+
 def _recall_next_expiry(log: TopicLog, silver: TableReader, version: int, now: int) -> int | None:
     """Return a time before which nothing expires. A merge can remove a tombstone's deadline, but never sets one."""
 
@@ -84,7 +89,7 @@ def _recall_next_expiry(log: TopicLog, silver: TableReader, version: int, now: i
     newest = commit_cache.find_in_run(log.silver, version)
     if newest is None:
         return read()
-    key = ("expiry", log.config.cleans_by("compact"), log.config.number("tombstone.version.retention.ms"))
+    key = build_expiry_key(log)
     if (newest.values.get(key) or now + 1) <= now:
         del newest.values[key]
     return newest.recall(key, read, lasting=True)

@@ -113,7 +113,8 @@ class Run(Result):
         lease: The lease number, or None if the run did not get a lease.
         config: The lakelog.toml that was read. None if there was none or the run could not start.
         schedule: What the next run needs to tell cheaply which steps are due: ``sources`` (a digest of their state),
-            ``idle_until``, ``maintained_at``, ``compared_at`` (all in epoch milliseconds) and ``compacted_version``.
+            ``idle_until``, ``maintained_at``, ``compared_at`` (all in epoch milliseconds), ``compacted_version``
+            and ``cleaning`` (what the clean step read).
         published: The lag of the published table afterwards, with the fields of `PublishedStatus`, if there is one.
         backlog: What each source still had to load afterwards: its ``source``, the ``unit`` and the ``count``. A
             source that could not be measured is left out. A JDBC source adds its ``verified_at``, and a replication
