@@ -22,6 +22,7 @@ from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.limits import compute_record_limit
 from lakelog.ingest.messages.moved_keys import order_moved_keys
 from lakelog.ingest.request import RecordSource, Request
+from lakelog.ingest.staging.spark import Batch
 from lakelog.latest import adopted_keys, redelivery
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.latest.key_updates import flag_unknown_keys
@@ -51,6 +52,7 @@ from lakelog.quality import suite_loader
 from lakelog.quality.gate import AppendGate, OpenGate
 from lakelog.quality.input_columns import list_input_columns
 from lakelog.storage import frames, tables
+from lakelog.storage.lost_executors import is_lost, repeat_if_lost
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -105,42 +107,17 @@ def append_prepared(
     result = append.find_committed(context.log, options, context.clock())
     if result is None:
         captured = append.capture_end(context.log, options, context.cached_end)
-        opened = open_source(context, source, files, mapping)
+        opener = build_opener(context, source, files, mapping)
         is_plain = rewrite is None
-        rewrite = rewrite or functools.partial(_complete_partial_records, context, mapping, options.gate)
-        rewrite = _keep_later_loads(context, list_paths(source), options, rewrite)
-        exhausted = Conflict(
-            f"{context.name}: other writers changed the log during each of {MAX_ATTEMPTS} attempts. Nothing was"
-            " written. Retry when the topic is less busy.",
-            name=LOG_MOVED,
+        own = rewrite or functools.partial(_complete_partial_records, context, mapping, options.gate)
+        placed = _keep_later_loads(context, list_paths(source), options, own)
+        # The commit is the last reader of the rows, and `bronze.append` looks for it before it raises any error.
+        result = repeat_if_lost(
+            context.name,
+            lambda _: _append_opened(context, opener(), mapping, options, captured, placed, is_plain=is_plain),
+            # The caller may still read what its own rewrite has computed.
+            release=is_plain,
         )
-
-        def parse_and_commit(captured: CapturedEnd, now: int, *, fit: bool) -> Appended:
-            with translate_mapping_errors(mapping):
-                parsed, captured = parse_and_evolve(context, opened, mapping, options, captured, now, rewrite, fit=fit)
-                if is_plain:
-                    parsed = flag_undone_deletes(context, parsed, captured.end)
-                    parsed = flag_unknown_keys(context.log, parsed, captured.end, mapping)
-                    parsed = flag_skipped_rows(context.log, opened, mapping, parsed, captured.end, now)
-                request = rewrite(context.log, parsed, captured.end, now)
-                conditions = options if request is parsed else replace(options, as_of=captured.end)
-                return _stage_and_commit(context, request, conditions, captured, now)
-
-        attempts = Attempts(context.name, error=exhausted)
-        # Repeats only for records that were derived from the topic's rows, if another writer has changed those.
-        while attempts.start_next():
-            if attempts.is_retry:
-                require_same_settings(context.log)
-                end = context.prepare_write()
-                captured = append.capture_end(context.log, replace(options, epoch=captured.end.epoch), end)
-            now = context.clock()
-            try:
-                with advise_on_renames(context.log, opened, mapping):
-                    result = _fit_if_invalid(context, options, functools.partial(parse_and_commit, captured, now))
-                break
-            except Conflict as error:
-                if error.name != LOG_MOVED or options.as_of is not None:
-                    raise
 
     LOGGER.info(
         "%s: appended %s at %s, version %s",
@@ -151,6 +128,50 @@ def append_prepared(
     )
     reported = result if options.gate is None else options.gate.written(result)
     return replace(reported, warnings=result.warnings | reported.warnings)
+
+
+def _append_opened(
+    context: TopicContext,
+    opened: TabularInput | RecordSource,
+    mapping: RowMapping,
+    options: AppendOptions,
+    captured: CapturedEnd,
+    rewrite: Rewrite,
+    *,
+    is_plain: bool,
+) -> Appended:
+    """Parse an input and commit its records. ``is_plain`` means that the caller has no rewrite of its own."""
+    exhausted = Conflict(
+        f"{context.name}: other writers changed the log during each of {MAX_ATTEMPTS} attempts. Nothing was"
+        " written. Retry when the topic is less busy.",
+        name=LOG_MOVED,
+    )
+
+    def parse_and_commit(captured: CapturedEnd, now: int, *, fit: bool) -> Appended:
+        with translate_mapping_errors(mapping):
+            parsed, captured = parse_and_evolve(context, opened, mapping, options, captured, now, rewrite, fit=fit)
+            if is_plain:
+                parsed = flag_undone_deletes(context, parsed, captured.end)
+                parsed = flag_unknown_keys(context.log, parsed, captured.end, mapping)
+                parsed = flag_skipped_rows(context.log, opened, mapping, parsed, captured.end, now)
+            request = rewrite(context.log, parsed, captured.end, now)
+            conditions = options if request is parsed else replace(options, as_of=captured.end)
+            return _stage_and_commit(context, request, conditions, captured, now)
+
+    attempts = Attempts(context.name, error=exhausted)
+    # Repeats only for records that were derived from the topic's rows, if another writer has changed those.
+    while attempts.start_next():
+        if attempts.is_retry:
+            require_same_settings(context.log)
+            end = context.prepare_write()
+            captured = append.capture_end(context.log, replace(options, epoch=captured.end.epoch), end)
+        now = context.clock()
+        try:
+            with advise_on_renames(context.log, opened, mapping):
+                return _fit_if_invalid(context, options, functools.partial(parse_and_commit, captured, now))
+        except Conflict as error:
+            if error.name != LOG_MOVED or options.as_of is not None:
+                raise
 
 
 def _fit_if_invalid(context: TopicContext, options: AppendOptions, attempt: Callable[..., Appended]) -> Appended:
@@ -174,6 +195,18 @@ def open_source(
     opened = open_input(context.spark, source, files, context.types, limit)
     opened = fitting.clear_empty_texts(opened, context.types, mapping, context.config.names(INFERRED))
     return mark_partial(opened) if mapping.partial else opened
+
+
+def build_opener(
+    context: TopicContext, source: Any, files: FileOptions, mapping: RowMapping
+) -> Callable[[], TabularInput | RecordSource]:
+    """Return `open_source` for a step that may be repeated.
+
+    Files are opened anew each time, because that can make checkpoints. Any other source may be an iterator, and is
+    opened once.
+    """
+    opener = functools.partial(open_source, context, source, files, mapping)
+    return opener if list_paths(source) else functools.cache(opener)
 
 
 def flag_undone_deletes(context: TopicContext, request: Request, end: LogEnd) -> Request:
@@ -214,12 +247,35 @@ def _stage_and_commit(
         result, context.cached_end = append.admit_and_commit(log, request, batch, options, captured, now)
         return result
     except Exception as error:
-        if not batch.assumed or (isinstance(error, LakelogError) and error.name != "SOURCE_CHANGED"):
+        if is_lost(error) or (isinstance(error, LakelogError) and error.name != "SOURCE_CHANGED"):
             raise
-    # A rule that was deferred to the write failed, and nothing was committed. Evaluate all rules up front.
-    batch = append.stage_batch(log, request, options, captured.end, now, assume=False)
+        if batch.assumed:
+            # A rule that was deferred to the write failed, and nothing was committed. Evaluate all rules up front.
+            batch = append.stage_batch(log, request, options, captured.end, now, assume=False)
+        elif isinstance(error, LakelogError) and (
+            again := _stage_if_resplit(log, request, batch, options, captured, now)
+        ):
+            batch = again
+        else:
+            raise
     result, context.cached_end = append.admit_and_commit(log, request, batch, options, captured, now)
     return result
+
+
+def _stage_if_resplit(
+    log: TopicLog, request: Request, batch: Batch, options: AppendOptions, captured: CapturedEnd, now: int
+) -> Batch | None:
+    """Stage a request again, materialized, if Spark has only split it differently. Return None if it has changed.
+
+    Spark splits files by the number of cores, so that happens when an executor comes or goes before the write.
+    """
+    if not request.repeatable:
+        return None
+    try:
+        again = append.stage_batch(log, replace(request, repeatable=False), options, captured.end, now, assume=False)
+    except LakelogError:
+        return None
+    return again if again.shares == batch.shares and again.bases != batch.bases else None
 
 
 def _complete_partial_records(

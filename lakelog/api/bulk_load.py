@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from lakelog.api.append import create_append_gate, flag_undone_deletes, open_source, parse_and_evolve
+from lakelog.api.append import build_opener, create_append_gate, flag_undone_deletes, parse_and_evolve
 from lakelog.api.context import TopicContext
 from lakelog.errors import Refused
 from lakelog.ingest.files.file_order import BY_CHARACTER, sort_paths
@@ -15,13 +15,14 @@ from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, list_paths
 from lakelog.ingest.inputs.renames import advise_on_renames
 from lakelog.log import bulk
-from lakelog.log.append import AppendOptions, CapturedEnd
+from lakelog.log.append import AppendOptions, CapturedEnd, capture_end
 from lakelog.log.tokens import read_chunk_tokens
 from lakelog.maintenance.revert.correction import find_correction
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Loaded
 from lakelog.model.text import format_count
+from lakelog.storage.lost_executors import repeat_if_lost
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -42,24 +43,31 @@ def load_files(
     if isinstance(identity, InputIdentity):
         identity, files = _choose_order(context, identity, files)
     _reject_correction(context, source, captured.end)
-    opened = open_source(context, source, files, mapping)
+    opener = build_opener(context, source, files, mapping)
     gate = create_append_gate(context, whole=True, now=now)
-    with translate_mapping_errors(mapping), advise_on_renames(context.log, opened, mapping):
-        options = AppendOptions(problems=problems, gate=gate)
-        request, captured = parse_and_evolve(context, opened, mapping, options, captured, now)
-        request = flag_undone_deletes(context, request, captured.end)
-        context.cached_end = None
-        loaded = bulk.load(
-            context.log,
-            context.name,
-            request,
-            identity=identity,
-            chunk=chunk,
-            now=now,
-            on_progress=on_progress,
-            problems=problems,
-            gate=gate,
-        )
+    options = AppendOptions(problems=problems, gate=gate)
+
+    def load_remaining_chunks(is_repeat: bool) -> Loaded:
+        current = capture_end(context.log, replace(options, epoch=captured.end.epoch), None) if is_repeat else captured
+        opened = opener()
+        with translate_mapping_errors(mapping), advise_on_renames(context.log, opened, mapping):
+            request, current = parse_and_evolve(context, opened, mapping, options, current, now)
+            request = flag_undone_deletes(context, request, current.end)
+            context.cached_end = None
+            loaded = bulk.load(
+                context.log,
+                context.name,
+                request,
+                identity=identity,
+                chunk=chunk,
+                now=now,
+                on_progress=on_progress,
+                problems=problems,
+                gate=gate,
+            )
+        return replace(loaded, warnings={**request.warnings, **loaded.warnings})
+
+    loaded = repeat_if_lost(context.name, load_remaining_chunks)
     if gate is not None and gate.verdict is not None and loaded.version is not None:
         run = gate.record_verdict(loaded.version)
         loaded = replace(loaded, run=run, warnings=loaded.warnings | gate.verdict.warnings())
@@ -70,7 +78,7 @@ def load_files(
         format_count(loaded.chunks, "chunk"),
         loaded.offsets,
     )
-    return replace(loaded, warnings={**request.warnings, **loaded.warnings})
+    return loaded
 
 
 def _reject_correction(context: TopicContext, source: str | Sequence[str], end: LogEnd) -> None:

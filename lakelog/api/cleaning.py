@@ -7,8 +7,9 @@ import logging
 from lakelog.api.context import TopicContext
 from lakelog.api.merge import merge_all
 from lakelog.api.truncation import read_log_holds
-from lakelog.errors import Conflict
+from lakelog.errors import Conflict, LakelogError
 from lakelog.maintenance.cleaner import clean, retention
+from lakelog.maintenance.cleaner.cleaning_plan import CleaningPlan
 from lakelog.maintenance.cleaner.due import NothingToClean, confirm_nothing_due
 from lakelog.maintenance.cleaner.roll import is_old, roll, simulate_roll
 from lakelog.metadata.progress import Progress, read_progress
@@ -16,10 +17,12 @@ from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import Cleaned, still_overdue_ms
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import IN_RESULT
+from lakelog.storage.lost_executors import repeat_if_lost, survives_lost_executors
 
 LOGGER = logging.getLogger("lakelog")
 
 
+@survives_lost_executors
 def plan_cleaning(context: TopicContext, *, force: bool, max_bytes: int | None, roll_idle: bool) -> Cleaned:
     """Return what `clean_log` would do now, without writing anything."""
     context.refresh()
@@ -62,9 +65,15 @@ def clean_log(context: TopicContext, *, force: bool, max_bytes: int | None, roll
         # Read the progress after the log end, so that it reflects a restore that runs in between.
         end = read_log_end(log, pin=True)
         state = read_progress(log, from_rows=True)
-    rows = clean.load_winners(log, state, end, ahead=False)
-    planned = clean.plan(log, end, rows, state.next, force=force, max_bytes=max_bytes, now=now)
-    planned, errors = clean.execute(log, planned, rows, lambda: _require_same_rule(context, log, state))
+
+    def compact(is_repeat: bool) -> tuple[CleaningPlan, dict[int, LakelogError]]:
+        current = read_log_end(log, pin=True) if is_repeat else end
+        merged = read_progress(log, from_rows=True) if is_repeat else state
+        rows = clean.load_winners(log, merged, current, ahead=False)
+        plan = clean.plan(log, current, rows, merged.next, force=force, max_bytes=max_bytes, now=now)
+        return clean.execute(log, plan, rows, lambda: _require_same_rule(context, log, merged))
+
+    planned, errors = repeat_if_lost(context.name, compact)
     retired = moves.list_deleted_segments(before, starts)
     result = planned.to_result(
         context.name, dry_run=False, starts=before, retired=retired, errors=errors, blocked=moves.blocked

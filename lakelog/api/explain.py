@@ -12,8 +12,10 @@ from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import Explained, WhatIf
 from lakelog.model.topic_log import TopicLog
+from lakelog.storage.lost_executors import survives_lost_executors
 
 
+@survives_lost_executors
 def explain_key(context: TopicContext, key: Any, *, config: Mapping[str, Any] | None) -> Explained:
     """Explain a key's current row: which record won, why the others lost, and what the cleaner will do with each."""
     context.refresh()
@@ -25,6 +27,7 @@ def explain_key(context: TopicContext, key: Any, *, config: Mapping[str, Any] | 
     )
 
 
+@survives_lost_executors
 def compare_ordering(context: TopicContext, config: Mapping[str, Any]) -> WhatIf:
     """Count the keys whose latest record would differ under other ordering settings. The topic is not changed."""
     context.refresh()

@@ -16,12 +16,14 @@ from lakelog.model.results import Repaired, Verified
 from lakelog.publishing.verify import verify_published
 from lakelog.snapshots import time_travel
 from lakelog.storage import table_properties
+from lakelog.storage.lost_executors import survives_lost_executors
 from lakelog.storage.tables import translate_errors
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 
+@survives_lost_executors
 def verify_topic(context: TopicContext, *, sample: float) -> Verified:
     """Check the log and recompute the latest table, then compare the published table. Changes nothing."""
     context.refresh()

@@ -22,11 +22,13 @@ from lakelog.quality import suite_loader
 from lakelog.quality.merge_gate import Acceptance, MergeGate
 from lakelog.snapshots import take
 from lakelog.storage import commit_cache
+from lakelog.storage.lost_executors import survives_lost_executors
 from lakelog.storage.table_properties import FORMAT_VERSION
 
 LOGGER = logging.getLogger("lakelog")
 
 
+@survives_lost_executors
 def merge_topic(
     context: TopicContext,
     *,

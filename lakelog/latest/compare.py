@@ -79,7 +79,7 @@ def compare(log: TopicLog, ranked: RankedRange, at: int | None) -> ChangeSet:
     """
     with tables.translate_errors(log.silver), plan_once(log.spark, ranked.size <= INTERPRETED_MAX_ROWS):
         rows = (
-            frames.checkpoint_lazily(_join_stored_rows(log, ranked, at))
+            frames.checkpoint_lazily(_join_stored_rows(log, ranked, at), ordered=False)
             if at is not None
             else add_null_stored_columns(ranked)
         )

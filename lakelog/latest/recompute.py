@@ -109,7 +109,8 @@ def compare_with_log(
             F.col("offset").alias("expected"),
             F.col("s_offset").alias("found"),
             difference.alias("difference"),
-        )
+        ),
+        ordered=False,
     )
     with tables.translate_errors(log.silver):
         counts = _count_differences(classified)

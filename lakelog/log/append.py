@@ -38,6 +38,7 @@ from lakelog.model.segments import OffsetAssignment
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import commit_cache, tables
 from lakelog.storage.lock import table_lock
+from lakelog.storage.lost_executors import is_lost
 
 # Stages a request with optional rules. The flag defers the rejecting rules to the write (`staging.stage_request`).
 Stage = Callable[[RowRules | None, bool], Batch]
@@ -211,8 +212,9 @@ def admit_and_commit(
         except TokenAlreadyCommitted:
             # An append that looked interrupted has committed after all, or another took over the quarantined records.
             continue
-        except LakelogError as error:
-            if gate is not None and error.name != OUTCOME_UNKNOWN:
+        except Exception as error:
+            is_unwritten = error.name != OUTCOME_UNKNOWN if isinstance(error, LakelogError) else is_lost(error)
+            if gate is not None and is_unwritten:
                 gate.withdraw(batch_id)
             raise
         if gate is not None and result.repeated and result.batch != batch_id:

@@ -31,6 +31,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import epochs, restore
 from lakelog.snapshots.plan import KEEP, RestoreTarget
 from lakelog.storage import tables
+from lakelog.storage.lost_executors import survives_lost_executors
 
 UNVERIFIED = (
     "the latest table could not be recomputed, because records were removed from the log and no snapshot covers them."
@@ -300,6 +301,7 @@ def _detect_manual_changes(log: TopicLog, *, with_silver: bool) -> list[str]:
     return problems
 
 
+@survives_lost_executors
 def _repair_silver(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired:
     """Rebuild silver if it does not match the log, which is known to be intact."""
     attempts = Attempts(log.name, "could not rebuild the latest table", "Try again.")

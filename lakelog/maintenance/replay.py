@@ -23,6 +23,7 @@ from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import plan, restore
 from lakelog.snapshots.plan import RestoreTarget
+from lakelog.storage.lost_executors import survives_lost_executors
 
 
 def choose_snapshot(
@@ -79,6 +80,11 @@ def build_intent(base: RestoreTarget) -> Intent:
 def restore_and_replay(log: TopicLog, intent: Intent, *, now: int) -> tuple[Merged, int | None]:
     """Restore the snapshot and merge the log after it. Return the merge result and silver's version."""
     restore.finish(log, read_log_end(log), intent, now=now)
+    return _replay(log, now)
+
+
+@survives_lost_executors
+def _replay(log: TopicLog, now: int) -> tuple[Merged, int | None]:
     attempts = Attempts(log.name, "the snapshot was restored, but the log could not be replayed", "Merge again.")
     while attempts.start_next():
         with contextlib.suppress(merge.StaleMerge):

@@ -51,7 +51,7 @@ class Changes:
         fields = zip(columns.list_key_columns(log.types), columns.build_schema(log.types), strict=False)
         keys = [KeyField(name, field.dataType) for name, field in fields]
         ordered = [key for key in keys if key.data_type.typeName() in ENCODINGS]
-        rows = frames.checkpoint_lazily(rows)
+        rows = frames.checkpoint_lazily(rows, ordered=False)
         if at_most is None or at_most > MAX_FILTERED_CHANGES:
             bounds = [f"array(min({key.encoded}), max({key.encoded}))" for key in ordered]
             totals = rows.selectExpr("count(*)", *bounds).collect()[0]

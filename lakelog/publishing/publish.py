@@ -39,6 +39,7 @@ from lakelog.storage import table_properties, tables
 from lakelog.storage.commits import create_commit_tag
 from lakelog.storage.local_tables import scan_files
 from lakelog.storage.lock import table_lock
+from lakelog.storage.lost_executors import survives_lost_executors
 from lakelog.storage.reader import open_table
 from lakelog.storage.session_conf import override_conf
 from lakelog.storage.statement import lock_for_commit, plan_once, small_statement
@@ -56,6 +57,7 @@ REJECTED = re.compile(
 )
 
 
+@survives_lost_executors
 def publish(
     log: TopicLog,
     table: TableRef,

@@ -14,6 +14,7 @@ from lakelog.model.row_rules import RowRule, RowRules, build_rule_columns
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality.suites import COLUMN_RULES, Check, Suite
+from lakelog.storage.lost_executors import raise_if_lost
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -127,6 +128,7 @@ def find_raising_rules(rules: RowRules, evaluate: Callable[[RowRules], object]) 
         except LakelogError:
             raise
         except Exception as error:
+            raise_if_lost(error)
             errors[rule.name] = summarize_spark_error(error)
     return errors
 

@@ -24,6 +24,7 @@ from lakelog.model.spark_functions import F
 from lakelog.quality import findings
 from lakelog.quality.rowwise import ROW_WISE, SQL_ONLY
 from lakelog.quality.suites import COLUMN_RULES, CUSTOM_EXPECTATIONS, ROWS, Check
+from lakelog.storage.lost_executors import raise_if_lost
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -117,6 +118,7 @@ def _run_suite(checks: Sequence[Check], rows: DataFrame, parameters: Mapping[str
                 result_format={"result_format": "BASIC"},
             )
         except Exception as error:
+            raise_if_lost(error)
             return [
                 findings.build_broken_finding(check, f"{type(error).__name__}: {_get_first_line(str(error))}")
                 for check in checks
@@ -138,6 +140,8 @@ def _to_finding(check: Check, validation: Any) -> Finding:
     ]
     if not result and (errors or validation.success is None):
         messages = [str(item.get("exception_message")) for item in errors if item.get("exception_message")]
+        # Great Expectations keeps only the text of an error.
+        raise_if_lost(RuntimeError("\n".join(messages)))
         return findings.build_broken_finding(check, _get_first_line(messages[0]) if messages else "it raised an error")
     failing, checked = result.get("unexpected_count"), result.get("element_count")
     observed = result.get("observed_value")

@@ -41,6 +41,7 @@ from lakelog.quality.findings import (
     list_broken_findings,
 )
 from lakelog.quality.suites import COLUMN_RULES, METRIC, Suite
+from lakelog.storage.lost_executors import raise_if_lost
 
 NOT_WRITTEN = "the batch was not written"
 # Advice for a failed batch: row rules in a plain append, in a conditional append, batch-level rules, and a requeue.
@@ -120,6 +121,7 @@ class AppendGate:
         except LakelogError:
             raise
         except Exception as error:
+            raise_if_lost(error)
             # Stage without rules first. If that raises too, the input is at fault and the error propagates.
             stage(replace(rules, rules=()), False)
             if errors := conditions.find_raising_rules(rules, lambda single: stage(single, False)):
@@ -130,6 +132,7 @@ class AppendGate:
         except LakelogError:
             raise
         except Exception as error:
+            raise_if_lost(error)
             errors = {rule.name: conditions.summarize_spark_error(error) for rule in rules.rules}
             raise self._record_broken(errors) from error
 

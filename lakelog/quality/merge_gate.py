@@ -37,6 +37,7 @@ from lakelog.quality.findings import (
 )
 from lakelog.quality.suites import METRIC, Suite
 from lakelog.storage import tables
+from lakelog.storage.lost_executors import raise_if_lost
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -172,6 +173,7 @@ class MergeGate:
         except LakelogError:
             raise
         except Exception as error:
+            raise_if_lost(error)
             errors = conditions.find_raising_rules(rules, lambda single: self._count_winners(single, winners))
             errors = errors or {rule.name: conditions.summarize_spark_error(error) for rule in rules.rules}
             return list_broken_findings(self.suite, errors)

@@ -13,7 +13,7 @@ from lakelog.model import limits
 from lakelog.model.comments import find_comments
 from lakelog.model.records import list_nested_types, parse_declared_type
 from lakelog.model.spark_functions import F
-from lakelog.storage import filesystem, row_order, scratch
+from lakelog.storage import checkpoint_scope, filesystem, row_order, scratch
 from lakelog.storage.errors import is_unsupported
 from lakelog.storage.file_reader import create_reader
 from lakelog.storage.location import is_connect_session
@@ -212,6 +212,8 @@ def checkpoint_lazily(frame: DataFrame, *, deserialized: bool = False, ordered: 
     it, which saves a separate job. If the session rejects local checkpoints, the rows are written to the topic's
     scratch space at once. Few rows then come back in one partition.
 
+    A local checkpoint is lost with its executor, so call this inside `lost_executors.repeat_if_lost`.
+
     Args:
         deserialized: Trade memory for cheaper scans.
         ordered: Keep the order of the rows. For many rows in the scratch space, that costs a shuffle on each read.
@@ -256,12 +258,17 @@ def _checkpoint_locally(frame: DataFrame, deserialized: bool) -> DataFrame:
     from pyspark import StorageLevel
 
     def run_checkpoint() -> DataFrame:
-        level = StorageLevel.MEMORY_AND_DISK_DESER if deserialized else StorageLevel.MEMORY_AND_DISK
+        replicas = checkpoint_scope.get_replicas()
+        level = StorageLevel(
+            useDisk=True, useMemory=True, useOffHeap=False, deserialized=deserialized, replication=replicas
+        )
         return frame.localCheckpoint(eager=False, storageLevel=level)
 
     session: Any = frame.sparkSession
     if not is_connect_session(session):
-        return run_checkpoint()
+        checkpoint = run_checkpoint()
+        checkpoint_scope.add(checkpoint)
+        return checkpoint
     with activate_session(session):
         rows: Any = run_checkpoint()
     _recent_plans.append(rows._plan)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, cast
 
@@ -80,6 +81,14 @@ def clone_session(spark: SparkSession) -> SparkSession:
     return spark
 
 
+def release_clone(clone: SparkSession) -> None:
+    """End a Spark Connect session from `clone_session` and its queries. A classic clone holds no resources."""
+    session: Any = clone
+    # `stop` would also end a local server that the original session still uses.
+    with contextlib.suppress(Exception), contextlib.closing(session.client) as client:
+        client.release_session()
+
+
 def set_active_session(spark: SparkSession) -> None:
     """Make ``SparkSession.active()`` return a session again. In classic PySpark, a clone in any thread displaces it."""
     if hasattr(spark, "_activeSession"):
@@ -96,13 +105,20 @@ def collect_java_garbage(spark: SparkSession) -> None:
 
 
 def count_cores(spark: SparkSession | None) -> int:
-    """Return the cores of a session, or of the local one that would start. Spark Connect does not tell, and has 1."""
+    """Return the current cores of a session, or of the local one that would start. Return 1 if Spark does not tell.
+
+    Cost: over Spark Connect, one statement and no job.
+    """
     if spark is None:
         return os.cpu_count() or 1
-    try:
+    with contextlib.suppress(Exception):
         return int(spark._sc.defaultParallelism)
-    except Exception:
-        return 1
+    with contextlib.suppress(Exception):
+        # Spark gives a range one split for each core.
+        plan = spark.sql("EXPLAIN SELECT * FROM range(1000000)").collect()[0][0]
+        if splits := re.search(r"splits=(\d+)", plan):
+            return int(splits[1])
+    return 1
 
 
 def get_conf(spark: SparkSession, name: str) -> str | None:

@@ -33,6 +33,8 @@ BANNED_CALLS = {
 CLASSIC = {
     ("storage.activity", "sparkContext"),
     ("storage.activity", "_jsc"),
+    ("storage.checkpoint_scope", "_jdf"),
+    ("storage.checkpoint_scope", "rdd"),
     ("storage.frames", "createGlobalTempView"),
     ("storage.stopping", "sparkContext"),
     ("storage.stopping", "_jvm"),

@@ -74,7 +74,7 @@ def topic(spark, tmp_path, clock, monkeypatch, partitions):
     for name, value in CLUSTER_CONF.items():
         session.conf.set(name, value)
     lower_limits(monkeypatch)
-    monkeypatch.setattr(layout, "compute_file_rows", lambda *_: ROWS // TASKS)
+    monkeypatch.setattr(layout, "compute_file_rows", lambda *_, **__: ROWS // TASKS)
     monkeypatch.setattr(changes, "MAX_FILTERED_CHANGES", 0)
     return Lake(session, str(tmp_path / "lake"), clock=clock).create_topic(
         "t", key="id BIGINT", value="batch INT", partitions=partitions, config={"publish.table": True}

@@ -353,6 +353,8 @@ class ContinuousRun:
 
     def _finish(self, crash: LakelogError | None) -> RunSummary:
         self._release()
+        if self._engines is not None:
+            self._engines.release_threads()
         self._write_files()
         self._caller.signals.dismiss()
         if crash is None:

@@ -8,7 +8,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.lake_table import LakeTable
@@ -25,9 +25,12 @@ from lakelog.storage.deltars.writing import find_unsupported_feature, supports_c
 from lakelog.storage.local_tables import can_skip_spark
 from lakelog.storage.lock import is_locked, table_lock
 from lakelog.storage.reader import open_table
-from lakelog.storage.session import clone_session, count_cores, set_active_session
+from lakelog.storage.session import clone_session, count_cores, release_clone, set_active_session
 from lakelog.storage.session_conf import run_foreign_query
 from lakelog.storage.table_properties import FORMAT
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
 
 # The driver plans every statement, so more topics at a time would gain little even on a large cluster.
 MAX_DEFAULT_THREADS = 8
@@ -53,6 +56,7 @@ class Engines:
         self.is_interrupted = False
         self._open_lake = open_lake
         self._threads: list[Engines] = []
+        self._clones: list[SparkSession] = []
         self._topics: dict[str, Topic] = {}
         self._failure: LakelogError | None = None
 
@@ -133,6 +137,12 @@ class Engines:
                 unused.start_spark()
             self._threads += [unused._isolate() for _ in range(count - len(self._threads))]
 
+    def release_threads(self) -> None:
+        """End the threads' sessions, which a Spark Connect server would otherwise keep until they time out."""
+        self._threads.clear()
+        while self._clones:
+            release_clone(self._clones.pop())
+
     def _count_threads(self) -> int:
         session = None if self.started is None else lease.get_session(self.started)
         return self.parallel or min(count_cores(session), MAX_DEFAULT_THREADS)
@@ -164,10 +174,14 @@ class Engines:
                 return lake
             # Otherwise the copy would take lakelog's numbers of partitions for the user's choice.
             with run_foreign_query(lake.spark):
-                return BaseLake(clone_session(lake.spark), lake.root, clock=lake.clock)
+                clone = clone_session(lake.spark)
+            if clone is not lake.spark:
+                self._clones.append(clone)
+            return BaseLake(clone, lake.root, clock=lake.clock)
 
         isolated = Engines(self.native, open_clone)
         isolated.starting = self.starting
+        isolated._clones = self._clones
         isolated._topics = self._topics
         return isolated
 

@@ -50,14 +50,15 @@ def start_run(
     def read_settings() -> Settings:
         return load_settings() if lake is None else replace(load_settings(), root=lake.root)
 
-    session_conf = contextlib.ExitStack()
+    cleanup = contextlib.ExitStack()
     try:
         settings = read_settings()
         if options.every is not None:
             return ContinuousRun(read_settings, options, caller, lake).run()
         engines, requests, plans = prepare_run(settings, options, caller, caller.warn, lake=lake)
+        cleanup.callback(engines.release_threads)
         alerts.recall(settings.webhook, engines.cheapest.root, get_session(engines.cheapest))
-        session_conf.enter_context(engines.apply_session_conf())
+        cleanup.enter_context(engines.apply_session_conf())
     except BaseException as caught:
         caller.signals.defer()
         alerts.recall(settings.webhook, settings.root or "", None)
@@ -71,7 +72,7 @@ def start_run(
         else:
             (result,) = record(engines, [execute(engines, requests[0], caller.signals)], caller.signals)
     finally:
-        session_conf.close()
+        cleanup.close()
     reports = list_runs(result)
     write_files(result, reports, options.report, options.metrics if reports else None)
     alerts.send(settings.webhook, settings.root or "", reports, result.error)

@@ -30,6 +30,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
 from lakelog.storage import frames, history, tables
 from lakelog.storage.errors import has_error_marker
+from lakelog.storage.lost_executors import repeat_if_lost
 from lakelog.storage.reader import open_table
 from lakelog.storage.statement import plan_once, small_statement
 
@@ -95,6 +96,10 @@ def compute_changes(log: TopicLog, state: TopicState, target: Target) -> Changes
         LogIncomplete: The result cannot be known.
         Refused: The latest table has to be merged first (MERGE_NEEDED).
     """
+    return repeat_if_lost(log.name, lambda _: _rank_without_load(log, state, target), release=False)
+
+
+def _rank_without_load(log: TopicLog, state: TopicState, target: Target) -> Changes:
     finder.require_not_rewound(log, state, target)
     evidence = finder.complete(log, state, target, finder.find_base(log, state, target))
     try:

@@ -35,6 +35,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine
 from lakelog.snapshots import take
 from lakelog.storage import frames, tables
+from lakelog.storage.lost_executors import repeat_if_lost
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -64,6 +65,12 @@ def finish(log: TopicLog, intent: Intent, *, now: int, planned: Changes | None =
     Returns:
         The changes, if this call committed them.
     """
+    return repeat_if_lost(
+        log.name, lambda is_repeat: _run_steps(log, intent, None if is_repeat else planned, now), release=False
+    )
+
+
+def _run_steps(log: TopicLog, intent: Intent, planned: Changes | None, now: int) -> Changes | None:
     committed, abandoned = None, f"{intent.id} abandoned"
     attempts = Attempts(log.name, "could not finish the revert", "Try again; the next write will resume it.")
     while attempts.start_next():

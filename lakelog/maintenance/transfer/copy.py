@@ -36,6 +36,7 @@ from lakelog.model.records import build_lookup, build_timestamp, measure_record
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, history, table_properties, tables
+from lakelog.storage.lost_executors import survives_lost_executors
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -45,6 +46,7 @@ RANGES_PER_TASK = 16
 MAX_RANGES = 10_000
 
 
+@survives_lost_executors
 def copy_log(
     old: TopicLog,
     state: TopicState,

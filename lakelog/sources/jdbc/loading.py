@@ -34,6 +34,7 @@ from lakelog.sources.jdbc.settings import JdbcSettings
 from lakelog.sources.jdbc.state import ReadState, describe_columns, hash_layout, read_last_state
 from lakelog.sources.native_files import append_few_rows
 from lakelog.sources.protocol import build_batch, build_result
+from lakelog.storage.lost_executors import survives_lost_executors
 
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
@@ -73,6 +74,7 @@ class ReadPlan:
     warnings: Mapping[str, int]
 
 
+@survives_lost_executors
 def load_table(
     topic: Topic, source: JdbcSettings, *, log: Mapping[str, Any] | None = None, reader: JdbcTableReader | None = None
 ) -> Taken:
