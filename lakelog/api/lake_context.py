@@ -14,6 +14,7 @@ from lakelog.model.config import did_you_mean
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.text import choose_hint
 from lakelog.storage import table_properties
+from lakelog.storage.connect_client import ignore_repeated_close
 from lakelog.storage.filesystem import list_directory
 
 if TYPE_CHECKING:
@@ -30,6 +31,8 @@ class LakeContext:
 
     def __post_init__(self) -> None:
         self.table = LakeTable(self.session, self.root)
+        if self.session is not None:
+            ignore_repeated_close(self.session)
 
     @property
     def spark(self) -> SparkSession:

@@ -14,6 +14,19 @@ from lakelog.storage.location import is_connect_session
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
+# Words in the errors of a Spark Connect request that did not reach the session. gRPC's own text, with its status code,
+# appears when a gateway answers in place of Spark, such as for an expired token or a rate limit.
+CONNECTION_ERRORS = (
+    "RETRIES_EXCEEDED",
+    "UNAVAILABLE",
+    "INVALID_HANDLE",
+    "StatusCode.UNAUTHENTICATED",
+    "StatusCode.RESOURCE_EXHAUSTED",
+    "StatusCode.DEADLINE_EXCEEDED",
+    "StatusCode.CANCELLED",
+    "RST_STREAM",
+)
+
 
 def read(spark: SparkSession, names: Sequence[str]) -> dict[str, str | None]:
     """Return the settings that the platform shows. One that the user has not set is None."""
@@ -62,6 +75,6 @@ def _raise_unless_rejected(error: Exception) -> None:
     from py4j.protocol import Py4JError, Py4JJavaError
 
     is_jvm_gone = isinstance(error, Py4JError) and not isinstance(error, Py4JJavaError)
-    is_server_gone = any(word in str(error) for word in ("RETRIES_EXCEEDED", "UNAVAILABLE", "INVALID_HANDLE"))
+    is_server_gone = any(word in str(error) for word in CONNECTION_ERRORS)
     if isinstance(error, OSError) or is_jvm_gone or is_server_gone:
         raise error

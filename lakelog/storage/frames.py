@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import uuid
 import weakref
-from collections import deque
 from collections.abc import Iterator, Mapping, Sequence, Set
 from typing import TYPE_CHECKING, Any
 
@@ -13,7 +12,7 @@ from lakelog.model import limits
 from lakelog.model.comments import find_comments
 from lakelog.model.records import list_nested_types, parse_declared_type
 from lakelog.model.spark_functions import F
-from lakelog.storage import checkpoint_scope, filesystem, row_order, scratch
+from lakelog.storage import checkpoint_scope, connect_client, filesystem, row_order, scratch
 from lakelog.storage.errors import is_unsupported
 from lakelog.storage.file_reader import create_reader
 from lakelog.storage.location import is_connect_session
@@ -22,10 +21,6 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession, WindowSpec
     from pyspark.sql.types import DataType
 
-# Over Spark Connect, garbage-collecting a checkpointed plan sends a blocking release request to the server. If the
-# cycle collector does that while gRPC holds its lock to start a thread, it deadlocks (seen with pyspark 4.1.3). Keeping
-# the most recent plans here means that they are freed on eviction instead, after their cycles are gone.
-_recent_plans: deque[object] = deque(maxlen=32)
 # The largest LIMIT that Spark accepts.
 MAX_LIMIT = 2**31 - 1
 # The column that holds the order of rows in temporary files.
@@ -271,5 +266,5 @@ def _checkpoint_locally(frame: DataFrame, deserialized: bool) -> DataFrame:
         return checkpoint
     with activate_session(session):
         rows: Any = run_checkpoint()
-    _recent_plans.append(rows._plan)
+    connect_client.keep_plan(rows._plan)
     return rows  # type: ignore[no-any-return]
