@@ -80,6 +80,13 @@ def test_the_array_of_records_is_proposed(init, document, options, path):
     assert init({"1.json": json.dumps(document)}, options)["sources"][0].get("record_path") == path
 
 
+def test_one_malformed_file_does_not_prevent_the_setup(init, cli):
+    assert init({"1.csv": ORDERS, "2.csv": ORDERS, "3.csv": ORDERS + "1,2\n1,2,3\n"})["value"] == "qty BIGINT"
+    assert "3.csv, line 4" in cli("init orders ./in --dry-run").err
+    Path("in/1.csv").unlink()
+    assert cli("init orders ./in --dry-run").code == 2
+
+
 def test_keys_of_a_fixed_width_are_allowed_their_padding(init):
     assert init({"1.csv": "id,qty\nA1  ,1\nB22 ,2\n"})["settings"]["input.hazards.allowed"] == "padded_key"
     assert "input.hazards.allowed" not in init({"1.csv": "id,qty\nA1 ,1\nA1,2\n"})["settings"]

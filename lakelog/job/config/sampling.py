@@ -106,9 +106,17 @@ def sample_directory(
     options = FileOptions.of(**source.files, file_order="path")
     is_complete = not (options.formats.date_format or options.formats.timestamp_format) and _is_small(files)
     groups: dict[tuple[str, object], dict[File, FileRows]] = {}
+    errors = []
     for file in files:
-        found = read_rows(file, options, keys, None if is_complete else SAMPLE_ROWS // len(files) + 1)
-        groups.setdefault((found.form, found.layout), {})[file] = found
+        try:
+            found = read_rows(file, options, keys, None if is_complete else SAMPLE_ROWS // len(files) + 1)
+        except InvalidRequest as error:
+            errors.append(error)
+        else:
+            groups.setdefault((found.form, found.layout), {})[file] = found
+    # If most files are unreadable, an option is probably wrong.
+    if 2 * len(errors) >= len(files):
+        raise errors[0]
 
     def open_group(group: Collection[File]) -> TabularInput | JsonLines:
         folders = [folder for file in group for folder in file.name.split("/")[:-1]]
@@ -130,7 +138,9 @@ def sample_directory(
         inputs = {first.name: partial(open_group, group)}
         samples.append(Sample(schema, rows, inputs, notes, has_gaps=form == "ndjson"))
     sample = reduce(_combine_samples, samples)
-    return replace(sample, warnings=(*sample.warnings, *_describe_skipped_folders(source)))
+    return replace(
+        sample, warnings=(*sample.warnings, *_describe_bad_files(errors), *_describe_skipped_folders(source))
+    )
 
 
 def _is_small(files: Sequence[File]) -> bool:
@@ -165,6 +175,11 @@ def _prefer_sampled_fractions(complete: StructType, sampled: StructType) -> Stru
         if getattr(types.get(column.name), "scale", 0) and column.dataType.typeName() in ("decimal", "double"):
             types[column.name] = column.dataType
     return build_struct(types)
+
+
+def _describe_bad_files(errors: Sequence[InvalidRequest]) -> list[str]:
+    advice = "The file was not sampled. Before a run, have it corrected, or add it to the source's exclude setting."
+    return [f"{error.problem} {advice}" for error in errors]
 
 
 def _describe_skipped_folders(source: DirectorySource) -> list[str]:
