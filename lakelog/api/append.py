@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api.configuration import require_publishable
 from lakelog.api.context import TopicContext
 from lakelog.errors import Conflict, InvalidConfig, InvalidRecords, InvalidRequest, LakelogError
-from lakelog.ingest.columns import list_awaited
+from lakelog.ingest.columns import list_awaited, list_names
 from lakelog.ingest.inputs import fitting
 from lakelog.ingest.inputs.drift import parse_with_drift
 from lakelog.ingest.inputs.json_lines import JsonLines
@@ -367,7 +367,12 @@ def parse_input(
     wider = replace(log, types=Types(log.types.key, value))
     if gate is not None:
         gate.log = wider
-    return wider, replace(resolve_changes(wider, request), read_known_keys=functools.partial(read_known_keys, log))
+    expected = [*list_names("value", log.types.value), *list_awaited(log.types.value, inferred)]
+    return wider, replace(
+        resolve_changes(wider, request),
+        new_columns=tuple(name for name in list_names("value", value) if name not in expected),
+        read_known_keys=functools.partial(read_known_keys, log),
+    )
 
 
 def parse_and_evolve(

@@ -252,19 +252,31 @@ def _checkpoint_to_files(frame: DataFrame, ordered: bool) -> DataFrame:
 def _checkpoint_locally(frame: DataFrame, deserialized: bool) -> DataFrame:
     from pyspark import StorageLevel
 
-    def run_checkpoint() -> DataFrame:
+    def run_checkpoint(source: DataFrame) -> DataFrame:
         replicas = checkpoint_scope.get_replicas()
         level = StorageLevel(
             useDisk=True, useMemory=True, useOffHeap=False, deserialized=deserialized, replication=replicas
         )
-        return frame.localCheckpoint(eager=False, storageLevel=level)
+        return source.localCheckpoint(eager=False, storageLevel=level)
 
     session: Any = frame.sparkSession
     if not is_connect_session(session):
-        checkpoint = run_checkpoint()
+        checkpoint = run_checkpoint(frame)
         checkpoint_scope.add(checkpoint)
         return checkpoint
+    from google.protobuf.message import DecodeError
+
     with activate_session(session):
-        rows: Any = run_checkpoint()
+        try:
+            rows: Any = run_checkpoint(frame)
+        except DecodeError:
+            # PySpark cannot build this command for a plan of over 100 levels, such as that of mapped JSON. It can
+            # build the command that creates a view.
+            view = f"lakelog_{uuid.uuid4().hex}"
+            frame.createOrReplaceTempView(view)
+            try:
+                rows = run_checkpoint(session.table(view))
+            finally:
+                session.catalog.dropTempView(view)
     connect_client.keep_plan(rows._plan)
     return rows  # type: ignore[no-any-return]

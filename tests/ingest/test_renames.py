@@ -99,7 +99,6 @@ def test_a_sender_renames_and_adds_columns(spark, cli, tmp_path, monkeypatch, fo
     ]
 
 
-@pytest.mark.long
 def test_a_suspicious_new_column_loads_once_it_is_listed(lake, write_file):
     settings = {"unknown.columns": "add", "inferred.columns": "*", "input.hazards": "fail_except_missing"}
     topic = lake.create_topic("t", key="id INT", value="name STRING", config=settings)

@@ -7,7 +7,8 @@ import re
 import pyarrow
 import pytest
 
-from lakelog import InvalidRequest, Lake
+from lakelog import Lake
+from lakelog.errors import Invalid
 from tests.job.catalogs import create_schema
 from tests.log.topics import count_jobs
 from tests.platforms.connect_server import connect_to
@@ -56,7 +57,7 @@ def write_csv(write_file):
 
 
 def reject(write, source, **options):
-    with pytest.raises(InvalidRequest) as caught:
+    with pytest.raises(Invalid) as caught:
         write(source, **options)
     return caught.value
 
@@ -88,6 +89,9 @@ def test_json_and_dumps_over_spark_connect_in_a_catalog(spark, write_file, write
         topic.merge()
         path = write_file("in.json", *map(json.dumps, to_records(HARMLESS + HARMFUL)))
         assert reject(topic.append, path, where="id != ''").details["hazards"] == expect(f"{path}, line", 1)
+        topic.configure({"column.aliases": "sku=id"})
+        path = write_file("in.json", json.dumps({"data": [{"sku": "A1 ", "zip": 1, "code": 1, "time": DAY}]}))
+        assert reject(topic.append, path, record_path="data").details["aliases"] == "sku=id,time=at"
         dump = write_csv(HARMFUL[:4])
         hazards = reject(topic.sync, dump, confirm=True).details["hazards"]
         assert [hazard.partition(":")[0] for hazard in hazards] == [f"{dump}, line {line}" for line in (2, 3, 4, 5)]

@@ -58,9 +58,10 @@ def parse_with_drift(
     # Parse strictly, untyped fields included, so that a field that inference missed is rejected and not lost.
     readable = fill_untyped(complete)
     request = source.request(Types(types.key, readable), raw=raw, ignore_unknown=policy == "ignore")
+    if readable == types.value:
+        return request, types
     rows = request.rows.withColumn("value", widen_column(F.col("value"), readable, wider))
-    new_columns = tuple(name for name in list_names("value", wider) if name not in known)
-    return replace(request, rows=rows, new_columns=new_columns), Types(types.key, wider)
+    return replace(request, rows=rows), Types(types.key, wider)
 
 
 def _clear_arbitrary_types(

@@ -191,7 +191,7 @@ class KafkaRecords(RecordSource):
         problems = [key_problem, value_problem]
         documents = [F.col(name) for name in ("key_text", "value_text") if name in rows.columns]
         if text_key := self.decoding.find_text_key(types.key):
-            documents.append(F.concat(F.lit(f'"{text_key.name}":"'), F.col("key").cast("string")))
+            documents.append(F.concat(F.lit(f'"{text_key.name}":"'), F.col("key").cast("string"), F.lit('"')))
         if repeated:
             problems.append(text_keys.compare_repeated_key(key, repeated, F.col("value_repeated")))
         problem = F.coalesce(

@@ -49,7 +49,7 @@ def assign_partition(log: TopicLog, key: Column) -> Column:
     return F.lit(0) if log.partitions == 1 else F.pmod(F.xxhash64(key), F.lit(log.partitions)).cast("int")
 
 
-def validate_records(log: TopicLog, request: DataFrame, now: int, keep: Sequence[str] = ()) -> DataFrame:
+def validate_records(log: TopicLog, request: DataFrame, now: int, keep: Sequence[str | Column] = ()) -> DataFrame:
     """Assign partitions and timestamps, compute sizes, turn null values into tombstones, and validate each record.
 
     ``problem`` holds a record's first problem, in this order: unparsable, timestamp out of range, invalid, too large.
@@ -202,8 +202,8 @@ def stage_request(
     Cost: one Spark job. Materialized rows are held in memory and spill to local disk.
     """
     checked = log.config.flag("check.expected.offsets")
-    suspects = build_suspects(log, request, now)
-    rows = validate_records(log, frames.set_columns(prepare_checks(log, request), suspects), now, keep=list(suspects))
+    suspects = [column.alias(name) for name, column in build_suspects(log, request, now).items()]
+    rows = validate_records(log, prepare_checks(log, request), now, keep=suspects)
     deferred: RowRules | None = None
     if rules is not None and assume and request.repeatable:
         rules, deferred = rules.split_by_effect()
