@@ -54,3 +54,12 @@ def test_full_reads_of_a_delta_table_leave_the_key_out(lake, tmp_path):
             (taken,) = append_from(topic, [TableSource(path, reload_without_feed=True)])
         assert taken.records == 1
         assert read_rows(topic) == [(2, email)]
+
+
+@pytest.mark.long
+def test_an_import_of_an_import_leaves_the_key_out(lake, tmp_path):
+    topic = create_with_erased_key(lake)
+    for name in ("second", "third"):
+        topic.export(tmp_path / name)
+        topic = lake.import_topic(tmp_path / name, name=name)
+    assert topic.sync(DUMP, dry_run=True).erased == 1

@@ -163,3 +163,12 @@ def test_maintenance_renews_an_old_publish(lake):
     assert renewed.cursor.version == DeltaTable(customers.silver.path).version()
     put(customers, k1="a2")
     assert summarize(customers.publish()) == ("incremental", 0, 1, 0)
+
+
+@pytest.mark.long
+def test_a_copy_takes_over_a_table_whose_history_has_expired(lake):
+    customers = create_published(lake)
+    expire_history(Path(target.locate(customers.log).path))
+    clients = lake.copy_topic("customers", "clients", select="id, email AS address", take_published=True)
+    assert lake.spark.table(get_name(clients)).columns == ["id", "address"]
+    assert read_published(clients) == [(1, "a"), (2, "b"), (3, "c"), (4, "d")]
