@@ -64,15 +64,15 @@ class Server:
         self._port = port
 
     @contextlib.contextmanager
-    def connect(self):
-        """Yield a new client. It has Spark's default for each SQL setting that the classic session has tuned."""
+    def connect(self, *, is_stock: bool = True):
+        """Yield a new client. A stock one has Spark's default for each SQL setting that the server has tuned."""
         from pyspark.sql.connect.session import SparkSession
 
         client = SparkSession.builder.remote(f"sc://127.0.0.1:{self._port}").create()
         try:
             for name, _ in self._spark.sparkContext.getConf().getAll():
                 is_tuning = name.startswith(("spark.sql.", "spark.databricks.")) and ".catalog." not in name
-                if is_tuning and client.conf.isModifiable(name):
+                if is_stock and is_tuning and client.conf.isModifiable(name):
                     client.conf.unset(name)
             yield client
         finally:

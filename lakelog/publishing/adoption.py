@@ -17,6 +17,7 @@ from lakelog.publishing.conversion import build_conversion_sql, fold_name, to_to
 from lakelog.publishing.definition import DEFAULT, Definition
 from lakelog.publishing.vacuum import find_other_file
 from lakelog.storage import tables
+from lakelog.storage.session_conf import run_foreign_query
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -100,7 +101,7 @@ def examine(
 
 def _require_delta(spark: SparkSession, table: TableRef) -> None:
     try:
-        with tables.translate_errors(table):
+        with tables.translate_errors(table), run_foreign_query(spark):
             kind = spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["format"]
     except Exception as error:
         if isinstance(error, LakelogError) or "view" not in str(error).lower():

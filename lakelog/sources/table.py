@@ -39,6 +39,7 @@ from lakelog.storage.deltars.stores import explain_unreadable
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.errors import find_missing_file
 from lakelog.storage.location import resolve_local_path
+from lakelog.storage.session_conf import run_foreign_query
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row, SparkSession
@@ -169,7 +170,8 @@ def find_position(topic: Topic, source: TableSource) -> TablePosition:
             position (SOURCE_EXPIRED).
     """
     end = read_log_end(topic.log)
-    identity = tables.read_table_id(topic.spark, source.ref)
+    with run_foreign_query(topic.spark):
+        identity = tables.read_table_id(topic.spark, source.ref)
     last = _read_last_entry(topic, source)
     if last is None:
         require_unmoved(
