@@ -36,7 +36,7 @@ SMALL_TOPICS, SMALL_KEYS, SMALL_CHANGES = 10, 1_000, 100
 # What ``lakelog init --key-columns id --order-by updated_at`` adds to the types and the source.
 INIT_SETUP = (
     'order_by = "updated_at"\nsettings = {"publish.table" = true, "deletion.vectors.auto" = true,'
-    ' "input.hazards" = "fail", "inferred.columns" = "qty,amount,ordered_on"}\n'
+    ' "input.hazards" = "fail", "unknown.columns" = "add", "inferred.columns" = "*"}\n'
 )
 REPOSITORY = Path(__file__).resolve().parent.parent
 

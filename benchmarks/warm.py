@@ -106,7 +106,7 @@ class Orders:
     def check(self, table: str = "lake/orders/published") -> None:
         """Exit unless a table has the newest row of each key."""
         newest = f"SELECT id, epoch(max(updated_at))::BIGINT AS second FROM '{self.folder}/in/*.parquet' GROUP BY id"
-        expected = duckdb.connect().sql(f"SELECT count(*), bit_xor((id + 1) * second) FROM ({newest})").fetchone()
+        expected = duckdb.connect().sql(f"SELECT count(*), bit_xor((id + 1) * second) FROM ({newest})").fetchall()[0]
         rows = self.spark.read.format("delta").load(str(self.folder / table))
         found = tuple(rows.selectExpr("count(*)", "bit_xor((id + 1) * unix_seconds(updated_at))").first())
         if found != expected:
