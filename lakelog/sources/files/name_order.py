@@ -52,8 +52,9 @@ TIME_OF_DAY = re.compile(rf"@(?:{GAP}|t)?(?:[01]\d|2[0-3])(?:(?:[0-5]\d){{2}}\d*
 WORD_WITH_DIGIT = re.compile(r"[a-z]*[0-9*][a-z0-9]*")
 # Numbers count up if at least one in this many of their range occurs.
 COUNTER_SPREAD = 5
-# Numbers from here on that lie close together are times since 1970.
-MIN_EPOCH = 10**9
+# Times since 1970, in seconds or a finer unit, and the share by which they grow in about a month.
+EPOCH_TIME = re.compile(r"[12]\d{9}(?:\d{3})*")
+EPOCH_STEP = 0.002
 # A run plans several times, and a continuous run in every cycle, with nearly the same names.
 MAX_CACHED_NAMES = 100_000
 
@@ -71,14 +72,14 @@ class _ParsedName(NamedTuple):
 
     Attributes:
         has_time: A time of day follows the date.
-        is_random: The rest of the name looks random.
+        random_word: What looks random in the rest of the name, if anything, or * for a unique id.
     """
 
     series: str
     days: Mapping[str, datetime.date]
     numbers: tuple[int, ...]
     has_time: bool
-    is_random: bool
+    random_word: str
 
 
 class Ambiguity(NamedTuple):
@@ -121,7 +122,7 @@ def _parse_name(name: str) -> _ParsedName:
             break
     numbers = tuple(map(int, NUMBER.findall(text)))
     has_time = bool(TIME_OF_DAY.search(text))
-    return _ParsedName(NUMBER.sub("#", text), days, numbers, has_time, not has_time and _looks_random(text))
+    return _ParsedName(NUMBER.sub("#", text), days, numbers, has_time, "" if has_time else _find_random_word(text))
 
 
 def _read_date(fields: Sequence[str]) -> dict[str, datetime.date]:
@@ -142,22 +143,23 @@ def _read_date(fields: Sequence[str]) -> dict[str, datetime.date]:
 
 def _is_counter(series: Sequence[_ParsedName]) -> bool:
     """Return whether the first number in which the names differ counts up, as opposed to being random."""
+    # A name such as 2026q1 has two numbers in one word, and a hash has more.
+    word = series[0].random_word
+    if word == "*" or len(NUMBER.findall(word)) > 2:
+        return False
     for column in map(set, zip(*(name.numbers for name in series), strict=False)):
         if spread := max(column) - min(column):
-            is_time = min(column) >= MIN_EPOCH and spread < min(column) / 10
-            return not ("*" in series[0].series and series[0].is_random) and (
-                is_time or spread <= COUNTER_SPREAD * len(column)
-            )
+            is_time = EPOCH_TIME.fullmatch(str(min(column))) and spread < EPOCH_STEP * len(column) * min(column)
+            return bool(is_time or spread <= COUNTER_SPREAD * len(column))
     return False
 
 
-def _looks_random(stem: str) -> bool:
-    """Return whether the first digits of a name are mixed with letters, as in a hash. Spark's task number is none."""
-    word = WORD_WITH_DIGIT.search(re.sub(r"part-\d+", "", stem))
-    if word is None or "0000" in word[0]:
-        return False
-    is_mixed = len(word[0]) >= 6 and len(re.findall("[0-9]+|[a-z]+", word[0])) >= 3
-    return is_mixed or "*" in word[0]
+def _find_random_word(stem: str) -> str:
+    """Return the first word with digits if it mixes them with letters, as a hash does. Spark's task number is none."""
+    match = WORD_WITH_DIGIT.search(re.sub(r"part-\d+", "", stem))
+    word = match[0] if match else ""
+    is_mixed = len(word) >= 6 and len(re.findall("[0-9]+|[a-z]+", word)) >= 3 and "0000" not in word
+    return "*" if "*" in word else word if is_mixed else ""
 
 
 class NameOrder:
@@ -180,9 +182,11 @@ class NameOrder:
             self._members.setdefault(parsed.series, []).append(name)
         for series in self._members if file_order != MODIFIED else ():
             self._read_series(series)
-        # A few of many random names look like a date or a counter by chance.
         others = [name for name in times if name not in self.positions]
-        self.is_random = 2 * sum(self._parsed[name].is_random for name in others) > len(others)
+        words = [self._parsed[name].random_word for name in others]
+        # A word that the names share, such as s3export, is not random.
+        self.is_random = 2 * (words.count("*") + len(set(words) - {"", "*"})) > max(len(others), 2)
+        # A few of many random names look like a counter by chance.
         if self.is_random and len(others) > len(self.positions):
             self.positions = {name: place for name, place in self.positions.items() if place.day}
 
@@ -252,7 +256,7 @@ class NameOrder:
     def _rank_dated(self, name: str, rank: int) -> tuple[Any, ...]:
         """Rank by date. Of one day's names that differ only in a random id, the one written last is the newest."""
         position = self.positions[name]
-        is_random = self._parsed[name].is_random and not position.numbers
+        is_random = self._parsed[name].random_word and not position.numbers
         return position.day, self._times[name] if is_random else 0, rank
 
     def find_ambiguity(self, new: Iterable[str]) -> Ambiguity | None:

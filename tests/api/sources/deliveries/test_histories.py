@@ -9,8 +9,9 @@ import tomlkit
 from deltalake import DeltaTable
 
 from lakelog import Lake, LakelogError
+from lakelog.sources.files.directory import DirectorySource
 from tests.api.sources.deliveries.folders import Folder
-from tests.api.sources.deliveries.sender import Sender, play
+from tests.api.sources.deliveries.sender import ERROR_PAGE, Sender, play
 from tests.cluster.commands import start_commands, write_configuration
 from tests.cluster.servers import BUCKET, run_moto
 from tests.job.catalogs import create_schema
@@ -159,6 +160,26 @@ def declare_topic(directory, settings):
         "sources": [{"directory": directory, "recursive": True}],
     }
     return tomlkit.dumps({"topics": {"t": topic}})
+
+
+def test_error_pages_are_set_aside_and_their_corrections_take_their_place(lake, clock):
+    topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT", config=QUARANTINE)
+    source = DirectorySource(os.path.abspath("in"))
+    folder = DiskFolder()
+    folder.write("d1.csv", ERROR_PAGE)
+    folder.write("d2.csv.gz", ERROR_PAGE)
+    folder.write("d3.parquet", ERROR_PAGE)
+    folder.write("d4.csv", b"id,qty\n1,4\n")
+    taken = source.append(topic)
+    assert (taken.files, sorted(taken.skipped)) == (1, ["d1.csv", "d2.csv.gz", "d3.parquet"])
+    assert source.find_backlog(Lake(lake.root).topic("t")).items == 0
+
+    clock.tick(1000)
+    folder.write("d1.csv", b"id,qty\n1,1\n2,1\n")
+    folder.write("d5.csv", b"id,amount\n1,5\n")
+    with pytest.raises(LakelogError, match=r'amount.*exclude = \["d5.csv"\]'):
+        source.append(topic)
+    assert {row["id"]: row["qty"] for row in topic.latest(fresh=True).collect()} == {1: 4, 2: 1}
 
 
 @pytest.mark.long

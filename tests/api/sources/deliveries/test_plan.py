@@ -120,6 +120,12 @@ def test_arrival_order_takes_late_and_resent_files_but_no_compressed_ones():
     assert deliver(topic) == 3
 
 
+@pytest.mark.parametrize("name", ["changes.csv", "s3export.csv", "feed_v2.csv"])
+def test_a_reused_name_loads(name):
+    topic = create()
+    assert [deliver(topic, f"{name}:{qty}") for qty in (1, 2, 1)] == [1, 2, 1]
+
+
 def test_an_edited_old_file_is_no_new_delivery():
     topic = create()
     deliver(topic, "a.csv:1", "b.csv:2")
