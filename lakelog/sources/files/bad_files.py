@@ -34,7 +34,8 @@ def has_quarantine(topic: Topic) -> bool:
 
 def hash_settings(topic: Topic, source: DirectorySettings) -> str:
     """Hash the settings that decide whether a file is set aside."""
-    settings = (sorted(source.files.items()), source.mapping.arguments(), topic.log.types, has_quarantine(topic))
+    types = [topic.key.simpleString(), topic.value.simpleString()]
+    settings = (sorted(source.files.items()), source.mapping.arguments(), types, has_quarantine(topic))
     return hashlib.sha256(repr(settings).encode()).hexdigest()[:16]
 
 

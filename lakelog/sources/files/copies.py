@@ -41,7 +41,7 @@ class Originals:
         contents: Contents,
         are_dumps: bool,
     ) -> None:
-        """Index the ``loaded`` files, oldest first. ``present`` has the names that still hold what was loaded."""
+        """Index the ``loaded`` files, oldest first. ``present`` has the ledger keys of those that are still there."""
         self._present = set(present)
         self._order = order
         self._contents = contents
@@ -57,7 +57,7 @@ class Originals:
     def add(self, delivery: Delivery) -> None:
         """Add a delivery that is about to be loaded."""
         for entry in filter(None, (self._describe(file, delivery) for file in delivery.files)):
-            self._present.add(entry.name)
+            self._present.add(entry.key)
             self._index(entry)
 
     def match(self, file: File, delivery: Delivery) -> Match | None:
@@ -92,11 +92,11 @@ class Originals:
             return True
         if self._follows(old, new):
             # Rotation renames changes.1.csv to changes.2.csv.
-            return old.modified == new.modified and old.name not in self._present and not self._is_dated(new)
+            return old.modified == new.modified and old.key not in self._present and not self._is_dated(new)
         if self._follows(new, old) and self._is_dated(new):
             return False
         # Files that were written in the same instant are no copies of each other.
-        is_renamed = old.modified == new.modified and old.name not in self._present
+        is_renamed = old.modified == new.modified and old.key not in self._present
         return is_renamed or f"/{get_stem(new.name)}".endswith(f"/{get_stem(old.name)}")
 
     def _is_dated(self, entry: LedgerEntry) -> bool:

@@ -137,6 +137,7 @@ def _find_companions(source: DirectorySettings, names: Iterable[str], entries: C
 
 
 def _is_zip(name: str) -> bool:
+    """Return whether a file is an archive, whose format only its content tells."""
     return name.lower().endswith(".zip")
 
 

@@ -47,11 +47,14 @@ def find_first_dump(topic: Topic, files: Sequence[File], loaded: int, options: F
     return None
 
 
-def compare_with_topic(topic: Topic, file: File, options: FileOptions) -> str | None:
-    """Say why a new file looks like a dump of the topic's rows, for a source whose earlier files are gone."""
+def compare_with_topic(topic: Topic, file: File, options: FileOptions, *, is_overwritten: bool = False) -> str | None:
+    """Say why a new file looks like a dump of the topic's rows, for a source whose earlier files are gone.
+
+    An overwritten file is often a dump. It counts as one even for a small table, if it replaces a few of the keys.
+    """
     keys = list_names("key", topic.types.key)
     later = _read_keys(file, options, keys)
-    if len(later) < MIN_KEYS:
+    if len(later) < (2 if is_overwritten else MIN_KEYS):
         return None
     rows = (
         topic.latest(fresh=True)
@@ -59,7 +62,11 @@ def compare_with_topic(topic: Topic, file: File, options: FileOptions) -> str | 
         .limit(MAX_ROWS)
         .collect()
     )
-    return _compare("the topic", list(map(tuple, rows)), file.name, later)
+    earlier = list(map(tuple, rows))
+    shared = len(set(earlier) & set(later))
+    if is_overwritten and len(earlier) / 2 < shared < len(earlier) <= len(set(later)):
+        return _describe("the topic", earlier, file.name, shared)
+    return _compare("the topic", earlier, file.name, later)
 
 
 def _read_keys(file: File, options: FileOptions, keys: Sequence[str]) -> Keys:
@@ -76,4 +83,8 @@ def _compare(earlier_name: str, earlier: Keys, later_name: str, later: Keys) -> 
     is_unique = all(len(set(keys)) == len(keys) for keys in (earlier, later))
     if not is_unique or shared < max(MIN_KEYS, MIN_SHARE * len(earlier)):
         return None
+    return _describe(earlier_name, earlier, later_name, shared)
+
+
+def _describe(earlier_name: str, earlier: Keys, later_name: str, shared: int) -> str:
     return f"{later_name} looks like a full dump: it repeats {shared:,} of {len(earlier):,} keys of {earlier_name}."

@@ -275,7 +275,8 @@ class _Loader:
         if load.completes:
             return {f"{name} has grown since it was loaded, so all of it was loaded again.": 0}
         if load.is_first_reuse and self._looks_for_dumps:
-            reason = dumps.compare_with_topic(self.topic, load.delivery.files[0], FileOptions.of(**self.source.files))
+            options = FileOptions.of(**self.source.files)
+            reason = dumps.compare_with_topic(self.topic, load.delivery.files[0], options, is_overwritten=True)
             remedy = f"{dumps.ADVICE} To delete them, set sync = true {advice.WHERE}, or else sync = false."
             if reason:
                 return apply_policy(self.topic.config, {f"{reason} {remedy}": 0})

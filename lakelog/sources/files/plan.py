@@ -304,7 +304,7 @@ class _Planner:
                 *(entry for entry in self.history if not entry.skipped),
             ],
             [file for delivery in deliveries for file in delivery.files],
-            present=self.unchanged,
+            present=[self.entries[name].key for name in self.unchanged],
             order=self.order,
             contents=self.contents,
             are_dumps=bool(self.source.sync),

@@ -2,6 +2,7 @@
 
 import json
 import os
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -152,6 +153,18 @@ def test_last_file_to_arrive_wins_with_order_by_none(init):
     assert (project.run(), project.rows) == (None, {1: 2})
 
 
+@pytest.mark.long
+def test_reused_name_and_a_zipped_archive(init):
+    folder = DiskFolder()
+    folder.write("changes.csv", b"id,qty\n1,1\n2,1\n")
+    project = init()
+    assert project.run() is None
+    folder.write("changes.csv", b"id,qty\n1,2\n3,2\n")
+    with zipfile.ZipFile("in/monday.zip", "w") as archive:
+        archive.writestr("changes.csv", "id,qty\n1,1\n2,1\n")
+    assert (project.run(), project.rows) == (None, {1: 2, 2: 1, 3: 2})
+
+
 def declare_topic(directory, settings):
     topic = {
         "key": "id BIGINT",
@@ -207,7 +220,9 @@ def test_changes_over_spark_connect_in_a_catalog(spark):
 @pytest.mark.long
 @pytest.mark.java
 def test_changes_on_s3(tmp_path):
-    write_configuration(tmp_path, "./lake", declare_topic(f"s3a://{BUCKET}/in", QUARANTINE))
+    # The commands share the session that apply starts, which needs an S3 setting to get the connector.
+    session = {"spark.hadoop.fs.s3a.path.style.access": "true"}
+    write_configuration(tmp_path, "./lake", declare_topic(f"s3a://{BUCKET}/in", QUARANTINE), session)
     with run_moto(tmp_path) as store, start_commands(tmp_path, store.environment) as lakelog:
         sender = Sender(BucketFolder(store.client()), "american", are_dumps=False, seed=3)
         lakelog("apply")

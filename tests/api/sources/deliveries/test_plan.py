@@ -138,6 +138,15 @@ def test_an_old_version_of_a_reused_name_is_not_loaded_from_the_archive():
     assert [deliver(topic, file) for file in ("changes.csv:1", "changes.csv:2", "old/monday.csv:1")] == [1, 2, 2]
 
 
+def test_an_archived_version_of_an_overwritten_dump_is_a_copy():
+    topic = create(sync=True)
+    deliver(topic, "all.csv:1")
+    archived = topic.folder.files["all.csv"]
+    deliver(topic, "all.csv:2")
+    topic.folder.write("previous.csv", *archived)
+    assert [deliver(topic), deliver(topic, "all.csv:3")] == [2, 3]
+
+
 def test_files_that_may_be_data_are_no_companions():
     topic = create()
     for name in ("d1.csv", "d1.xml", "d2.xlsx", "notes.txt", "manifest_lines.csv", "d1.manifest.json", "README"):
