@@ -39,7 +39,7 @@ DATES = [
         rf"(){GAP}?({MONTH}){GAP}?({YEAR})(?!\d)",
         rf"({YEAR}){GAP}?({MONTH})()",
         rf"({YEAR})([01]\d)([0-3]\d)",
-        rf"(\d\d)(\d\d)({YEAR})(?:(?!\d)|(?=\d{{4}}))",
+        rf"(\d\d)(\d\d)({YEAR})(?=(?:\d{{4}}|\d{{6}}(?:\d{{3}})*)?(?!\d))",
         r"(\d\d)[-_.](\d\d)[-_.](\d\d)(?!\d)",
         rf"({YEAR})-(\d\d)()(?!\d)",
         rf"()(\d\d)-({YEAR})(?!\d)",
@@ -49,12 +49,17 @@ UNIQUE_ID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?=[0-9]*[a
 NUMBER = re.compile("[0-9]+")
 # In a series, @ stands for the date, * for a unique id and # for any other number.
 TIME_OF_DAY = re.compile(rf"@(?:{GAP}|t)?(?:[01]\d|2[0-3])(?:(?:[0-5]\d){{2}}\d*|[0-5]\d)?(?![\da-f]|.*[ap]m\b)")
+TWELVE_HOUR_TIME = re.compile(rf"@(?:{GAP}|a?t)*(1[0-2]|0?[1-9])((?:[-_.: ]?[0-5]\d){{0,2}}){GAP}?([ap])m(?![a-z])")
 WORD_WITH_DIGIT = re.compile(r"[a-z]*[0-9*][a-z0-9]*")
 # Numbers count up if at least one in this many of their range occurs.
 COUNTER_SPREAD = 5
 # Times since 1970, in seconds or a finer unit, and the share by which they grow in about a month.
 EPOCH_TIME = re.compile(r"[12]\d{9}(?:\d{3})*")
 EPOCH_STEP = 0.002
+# A date that is this many days after its file was written has a misread or mistyped year.
+MISTYPED_DAYS = 300
+# Copying a folder shuffles its modification times, but hardly by this much.
+HOUR_NS = 3600 * 10**9
 # A run plans several times, and a continuous run in every cycle, with nearly the same names.
 MAX_CACHED_NAMES = 100_000
 
@@ -116,13 +121,44 @@ def _parse_name(name: str) -> _ParsedName:
     days: dict[str, datetime.date] = {}
     # A file's own date goes before that of its folder, which may be the day on which it was archived.
     starts = dict.fromkeys([text.rfind("/") + 1, 0])
-    for match in (pattern.search(text, start) for start in starts for pattern in DATES):
-        if match and (days := _read_date(match.groups())):
-            text = f"{text[: match.start()]}@{text[match.end() :]}"
-            break
+    if match := next(filter(None, (_find_date(text, start) for start in starts)), None):
+        days = _read_date(match.groups())
+        text = TWELVE_HOUR_TIME.sub(_format_time, f"{text[: match.start()]}@{text[match.end() :]}")
     numbers = tuple(map(int, NUMBER.findall(text)))
     has_time = bool(TIME_OF_DAY.search(text))
     return _ParsedName(NUMBER.sub("#", text), days, numbers, has_time, "" if has_time else _find_random_word(text))
+
+
+def _find_date(text: str, start: int) -> re.Match[str] | None:
+    """Find the valid date that comes first in `DATES`, unless it takes its digits from a likelier one.
+
+    In ``01-14-2026_09-15-00``, the year and the time of day also look like a date.
+    """
+    matches = [match for pattern in DATES if (match := pattern.search(text, start)) and _read_date(match.groups())]
+    if not matches:
+        return None
+    return next((rival for rival in matches[1:] if _is_likelier(rival, matches[0])), matches[0])
+
+
+def _is_likelier(rival: re.Match[str], date: re.Match[str]) -> bool:
+    """Return whether a whole date that ends inside another is the real one, judging by their separators."""
+    if not (rival.start() < date.start() < rival.end() and all(rival.groups())):
+        return False
+    gaps = set(re.findall("[-_. /]", date[0]))
+    rival_gaps = set(re.findall("[-_. /]", rival[0]))
+    shares_year = len(rival[3]) == len(date[1]) == 4
+    if len(gaps) > 1:
+        return shares_year or len(rival_gaps) == 1
+    # The numbers before the date in v1_2_2026_01_05 or store_1_2_2026-01-05 are no part of it.
+    if gaps == rival_gaps:
+        return shares_year and not rival.string[: rival.start()][-1:].isalpha()
+    return shares_year and len(rival_gaps) <= 1 and rival_gaps <= {"-", "."}
+
+
+def _format_time(time: re.Match[str]) -> str:
+    """Rewrite a `TWELVE_HOUR_TIME` with 24 hours."""
+    hour = int(time[1]) % 12 + (12 if time[3] == "p" else 0)
+    return f"@_{hour:02}{time[2]}"
 
 
 def _read_date(fields: Sequence[str]) -> dict[str, datetime.date]:
@@ -194,14 +230,25 @@ class NameOrder:
         members = {name: self._parsed[name] for name in self._members[series]}
         counts = {reading: sum(reading in parsed.days for parsed in members.values()) for reading in READINGS}
         readings = [reading for reading, count in counts.items() if count and count == max(counts.values())]
+        if len(readings) > 1:
+            # 30.01.26 is not in 2030.
+            readings = [way for way in readings if not any(self._is_ahead(name, way) for name in members)] or readings
         if self._file_order and counts.get(self._file_order):
             readings = [self._file_order]
         self._readings[series] = readings
-        has_order = all(parsed.has_time for parsed in members.values()) or _is_counter(list(members.values()))
+        is_counter = _is_counter(list(members.values()))
+        has_order = is_counter or all(parsed.has_time for parsed in members.values())
+        # A job's id before the date must not outweigh the time of day.
+        start = 0 if is_counter else series.partition("@")[0].count("#")
         if readings or has_order:
             for name, parsed in members.items():
                 day = next((parsed.days[reading] for reading in (*readings, *READINGS) if reading in parsed.days), None)
-                self.positions[name] = Position(series, day, parsed.numbers if has_order else ())
+                self.positions[name] = Position(series, day, parsed.numbers[start:] if has_order else ())
+
+    def _is_ahead(self, name: str, reading: str) -> bool:
+        """Return whether a reading dates a file long after it was written."""
+        day = self._parsed[name].days.get(reading, datetime.date.min)
+        return (day - datetime.date(1970, 1, 1)).days - self._times[name] // (24 * HOUR_NS) >= MISTYPED_DAYS
 
     def get_day(self, name: str) -> datetime.date | None:
         """Return the date in a name."""
@@ -251,7 +298,22 @@ class NameOrder:
         # Without the extension, 2026-05-06 goes before 2026-05-06-fixed.
         stems = {name: get_stem(name) for name in ordered if self.get_day(name)}
         rank = {stem: index for index, stem in enumerate(sort_paths(stems.values()))}
-        return _sort_some(ordered, lambda name: self._rank_dated(name, rank[stems[name]]) if name in stems else None)
+        ordered = _sort_some(ordered, lambda name: self._rank_dated(name, rank[stems[name]]) if name in stems else None)
+        return self._put_initial_first(self._sort_each_series(ordered))
+
+    def _sort_each_series(self, names: Sequence[str]) -> list[str]:
+        """Let the dated names of each series change places by their times of day, so that 9am is before 3pm."""
+        stacks: dict[str, list[str]] = {}
+        for name in sorted(filter(self.get_day, reversed(names)), key=self.positions.__getitem__, reverse=True):
+            stacks.setdefault(self.positions[name].series, []).append(name)
+        return [stacks[self.positions[name].series].pop() if self.get_day(name) else name for name in names]
+
+    def _put_initial_first(self, names: list[str]) -> list[str]:
+        """Move a name such as initial.csv to the front if it was written well before all with a date or a counter."""
+        if self._file_order in (NAME, ARRIVAL) or not self.positions:
+            return names
+        limit = min(map(self._times.__getitem__, self.positions)) - HOUR_NS
+        return sorted(names, key=lambda name: self._times[name] >= limit)
 
     def _rank_dated(self, name: str, rank: int) -> tuple[Any, ...]:
         """Rank by date. Of one day's names that differ only in a random id, the one written last is the newest."""

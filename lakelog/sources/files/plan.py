@@ -17,13 +17,11 @@ from lakelog.sources.files import advice, copies
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.deliveries import Delivery, Inventory, take_inventory
 from lakelog.sources.files.listing import File
-from lakelog.sources.files.name_order import ARRIVAL, MODIFIED, NameOrder, get_stem, strip_codec
+from lakelog.sources.files.name_order import ARRIVAL, MISTYPED_DAYS, MODIFIED, NameOrder, get_stem, strip_codec
 from lakelog.sources.files.settings import DirectorySettings
 
 # Some file systems have coarse modification times. Trust one only if the file was appended at least this much later.
 MTIME_TOLERANCE_MS = 3000
-# A dump that is dated this many days after its own arrival and after the next dump has a mistyped year.
-MISTYPED_DAYS = 300
 # How the reasons for obsolete files begin. They are stored in the ledger.
 COPY = "a copy of"
 OUTDATED = "older than the dump"
@@ -203,7 +201,14 @@ class _Planner:
         """List the loaded files that are newer by their names."""
         if not self.is_before_any(name):
             return []
-        return [entry for entry in self.in_force if self.order.precedes(name, entry.delivery)]
+        newer = [entry for entry in self.in_force if self.order.precedes(name, entry.delivery)]
+        return [entry for entry in newer if not self._is_mistyped(entry, name)]
+
+    def _is_mistyped(self, entry: LedgerEntry, name: str) -> bool:
+        """Return whether a loaded file is dated long after both its own arrival and the date in a new name."""
+        day = self.order.get_day(entry.delivery)
+        new_day = self.order.get_day(name)
+        return bool(day and new_day and (day - max(new_day, as_datetime(entry.taken_ms).date())).days >= MISTYPED_DAYS)
 
     def _list_loaded_after(self, first: LedgerEntry) -> list[LedgerEntry]:
         """List the files that were loaded after an entry was written, except those that are older by their names."""
@@ -257,14 +262,7 @@ class _Planner:
         newer = self._list_newer(dump.name) if day or entry or self.source.file_order else []
         if entry and entry.settings and not previous and dump.name not in self.order.positions:
             newer = self._list_loaded_after(entry)
-        for other in reversed(newer):
-            other_day = self.order.get_day(other.delivery)
-            if (
-                not (day and other_day)
-                or (other_day - max(day, as_datetime(other.taken_ms).date())).days < MISTYPED_DAYS
-            ):
-                return other.delivery
-        return None
+        return newer[-1].delivery if newer else None
 
     def _list_reused(self, deliveries: Sequence[Delivery]) -> set[str]:
         """List the names that say nothing about time, as they are not new or have dated archive copies beside them."""
