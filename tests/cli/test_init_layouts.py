@@ -33,6 +33,8 @@ def init(cli, tmp_path, monkeypatch):
     ("own", "other", "pattern"),
     [
         ("orders_1.csv", "depots_1.csv", "orders_*"),
+        ("orders_Jan2026.csv", "depots_Jan2026.csv", "orders_*"),
+        ("orders_monday_9AM.csv", "depots_monday_9AM.csv", "orders_*"),
         ("orders.csv", "depots.csv", "orders.*"),
         ("orders_2026-01-02.csv", "orders_depots_2026-01-02.csv", "orders_[0-9]*"),
         ("20260102_orders.csv", "20260102_late_orders.csv", "*[0-9]_orders.*"),
@@ -85,6 +87,21 @@ def test_one_malformed_file_does_not_prevent_the_setup(init, cli):
     assert "3.csv, line 4" in cli("init orders ./in --dry-run").err
     Path("in/1.csv").unlink()
     assert cli("init orders ./in --dry-run").code == 2
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [("2.csv", "<html>\n<body>502</body>\n</html>\n"), ("4.csv", "No data found\n"), ("2.json", '{"error": "busy"}')],
+)
+def test_an_error_page_adds_no_column(init, cli, name, text):
+    section = init({"1.csv": ORDERS, name: text, "3.csv": ORDERS})
+    assert (section["value"], section["settings"]["inferred.columns"]) == ("qty BIGINT", "*")
+    assert f"{name} has none of the columns" in cli("init orders ./in --dry-run").err
+
+
+def test_audit_columns_do_not_make_two_tables_one(init):
+    files = {"orders_1.csv": "id,updated_at,qty\n1,5,2\n", "depots_1.csv": "id,updated_at,city\n1,5,Oslo\n"}
+    assert init(files)["sources"][0]["pattern"] == "orders_*"
 
 
 def test_keys_of_a_fixed_width_are_allowed_their_padding(init):

@@ -20,9 +20,15 @@ from lakelog.model.proposals import is_key_name
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.file_rows import open_unpacked, read_rows
 from lakelog.sources.files.listing import File
+from lakelog.sources.files.name_order import MONTH
 
 # The part of a file name that changes with each delivery: a date, a counter or a random id.
 SERIAL = re.compile(r"((?<![a-z])[a-f]*)?\d([\da-f_.:T-]*\d)?([a-f]*(?![a-z]))?", re.IGNORECASE)
+# Words that change like a serial. A pattern with Jan in it would leave out February's files.
+WEEKDAY = r"(?:mon|tues?|wed(?:nes)?|thu(?:rs)?|fri|sat(?:ur)?|sun)(?:day)?"
+CALENDAR_WORD = re.compile(rf"{MONTH}|(?<![a-z])(?:{WEEKDAY}|[ap]m)(?![a-z])", re.IGNORECASE)
+# Columns that any two tables may share.
+AUDIT_COLUMN = re.compile("created|updated|modified|deleted")
 # With more kinds of name than this, the names are taken to be random.
 MAX_TABLES = 50
 COMPARED_ROWS = 100
@@ -34,16 +40,17 @@ def find_tables(source: DirectorySource, keys: Sequence[str]) -> dict[str, list[
     """Return the pattern and the columns of each table if a directory has several, and otherwise nothing.
 
     Files are of different tables if their names differ in more than a serial, and each has columns that the other
-    lacks, as many as they share.
+    lacks, as many as they share apart from those like updated_at.
     """
     groups: dict[str, list[File]] = {}
     for file in source.list_finished():
-        stem = _get_base_name(file).partition(".")[0]
+        stem = CALENDAR_WORD.sub("0", _get_base_name(file).partition(".")[0])
         groups.setdefault("*".join(map(glob.escape, SERIAL.sub("/", stem).split("/"))), []).append(file)
     if not 1 < len(groups) <= MAX_TABLES:
         return {}
     tables = {_complete_pattern(stem, groups): _read_columns(files[-1], source, keys) for stem, files in groups.items()}
-    pairs = itertools.combinations(map(set, tables.values()), 2)
+    columns = [set(itertools.filterfalse(AUDIT_COLUMN.search, names)) for names in tables.values()]
+    pairs = itertools.combinations(columns, 2)
     differ = any(min(len(one - other), len(other - one)) >= max(len(one & other), 1) for one, other in pairs)
     return tables if differ else {}
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
@@ -105,18 +106,22 @@ def sample_directory(
         return infer_topic(start_spark(), [file.path for file in files], keys, source.decode, **source.files)
     options = FileOptions.of(**source.files, file_order="path")
     is_complete = not (options.formats.date_format or options.formats.timestamp_format) and _is_small(files)
-    groups: dict[tuple[str, object], dict[File, FileRows]] = {}
+    readable = {}
     errors = []
     for file in files:
         try:
-            found = read_rows(file, options, keys, None if is_complete else SAMPLE_ROWS // len(files) + 1)
+            readable[file] = read_rows(file, options, keys, None if is_complete else SAMPLE_ROWS // len(files) + 1)
         except InvalidRequest as error:
             errors.append(error)
-        else:
-            groups.setdefault((found.form, found.layout), {})[file] = found
     # If most files are unreadable, an option is probably wrong.
     if 2 * len(errors) >= len(files):
         raise errors[0]
+    for file in _find_unrelated_files(readable):
+        errors.append(InvalidRequest(f"{file.path} has none of the columns of most other files."))
+        del readable[file]
+    groups: dict[tuple[str, object], dict[File, FileRows]] = {}
+    for file, found in readable.items():
+        groups.setdefault((found.form, found.layout), {})[file] = found
 
     def open_group(group: Collection[File]) -> TabularInput | JsonLines:
         folders = [folder for file in group for folder in file.name.split("/")[:-1]]
@@ -141,6 +146,14 @@ def sample_directory(
     return replace(
         sample, warnings=(*sample.warnings, *_describe_bad_files(errors), *_describe_skipped_folders(source))
     )
+
+
+def _find_unrelated_files(files: Mapping[File, FileRows]) -> list[File]:
+    """Find the files that parse but are not of the table, such as an error page that was saved as CSV."""
+    columns = {file: set(map(fold_name, found.names)) for file, found in files.items()}
+    counts = Counter(name for names in columns.values() for name in names)
+    usual = {name for name, count in counts.items() if 2 * count > len(files)}
+    return [file for file, names in columns.items() if usual and names and usual.isdisjoint(names)]
 
 
 def _is_small(files: Sequence[File]) -> bool:

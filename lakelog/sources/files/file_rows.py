@@ -36,6 +36,11 @@ class FileRows(NamedTuple):
     rows: list[dict[str, Any]]
     notes: Sequence[str] = ()
 
+    @property
+    def names(self) -> set[str]:
+        """The columns of the header or schema, and of the rows."""
+        return set(getattr(self.layout, "names", self.layout or ())).union(*self.rows)
+
 
 def open_unpacked(file: File) -> Any:
     """Open a file as a byte stream, decompressing it according to its extension."""
