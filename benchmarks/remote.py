@@ -25,6 +25,7 @@ from benchmarks.script import start_stock_session
 from benchmarks.table import Line, show
 from lakelog import Lake
 from lakelog.storage import commit_cache, conf_requests, location
+from lakelog.storage.connect_client import ignore_repeated_close
 from lakelog.storage.operation_conf import ADAPTIVE, SHUFFLE_PARTITIONS, SNAPSHOT_PARTITIONS, WRITER_CONF, WRITER_TUNING
 
 KEYS = 100_000
@@ -69,6 +70,7 @@ class Server:
         from pyspark.sql.connect.session import SparkSession
 
         client = SparkSession.builder.remote(f"sc://127.0.0.1:{self._port}").create()
+        ignore_repeated_close(client)
         try:
             for name, _ in self._spark.sparkContext.getConf().getAll():
                 is_tuning = name.startswith(("spark.sql.", "spark.databricks.")) and ".catalog." not in name
