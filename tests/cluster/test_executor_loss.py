@@ -64,12 +64,14 @@ def drive(master, folder):
     lake.apply(folder / "lakelog.toml")
     lake.run(folder / "lakelog.toml")
     deliver(folder / "in" / "2.csv", range(STORED // 2, STORED // 2 + ROWS), 2)
+    by_age = list_executors(spark)
 
     def kill_executor():
-        os.kill(list_executors(spark)[0], signal.SIGKILL)
+        # A replacement may have started too late to hold any rows.
+        by_age.extend(set(list_executors(spark)) - set(by_age))
+        os.kill(by_age.pop(0), signal.SIGKILL)
 
     run_before_writes(pytest.MonkeyPatch(), ["bronze", "silver", "published"], kill_executor)
-    list_executors(spark)
     return main(["--config", str(folder / "lakelog.toml"), "run", "orders", "--report", str(folder / "report.json")])
 
 
