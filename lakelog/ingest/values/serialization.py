@@ -158,9 +158,11 @@ def _convert_numpy(value: Any, path: str) -> Any:
         return value.tolist()
     if value.ndim:
         return list(value)
-    micros = value.astype("datetime64[us]")
-    converted = micros.tolist() if numpy.datetime_data(value.dtype)[0] in ("ns", "ps", "fs", "as") else value.tolist()
-    if not isinstance(converted, datetime.date) or micros.astype(value.dtype) != value:
+    # Only finer units are converted, because a far date would overflow in microseconds.
+    is_finer = numpy.datetime_data(value.dtype)[0] in ("ns", "ps", "fs", "as")
+    rounded = value.astype("datetime64[us]") if is_finer else value
+    converted = rounded.tolist()
+    if not isinstance(converted, datetime.date) or rounded.astype(value.dtype) != value:
         raise ValueError(f"{path} is {value}: expected a valid timestamp with at most microsecond precision")
     return converted
 

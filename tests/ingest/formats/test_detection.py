@@ -4,6 +4,7 @@ import csv
 import io
 import json
 import random
+import zipfile
 from decimal import Decimal
 
 import pandas
@@ -193,8 +194,12 @@ def test_long_lines_are_found_without_reading_every_byte(tmp_path, monkeypatch):
 def test_compressed_files_are_read_completely_or_rejected(extension):
     records = [b'{"key": "%d%s"}' % (index, b"x" * 500) for index in range(2500)]
     sink = pyarrow.BufferOutputStream()
-    with pyarrow.CompressedOutputStream(sink, files.CODECS[extension]) as stream:
-        stream.write(b"\n".join(records))
+    if extension == "zip":
+        with zipfile.ZipFile(sink, "w", zipfile.ZIP_DEFLATED) as archive:
+            archive.writestr("a.ndjson", b"\n".join(records))
+    else:
+        with pyarrow.CompressedOutputStream(sink, files.CODECS[extension]) as stream:
+            stream.write(b"\n".join(records))
 
     def read(content):
         batches = lines.read_batches("a", files.open_stream(f"a.{extension}", content), limit=1000)
