@@ -25,6 +25,15 @@ def versions(session: nox.Session, spark: str, delta: str) -> None:
         session.run("lakelog", "doctor", "--self-test", "--debug", "--root", root, *session.posargs, env=ENVIRONMENT)
 
 
+@nox.session(python=["3.10", "3.14"])
+def pythons(session: nox.Session) -> None:
+    """Run the fast and smoke tests on the oldest and newest Python, with the newest versions that `local` allows."""
+    local = nox.project.load_toml("pyproject.toml")["project"]["optional-dependencies"]["local"]
+    session.install("--no-compile", "-e", ".[test]")
+    session.install("--no-compile", "--upgrade", *(name for name in local if not name.startswith("lakelog")))
+    session.run("pytest", "-m", "fast or smoke", *session.posargs, env=ENVIRONMENT)
+
+
 @nox.session(python="3.10")
 def lowest(session: nox.Session) -> None:
     """Check the lowest versions that pyproject.toml allows, with the commands and tests that need no Spark."""

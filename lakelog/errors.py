@@ -240,7 +240,7 @@ class Conflict(LakelogError):
 
 
 class LakelogWarning(UserWarning):
-    """Something needs attention, although the operation went on. The base class of lakelog's warnings."""
+    """Something needs attention, although the operation continued. The base class of lakelog's warnings."""
 
 
 class IncompleteHistoryWarning(LakelogWarning):

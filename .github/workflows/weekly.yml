@@ -33,7 +33,11 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11"
+          # The last is the default, and nox uses the others.
+          python-version: |
+            3.10
+            3.14
+            3.11
       - uses: actions/setup-java@v4
         with:
           distribution: temurin

@@ -26,7 +26,7 @@ targets:
                 - pypi:
                     package: great-expectations>=1.24.1,<1.26
                 - pypi:
-                    package: pandas>=2.2,<3
+                    package: pandas>=2.2,<4
                 - pypi:
                     package: fastavro>=1.9,<2
                 # Add this for a Schema Registry. It replaces packages of the runtime.
@@ -48,7 +48,7 @@ targets:
                 - pypi:
                     package: great-expectations>=1.24.1,<1.26
                 - pypi:
-                    package: pandas>=2.2,<3
+                    package: pandas>=2.2,<4
         apply:
           job_clusters: *clusters
           tasks:

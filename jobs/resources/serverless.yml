@@ -12,7 +12,7 @@ targets:
                 dependencies:
                   - ../../dist/*.whl
                   - great-expectations>=1.24.1,<1.26
-                  - pandas>=2.2,<3
+                  - pandas>=2.2,<4
                   - fastavro>=1.9,<2
                   # Add this for a Schema Registry. It replaces packages of the runtime.
                   # - confluent-kafka[schemaregistry]>=2.16,<3
@@ -32,7 +32,7 @@ targets:
                 dependencies:
                   - ../../dist/*.whl
                   - great-expectations>=1.24.1,<1.26
-                  - pandas>=2.2,<3
+                  - pandas>=2.2,<4
           tasks:
             - task_key: maintain
               environment_key: lakelog

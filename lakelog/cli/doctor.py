@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 PACKAGES: Mapping[str, Sequence[str]] = {
     "pyspark": sorted({spark.rpartition(".")[0] for spark, _ in TESTED_VERSIONS}),
     "delta-spark": sorted({delta.rpartition(".")[0] for _, delta in TESTED_VERSIONS}),
-    "pandas": ["2"],
+    "pandas": ["2", "3"],
     "pyarrow": [],
 }
 MIN_FREE_BYTES = 1 << 30
