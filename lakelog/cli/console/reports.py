@@ -198,6 +198,15 @@ def print_source_result(result: Taken) -> None:
         print_message(f"{result.topic}: {phrase}")
 
 
+def print_unloaded_files(runs: Sequence[Run]) -> None:
+    """Print the files that wait or were skipped, for runs whose steps are not shown."""
+    for run in runs:
+        report = next((step.report for step in run.steps if step.step == "append"), None) or {}
+        for source in report.get("sources", ()):
+            for phrase in describe_unloaded_files(source):
+                print_line(f"{run.topic}: {phrase}")
+
+
 def describe_unloaded_files(report: Mapping[str, Any], limit: int = 3) -> list[str]:
     """Name the first files that a source's report has as ``waiting`` and as ``skipped``, with the reasons."""
     phrases = []

@@ -17,7 +17,7 @@ WHERE = "on the source in lakelog.toml"
 
 def format_exclude(name: str) -> str:
     """Format the setting that passes over a delivery. The name of a dump in parts ends with a wildcard."""
-    pattern = f"{glob.escape(name[:-1])}*" if name.endswith("*") else glob.escape(name)
+    pattern = "*".join(map(glob.escape, name.split("*"))) if name.endswith("*") else glob.escape(name)
     return f"exclude = [{json.dumps(pattern, ensure_ascii=False)}]"
 
 
@@ -46,10 +46,11 @@ def describe_equal_dump(name: str, original: str) -> str:
 
 
 def describe_equal_changes(name: str, original: str) -> str:
-    """Describe the hazard of a file that equals an earlier one, but has the next number."""
+    """Describe the hazard of a file that equals an earlier one, but is named like a delivery of its own."""
     return (
         f"{name} was already loaded as {original}, so it brings back old rows. If it is a copy, set"
         f' {format_exclude(name)} {WHERE}. If a higher number always means new changes, set file_order = "name".'
+        ' If every new name does, set file_order = "modified".'
     )
 
 

@@ -33,9 +33,10 @@ def has_quarantine(topic: Topic) -> bool:
 
 
 def hash_settings(topic: Topic, source: DirectorySettings) -> str:
-    """Hash the settings that decide whether a file is set aside."""
+    """Hash the settings of a source and its topic. A change to any of them may let a file load."""
+    stored = sorted(topic._context.settings.items()), has_quarantine(topic)
     types = [topic.key.simpleString(), topic.value.simpleString()]
-    settings = (sorted(source.files.items()), source.mapping.arguments(), types, has_quarantine(topic))
+    settings = (sorted(source.files.items()), source.mapping.arguments(), types, stored)
     return hashlib.sha256(repr(settings).encode()).hexdigest()[:16]
 
 
@@ -52,7 +53,7 @@ def can_set_aside(
     A new column or a wrong mapping would fail every later file too, so it stops the source. So does any file of a
     change stream, whose later events build on it.
     """
-    if not has_quarantine(topic) or source.is_change_stream or "hazards" in error.details:
+    if not has_quarantine(topic) or source.is_change_stream or error.details.keys() & {"hazards", "aliases"}:
         return False
     if isinstance(error, InvalidRecords):
         return True

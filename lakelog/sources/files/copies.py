@@ -111,7 +111,9 @@ class Originals:
             if self._follows(old, new) or self._follows(new, old):
                 return Match(old, DISTINCT if self._are_dumps or self._is_dated(new) else UNCLEAR)
         if not self._are_dumps:
-            return Match(equal[0], RESENT)
+            # A file that is named like any other delivery may be one.
+            is_alike = self._order.is_same_series(equal[0].delivery, new.delivery)
+            return Match(equal[0], UNCLEAR if is_alike else RESENT)
         return Match(equal[0], DISTINCT if self._order.is_random else UNCLEAR)
 
 

@@ -21,6 +21,7 @@ COMPANION_EXTENSIONS = frozenset(
 COMPANION_NAME = re.compile("manifest|readme|checksums?|md5sums?|sha256sums?|schema|metadata", re.IGNORECASE)
 # The number in part-00000.csv, or in export_2026-05-06_part1.csv.
 PART = re.compile(r"(?<![^/])part-(?:[mr]-)?\d{5}|(?:(?<=/)|(?<=\d[-_.]))part[-_]?\d{1,5}(?!\d)", re.IGNORECASE)
+JOB_ID = re.compile("[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 NOT_DATA = "not a data file"
 EXCLUDED = "matches exclude"
 
@@ -83,7 +84,7 @@ def take_inventory(source: DirectorySettings, files: Sequence[File], entries: Ma
     needs_marker = source.done_file and (
         markers or not any(PART.search(name) and not entry.dump for name, entry in entries.items())
     )
-    for delivery in map(Delivery._make, groups.items()):
+    for delivery in (item for name, parts in groups.items() for item in _split_by_job(Delivery(name, parts))):
         names = [file.name for file in delivery.files]
         # A dump without one of its parts would delete rows.
         if any(map(source.excludes, names)):
@@ -174,6 +175,20 @@ def _name_dump(name: str, marked: Collection[str], series: Collection[str]) -> s
     dump = posixpath.join(folder, "*")
     is_in_dump = part or (get_series(dump) in series and (has_date(dump) or not has_date(base)))
     return dump if is_in_dump else name
+
+
+def _split_by_job(dump: Delivery) -> list[Delivery]:
+    """Split a folder to which a Spark job adds each dump. Every job has its own id, and numbers its parts from 0."""
+    if len(dump.files) == 1 or has_date(dump.name):
+        return [dump]
+    jobs: dict[str, list[File]] = {}
+    for file in dump.files:
+        match = JOB_ID.search(posixpath.basename(file.name))
+        jobs.setdefault(match[0] if match else "", []).append(file)
+    starts = {min(file.name.partition(job)[0] for file in files) for job, files in jobs.items() if job}
+    if "" in jobs or len(jobs) == 1 or len(starts) > 1:
+        return [dump]
+    return [Delivery(f"{dump.name}{job}*", files) for job, files in jobs.items()]
 
 
 def _ends_with_date(folder: str) -> bool:

@@ -1,6 +1,7 @@
 """Single decisions of the plan that the year of careless deliveries does not reach."""
 
 import gzip
+import uuid
 from dataclasses import replace
 
 import pytest
@@ -101,6 +102,22 @@ def test_equal_dump_under_a_name_that_tells_nothing_stops():
     )
     topic.settings["exclude"] = ["x[[]1].csv"]
     assert (deliver(topic), deliver(topic, "d3.csv:1")) == (2, 1)
+
+
+def test_equal_changes_that_are_named_like_the_others_stop():
+    topic = create()
+    deliver(topic, "j1001.csv:1", "j1587.csv:2")
+    assert 'file_order = "modified"' in deliver(topic, "j2210.csv:1")
+    topic.settings["file_order"] = "modified"
+    assert deliver(topic) == 1
+
+
+def test_each_job_that_appends_to_one_folder_writes_a_dump():
+    topic = create(sync=True)
+    for key, digit in enumerate("fa3c"):
+        topic.folder.write(f"part-00000-{uuid.UUID(digit * 32)}-c000.csv", encode([(key, 1)]))
+        topic.folder.write("_SUCCESS", b"")
+        assert (topic.run(), topic.rows) == (None, {key: 1})
 
 
 def test_copies_among_new_files():
