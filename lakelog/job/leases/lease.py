@@ -300,8 +300,11 @@ def _read_reports(table: TableReader, leases: Sequence[Lease]) -> dict[str, Any]
     return {row["run_id"]: json.loads(row["report"]) for row in rows}
 
 
-def compact_if_due(lake: BaseLake) -> None:
-    """Compact the runs table if it has many files, and drop the rows that are past ``run.retention.ms``."""
+def compact_if_due(lake: BaseLake) -> bool:
+    """Compact the runs table if it has many files, and drop the rows that are past ``run.retention.ms``.
+
+    Return False if that is due, but needs a Spark session.
+    """
     spark, table = get_session(lake), runs_table.get_runs_table(lake.root)
 
     def find_expiry() -> runs_table.Expiry:
@@ -315,7 +318,7 @@ def compact_if_due(lake: BaseLake) -> None:
             0 if retention < 0 else max(0, now - retention), now - runs_table.LEASE_RETENTION_MS, kept
         )
 
-    runs_table.compact_if_due(spark, table, find_expiry)
+    return runs_table.compact_if_due(spark, table, find_expiry)
 
 
 def get_session(lake: BaseLake) -> SparkSession | None:

@@ -142,15 +142,19 @@ def _call_in_thread(write: Callable[[], None], timeout: float | None) -> None:
         raise NotReady(f"the write timed out after {WRITE_TIMEOUT_SECONDS:.0f} seconds")
 
 
-def compact_if_due(spark: SparkSession | None, table: TableRef, find_expiry: Callable[[], Expiry]) -> None:
-    """Combine the table's small files and drop its expired rows, if there are many files. A failure is only logged."""
+def compact_if_due(spark: SparkSession | None, table: TableRef, find_expiry: Callable[[], Expiry]) -> bool:
+    """Combine the table's small files and drop its expired rows, if there are many files. A failure is only logged.
+
+    Return False if that is due, but needs a Spark session.
+    """
     try:
         if spark is None:
-            _compact_with_delta_rs(table, find_expiry)
-        elif _has_many_small_files(spark, table):
+            return _compact_with_delta_rs(table, find_expiry)
+        if _has_many_small_files(spark, table):
             _compact_with_spark(spark, table, find_expiry())
     except Exception as error:
         LOGGER.warning("%s was not compacted, and the next run tries again: %s", table, error)
+    return True
 
 
 def _has_many_small_files(spark: SparkSession, table: TableRef) -> bool:
@@ -171,7 +175,7 @@ def _compact_with_spark(spark: SparkSession, table: TableRef, expiry: Expiry) ->
         spark.sql(f"DELETE FROM {table.sql()} WHERE {condition}").collect()  # noqa: S608
 
 
-def _compact_with_delta_rs(ref: TableRef, find_expiry: Callable[[], Expiry]) -> None:
+def _compact_with_delta_rs(ref: TableRef, find_expiry: Callable[[], Expiry]) -> bool:
     """Rewrite the small and the expired files as one file of runs and one of leases, which lets queries skip files."""
     import pyarrow
     from pyarrow import compute, parquet
@@ -179,10 +183,10 @@ def _compact_with_delta_rs(ref: TableRef, find_expiry: Callable[[], Expiry]) -> 
     with table_lock(None, ref):
         table = native_table.Table(ref)
         files = table.list_file_fields("path", "size_bytes", "max.ended_at", "max.verb")
-        if sum(size < SMALL_FILE_BYTES for _, size, _, _ in files) <= COMPACTION_INTERVAL or not writing.is_plain(
-            table
-        ):
-            return
+        if sum(size < SMALL_FILE_BYTES for _, size, _, _ in files) <= COMPACTION_INTERVAL:
+            return True
+        if not writing.is_plain(table):
+            return False
         expiry, schema = find_expiry(), to_arrow().schema
         paths = [
             path
@@ -201,6 +205,7 @@ def _compact_with_delta_rs(ref: TableRef, find_expiry: Callable[[], Expiry]) -> 
         ]
         added = [_build_file(group) for group in groups if group.num_rows]
         writing.commit_files(ref, table.version + 1, added, None, removed=paths)
+    return True
 
 
 def _build_file(rows: pyarrow.Table) -> writing.DataFile:

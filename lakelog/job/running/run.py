@@ -183,7 +183,9 @@ def record(engines: Engines, results: Sequence[Run], signals: Signals) -> list[R
         recorded = runs_table.record(lake.root, results, None)
     is_checked = spark is None or any((result.lease or 0) % RUNS_PER_FILE_CHECK == 0 for result in results)
     if recorded is True and is_checked and signals.received is None and signals.late is None:
-        lease.compact_if_due(lake)
+        # Only Spark compacts a table with features such as row tracking, which a session's defaults can have added.
+        if not lease.compact_if_due(lake) and engines.started is not None:
+            lease.compact_if_due(engines.started)
     return [replace(result, recorded=recorded) for result in results]
 
 
