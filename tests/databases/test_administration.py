@@ -169,6 +169,19 @@ def test_damaged_published_row_is_repaired_and_reported(mode, postgres, spark, h
 
 
 @pytest.mark.long
+def test_cli_warns_of_a_damaged_published_row(postgres, spark, here, clock, cli):
+    postgres.execute("CREATE TABLE items (id int PRIMARY KEY, n int, m int, note text)")
+    postgres.execute("INSERT INTO items SELECT i, i, i, 'a' FROM generate_series(1, 300) i")
+    (here / "lakelog.toml").write_text(f'databases.shop = {{jdbc = "{postgres.url}", user = "cdc", cursor = "id"}}')
+    # The CLI's clock is years ahead of this one, so its comparison is due.
+    Lake(spark, "./lake", clock=clock).run()
+    damage_published("items", 7, n=8)
+    result = run(cli, "run items --root ./lake --json")
+    (warning,) = json.loads(result.out)["warnings"]
+    assert "had 1 wrong row" in warning and f"Warning: {warning}" in result.err
+
+
+@pytest.mark.long
 def test_safety_net_in_a_catalog(postgres, spark, here, clock):
     postgres.execute("CREATE TABLE items (id int PRIMARY KEY, n int); INSERT INTO items VALUES (1, 0), (2, 0), (3, 0)")
     (here / "lakelog.toml").write_text(f'databases.shop = {{jdbc = "{postgres.url}", user = "cdc", slot = "lakelog"}}')
