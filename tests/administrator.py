@@ -8,6 +8,7 @@ from pathlib import Path
 from urllib.parse import unquote, urlparse
 
 from lakelog.model.names import TableRef
+from lakelog.storage.operation_conf import RESULT_CONF
 from lakelog.storage.statement import override_conf
 
 
@@ -28,5 +29,6 @@ def take_away(file: Path) -> Iterator[None]:
 
 def vacuum_everything(spark, table: TableRef) -> None:
     """Delete all files that only earlier versions need."""
-    with override_conf(spark, {"spark.databricks.delta.retentionDurationCheck.enabled": "false"}):
+    # Delta's own VACUUM fails under the worst settings.
+    with override_conf(spark, {**RESULT_CONF, "spark.databricks.delta.retentionDurationCheck.enabled": "false"}):
         spark.sql(f"VACUUM {table.sql()} RETAIN 0 HOURS").collect()

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api import adoption, copying, lake_settings, lake_snapshots, lifecycle, sql
 from lakelog.api.context import ContextAttribute
 from lakelog.api.lake_context import LakeContext
+from lakelog.api.operations import apply_session_conf
 from lakelog.api.warning_log import log_result_warnings
 from lakelog.errors import InvalidRequest
 from lakelog.model.arguments import validate_settings
@@ -40,6 +41,7 @@ def system_clock() -> int:
 
 
 @log_result_warnings
+@apply_session_conf
 class BaseLake:
     """Everything of `lakelog.Lake` except the methods that read lakelog.toml. Runs and sources work with this class."""
 

@@ -7,8 +7,10 @@ import inspect
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from lakelog.model.warning import warn
 from lakelog.storage import session_conf
 from lakelog.storage.local_spark.crashes import translate_crashes
+from lakelog.storage.operation_conf import VALUE_CONF
 
 Owner = TypeVar("Owner", bound=type)
 # A query is the user's own, and a run applies the settings for each cycle. The others only read table properties.
@@ -29,11 +31,20 @@ def _wrap(method: Callable[..., Any]) -> Callable[..., Any]:
         spark = self._context.session
         if spark is None:
             return method(self, *arguments, **options)
-        with translate_crashes(), session_conf.operation(spark):
+        # Spark evaluates a caller's DataFrame during the operation, and it must give the rows that the caller sees.
+        has_pattern = options.get("date_format") or options.get("timestamp_format")
+        keeps = VALUE_CONF if _has_frame((*arguments, *options.values())) and not has_pattern else ()
+        with translate_crashes(), session_conf.operation(spark, keeps=keeps):
             result = method(self, *arguments, **options)
-            if _has_frame(result):
-                session_conf.keep_held(spark)
-            return result
+            if not _has_frame(result):
+                return result
+            session_conf.keep_held(spark)
+        if skipping := session_conf.list_skipping_settings(spark):
+            warn(
+                f"The Spark session has {' and '.join(skipping)} turned on, so this result silently lacks the rows of"
+                " any file that cannot be read. Turn that off before you read it."
+            )
+        return result
 
     return call
 

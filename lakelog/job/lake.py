@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.base_lake import BaseLake
+from lakelog.api.operations import apply_session_conf
 from lakelog.api.warning_log import log_result_warnings
 from lakelog.model.results import Run
 
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 
 
 @log_result_warnings
+@apply_session_conf
 class Lake(BaseLake):
     """A collection of topics, stored under a path or in a catalog schema.
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import FencedEpoch, InvalidRequest, LakelogError
 from lakelog.model.results import Appended, Taken
 from lakelog.sources.protocol import ProgressCallback, Source, ignore_progress
+from lakelog.storage import session_conf
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
@@ -35,7 +36,8 @@ def append_from(
     results: list[Taken] = []
     try:
         for source in sources:
-            results.append(source.append(topic, on_progress))
+            with session_conf.operation(topic.log.spark):
+                results.append(source.append(topic, on_progress))
     except LakelogError as error:
         error.details = {**error.details, "sources": [result.to_dict() for result in results]}
         raise

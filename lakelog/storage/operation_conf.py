@@ -2,11 +2,54 @@
 
 from __future__ import annotations
 
+# With these, Spark skips a file that it cannot read. Delta ignores the reader options of the same names.
+SKIPPING_CONF = {"spark.sql.files.ignoreMissingFiles": "false", "spark.sql.files.ignoreCorruptFiles": "false"}
+
+# How Spark parses and prints values. A caller's DataFrame may rely on other choices, so its operation keeps them.
+VALUE_CONF = {
+    "spark.sql.legacy.timeParserPolicy": "CORRECTED",
+    "spark.sql.legacy.castComplexTypesToString.enabled": "false",
+    "spark.sql.legacy.codingErrorAction": "false",
+    "spark.sql.legacy.json.allowEmptyString.enabled": "false",
+    "spark.sql.legacy.mysql.bitArrayMapping.enabled": "false",
+    "spark.sql.legacy.mysql.timestampNTZMapping.enabled": "false",
+    "spark.sql.legacy.postgres.datetimeMapping.enabled": "false",
+    "spark.sql.decimalOperations.allowPrecisionLoss": "true",
+    "spark.sql.function.concatBinaryAsString": "false",
+    "spark.sql.json.enableExactStringParsing": "true",
+    "spark.sql.jsonGenerator.ignoreNullFields": "true",
+    "spark.sql.variant.allowDuplicateKeys": "false",
+}
+
 # Settings that change results, each with Spark's or Delta's default, or None if it must be unset. Any other value is
-# overridden. If the platform does not allow that, the operation stops.
+# overridden. If the platform does not allow that, the operation stops. A setting is left out if an option overrides it,
+# or if lakelog's queries hold under each of its values. tests/worst_settings.py has those too.
 RESULT_CONF: dict[str, str | None] = {
+    **SKIPPING_CONF,
+    **VALUE_CONF,
+    # What lakelog's own queries mean.
+    "spark.sql.ansi.enforceReservedKeywords": "false",
+    "spark.sql.parser.escapedStringLiterals": "false",
+    "spark.sql.parser.quotedRegexColumnNames": "false",
+    "spark.sql.groupByOrdinal": "true",
+    "spark.sql.orderByOrdinal": "true",
+    "spark.sql.retainGroupColumns": "true",
+    "spark.sql.storeAssignmentPolicy": "ANSI",
+    # A guard's error is recognized by its class.
+    "spark.sql.legacy.raiseErrorWithoutErrorClass": "false",
     # The source of a MERGE has helper columns that must not be added to the target.
     "spark.databricks.delta.schema.autoMerge.enabled": "false",
+    # A read must see the commits of other processes.
+    "spark.databricks.delta.stalenessLimit": "0ms",
+    # Row counts come from commits and file statistics.
+    "spark.databricks.delta.history.metricsEnabled": "true",
+    "spark.databricks.delta.stats.collect": "true",
+    # Merges and reverts replace rows by their offsets.
+    "spark.databricks.delta.replaceWhere.dataColumns.enabled": "true",
+    # Across a renamed column, a Delta source's changes would be read as NULL.
+    "spark.databricks.delta.changeDataFeed.unsafeBatchReadOnIncompatibleSchemaChanges.enabled": "false",
+    # An erasure must also remove the files of failed writes, which no commit lists.
+    "spark.databricks.delta.vacuum.lite.enabled": "false",
 }
 
 # The form of the files, which applies wherever the platform allows it.

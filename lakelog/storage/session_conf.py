@@ -22,6 +22,7 @@ from lakelog.storage.operation_conf import (
     FILES_PER_PARTITION,
     MAX_SNAPSHOT_PARTITIONS,
     RESULT_CONF,
+    SKIPPING_CONF,
     SNAPSHOT_PARTITIONS,
     STATEMENT_SETTINGS,
     WRITER_CONF,
@@ -96,8 +97,11 @@ _states_lock = threading.Lock()
 
 
 @contextlib.contextmanager
-def operation(spark: SparkSession | None) -> Iterator[None]:
+def operation(spark: SparkSession | None, *, keeps: Collection[str] = ()) -> Iterator[None]:
     """Apply lakelog's settings for one operation. Inside another operation, or without a session, do nothing.
+
+    Args:
+        keeps: The settings of `RESULT_CONF` to leave as the user has them.
 
     Raises:
         InvalidConfig: The session has a setting that would change results, and does not let lakelog override it.
@@ -109,7 +113,7 @@ def operation(spark: SparkSession | None) -> Iterator[None]:
     layer = _Layer({})
     try:
         with state.lock:
-            _begin_operation(spark, state, layer)
+            _begin_operation(spark, state, layer, keeps)
         yield
     finally:
         with state.lock:
@@ -121,7 +125,7 @@ def operation(spark: SparkSession | None) -> Iterator[None]:
             _remove(spark, state, ended)
 
 
-def _begin_operation(spark: SparkSession, state: _SessionState, layer: _Layer) -> None:
+def _begin_operation(spark: SparkSession, state: _SessionState, layer: _Layer, keeps: Collection[str]) -> None:
     if state.operations:
         # The session already shows the values of the other thread's operation, and not the user's.
         layer.values = state.operations[0].values
@@ -130,13 +134,13 @@ def _begin_operation(spark: SparkSession, state: _SessionState, layer: _Layer) -
         state.current.clear()
         _load(spark, state, [*RESULT_CONF, *WRITER_CONF, *WRITER_TUNING, SNAPSHOT_PARTITIONS, *STATEMENT_SETTINGS])
         unchosen = {name: value for name, value in WRITER_TUNING.items() if state.current[name] is None}
-        layer.values = {**unchosen, **WRITER_CONF, **{name: RESULT_CONF[name] for name in _list_harmful(state)}}
+        layer.values = {**unchosen, **WRITER_CONF, **{name: RESULT_CONF[name] for name in _list_harmful(state, keeps)}}
         state.is_tuned = state.current[SNAPSHOT_PARTITIONS] is None
         position = len(state.layers)
     state.operations.append(layer)
     state.layers.insert(position, layer)
     _send_changes(spark, state)
-    for name in state.rejected.intersection(_list_harmful(state)):
+    for name in state.rejected.intersection(_list_harmful(state, keeps)):
         raise InvalidConfig(
             f"The Spark session has {name}={state.current[name]}, which would change lakelog's results, and it does not"
             " allow another value.",
@@ -145,9 +149,9 @@ def _begin_operation(spark: SparkSession, state: _SessionState, layer: _Layer) -
         )
 
 
-def _list_harmful(state: _SessionState) -> list[str]:
+def _list_harmful(state: _SessionState, keeps: Collection[str]) -> list[str]:
     """List the settings of `RESULT_CONF` that are set to another value."""
-    found = {name: state.current.get(name) for name in RESULT_CONF}
+    found = {name: state.current.get(name) for name in RESULT_CONF if name not in keeps}
     return [
         name
         for name, value in found.items()
@@ -205,6 +209,15 @@ def read(spark: SparkSession, name: str) -> str | None:
             state.current.pop(name, None)
         _load(spark, state, [name])
         return state.current[name]
+
+
+def list_skipping_settings(spark: SparkSession) -> list[str]:
+    """List the settings under which the session skipped unreadable files when the last operation ended.
+
+    This sends no request. Inside an operation, there are none.
+    """
+    current = _get_state(spark).current
+    return [name for name in SKIPPING_CONF if (current.get(name) or "").strip().lower() == "true"]
 
 
 def expect_files(spark: SparkSession | None, files: int) -> None:

@@ -217,7 +217,10 @@ class Behaviors:
 
     def adopt(self) -> None:
         table = f"{self.root}.former"
-        self.lake.spark.sql(f"CREATE TABLE {table} USING delta AS SELECT 1 AS id, 'new' AS status, 1 AS revision")
+        self.lake.spark.sql(
+            f"CREATE TABLE {table} USING delta TBLPROPERTIES (delta.appendOnly = false)"
+            " AS SELECT 1 AS id, 'new' AS status, 1 AS revision"
+        )
         self.lake.adopt("returns", table, key_columns="id", order_by="revision")
         returns = self.lake.topic("returns")
         write(returns, {2: "paid"})

@@ -16,6 +16,7 @@ from tests.platforms.test_metastore import HIVE, write_config
 from tests.platforms.thrift_server import run_spark_sql, run_thrift_server
 from tests.platforms.unity_catalog import CATALOG, run_unity_catalog
 from tests.races.processes import build_environment
+from tests.worst_settings import WORST_SETTINGS
 
 ADD_COLUMNS = '[defaults.settings]\n"unknown.columns" = "add"\n'
 ON_DERBY = ("add_column", "merge", "publish", "snapshot", "revert", "restore_version", "adopt", "maintain", "erase")
@@ -74,8 +75,11 @@ def test_behavior(writer, name, request):
 
 @pytest.mark.java
 @pytest.mark.timeout(1500)
-def test_behaviors_on_derby(tmp_path):
-    write_config(tmp_path, "Sales", HIVE, ADD_COLUMNS)
+@pytest.mark.parametrize(
+    "settings", [pytest.param({}, id="default"), pytest.param(WORST_SETTINGS, id="worst", marks=pytest.mark.long)]
+)
+def test_behaviors_on_derby(tmp_path, settings):
+    write_config(tmp_path, "Sales", HIVE | settings, ADD_COLUMNS)
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
         process.submit(behaviors.start, tmp_path, build_environment(), None, False).result()
         for name in ("load", *ON_DERBY):

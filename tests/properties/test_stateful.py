@@ -2,7 +2,11 @@
 
 import pytest
 
+from tests.properties.stateful import checks
+from tests.properties.stateful.episode import STEP_MS, Episode
+from tests.properties.stateful.operations import OPERATIONS
 from tests.properties.stateful.runner import run_episode
+from tests.worst_settings import SKIPPING_WARNING, create_worst_session
 
 
 def test_short_episode(spark, tmp_path):
@@ -18,8 +22,28 @@ def test_concurrent_runs_on_tables_of_every_size(spark, tmp_path, seed):
     run_episode(spark, tmp_path, seed, steps=15, keys=24, runs=2, only=operations)
 
 
+@pytest.mark.long
+@pytest.mark.filterwarnings(f"ignore:{SKIPPING_WARNING}")
+@pytest.mark.parametrize("seed", [3, 6])
+def test_administration_under_the_worst_settings(spark, tmp_path, seed):
+    """Each of the administrator's steps is followed by steps that it could disturb."""
+    episode = Episode(create_worst_session(spark), tmp_path, seed, keys=12)
+    script = """
+        append merge publish comment sync merge_without_a_file optimize update_partially merge publish_without_a_file
+        vacuum expire_history append_natively merge publish revert clean erase
+    """
+    for episode.step, name in enumerate(script.split(), 1):
+        episode.clock.tick(STEP_MS)
+        OPERATIONS[name].run(episode)
+        for check in (checks.status, checks.log, checks.latest):
+            check(episode)
+    for check, _ in checks.CHECKS:
+        check(episode)
+
+
 @pytest.mark.soak
+@pytest.mark.parametrize("worst", [False, True], ids=["default settings", "worst settings"])
 @pytest.mark.parametrize("seed", range(8))
-def test_episode(spark, tmp_path, seed):
+def test_episode(spark, tmp_path, seed, worst):
     """The seeds cover the four ordering rules, with and without deletion vectors."""
-    run_episode(spark, tmp_path, seed, steps=125, keys=24, cheap=5)
+    run_episode(spark, tmp_path, seed, steps=125, keys=24, cheap=5, worst=worst)

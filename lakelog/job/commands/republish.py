@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import LakelogError, extend_message
 from lakelog.job.commands.each_topic import TopicOutcomes
 from lakelog.job.placeholders import fill_topic_in_error
+from lakelog.storage import session_conf
 from lakelog.storage.local_spark.crashes import translate_crashes
 
 if TYPE_CHECKING:
@@ -40,7 +41,8 @@ def republish(lake: BaseLake, change: Reverted | Restored) -> Republished:
 
     try:
         with translate_crashes():
-            return Republished(change, publish_audited(lake.topic(change.topic)._context))
+            with session_conf.operation(lake._context.session):
+                return Republished(change, publish_audited(lake.topic(change.topic)._context))
     except LakelogError as error:
         extend_message(
             error,

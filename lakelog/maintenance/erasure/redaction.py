@@ -112,7 +112,9 @@ def count_files(log: TopicLog, quoted: Sequence[str], at: int) -> dict[str, int]
         if table.path is None or table_properties.read(log.spark, table) is None:
             return []
         reader = create_reader(log.spark).options(recursiveFileLookup="true", pathGlobFilter="*.parquet")
-        rows = reader.schema(schema).parquet(table.path).filter(F.col(time) <= F.lit(as_datetime(at)))
+        # Plain TIMESTAMP depends on a session setting.
+        reader = reader.schema(schema.replace("TIMESTAMP", "TIMESTAMP_LTZ"))
+        rows = reader.parquet(table.path).filter(F.col(time) <= F.lit(as_datetime(at)))
         with tables.translate_errors(table):
             return select(rows, log).select("*", F.col("_metadata.file_path").alias("file")).collect()
 

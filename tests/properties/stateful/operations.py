@@ -23,6 +23,7 @@ from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.loading import append_new_files
 from lakelog.sources.jdbc.rebuild import rebuild_topic
 from lakelog.sources.kafka.resync import _delete_rows
+from lakelog.storage import session_conf
 from tests.properties.stateful.episode import Episode, assert_same, collect, encode
 from tests.properties.stateful.model import Message, Model, Timeline, compute_partition, starts_with
 
@@ -49,6 +50,11 @@ def operation(weight: float, when: Callable[[Episode], object] = lambda episode:
         return run
 
     return register
+
+
+def _within_run(episode):
+    """Apply the session settings of a run, for a step that calls one of its parts."""
+    return session_conf.operation(episode.lake.spark)
 
 
 # ---- writing ----
@@ -108,7 +114,8 @@ def overwrite_dump(episode):
     episode.note(f"{encode(dump)}")
     (directory / "all.ndjson").write_text("".join(f"{json.dumps(record)}\n" for record in encode(dump)))
     source = DirectorySource(str(directory), sync=True)
-    assert [append_new_files(episode.topic, source).files for _ in range(2)] == [1, 0]
+    with _within_run(episode):
+        assert [append_new_files(episode.topic, source).files for _ in range(2)] == [1, 0]
     _follow_sync(episode, episode.model.compare_dump(dump, episode.clock())[1])
 
 
@@ -123,7 +130,8 @@ def sync_listed_keys(episode):
         f"key STRUCT<id INT>, value STRUCT<{episode.ddl}>, tombstone BOOLEAN",
     )
     narrow = functools.partial(restrict_to_listed_keys, broadcast=True)
-    sync_rows(episode.topic._context, frame, RowMapping(), narrow=narrow)
+    with _within_run(episode):
+        sync_rows(episode.topic._context, frame, RowMapping(), narrow=narrow)
     _follow_sync(episode, [message for message in model.compare_dump(rows, episode.clock())[1] if message.key in keys])
 
 
@@ -134,7 +142,8 @@ def resync(episode):
     records = episode.random.sample(model.log, (len(model.log) + 1) // 2)
     places = [(record.partition, record.offset) for record in records]
     episode.note(f"{places}")
-    _delete_rows(episode.topic, episode.lake.spark.createDataFrame(places, "partition INT, offset BIGINT"))
+    with _within_run(episode):
+        _delete_rows(episode.topic, episode.lake.spark.createDataFrame(places, "partition INT, offset BIGINT"))
     keys = {key for key, record in model.find_live(model.timeline).items() if record in records}
     _follow_sync(episode, [message for message in model.compare_dump([], episode.clock())[1] if message.key in keys])
 
@@ -156,7 +165,8 @@ def load_files(episode):
     original = directory / min(episode.files)
     copy = directory / f"{original.name}.gz"
     copy.write_bytes(gzip.compress(original.read_bytes(), mtime=0))
-    append_new_files(episode.topic, DirectorySource(str(directory)))
+    with _within_run(episode):
+        append_new_files(episode.topic, DirectorySource(str(directory)))
     copy.unlink()
 
 
@@ -497,7 +507,8 @@ def rebuild(episode):
         for snapshot in named:
             topic.delete_snapshot(snapshot)
     expired = _find_expired_tombstones(episode)
-    convert()
+    with _within_run(episode):
+        convert()
     episode.types[name] = "BIGINT"
     episode.use(episode.lake.topic(topic.name))
     model.copy(model.partitions, expired)

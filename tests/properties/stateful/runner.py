@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 import traceback
+import warnings
 from collections import Counter
 from collections.abc import Callable, Collection
 from pathlib import Path
@@ -12,10 +13,12 @@ from typing import Any
 
 import pytest
 
+from tests.properties.stateful import administration  # noqa: F401 - registers its steps
 from tests.properties.stateful.checks import CHECKS
 from tests.properties.stateful.episode import STEP_MS, Episode
 from tests.properties.stateful.operations import OPERATIONS
 from tests.table_sizes import EXCEEDED, set_table_size
+from tests.worst_settings import SKIPPING_WARNING, create_worst_session
 
 # Checks at longer intervals use Spark.
 MAX_NATIVE_INTERVAL = 4
@@ -39,6 +42,7 @@ def run_episode(
     runs: int = 0,
     only: Collection[str] = (),
     skip: Collection[str] = (),
+    worst: bool = False,
     deadline: float = math.inf,
 ) -> int:
     """Run a seed's first steps, and return how many ran. A shorter run is a prefix of a longer one.
@@ -49,11 +53,15 @@ def run_episode(
         runs: Make the first of every so many steps a run of two topics at a time.
         only: Use only these operations.
         skip: Leave out these checks, to get past a known failure.
+        worst: Run in a session with all settings at their worst.
         deadline: The `time.monotonic` after which the next step is the last.
 
     Raises:
         AssertionError: The topic differs from the model. The message lists the steps and how to repeat them.
     """
+    if worst:
+        spark = create_worst_session(spark)
+        warnings.filterwarnings("ignore", SKIPPING_WARNING)
     episode = Episode(spark, directory, seed, keys)
     trace = [f"seed {seed}: {episode.model.partitions} partitions, {episode.config}"]
     for episode.step in range(1, steps + 1):
@@ -79,7 +87,7 @@ def run_episode(
                     episode.random.setstate(state)
         except Exception as error:
             command = f"python -m tests.properties.stateful {seed} --steps {episode.step} --keys {keys}"
-            command += f" --cheap {cheap} --runs {runs}"
+            command += f" --cheap {cheap} --runs {runs}{' --worst' if worst else ''}"
             command += "".join(
                 f" --{flag} {' '.join(names)}" for flag, names in (("only", only), ("skip", skip)) if names
             )

@@ -1,0 +1,87 @@
+"""An administrator's steps. None of them may change a row, or stop a later step."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from lakelog import Damaged
+from lakelog.model.names import TableRef
+from tests import tables
+from tests.administrator import list_data_files, take_away, vacuum_everything
+from tests.properties.stateful.episode import Episode
+from tests.properties.stateful.operations import operation, publish
+
+
+def list_tables(episode: Episode, *, with_latest: bool = True) -> list[TableRef]:
+    """List the log, the latest table, and the published table if the topic has written one."""
+    found = [episode.topic.bronze, episode.topic.silver] if with_latest else [episode.topic.bronze]
+    status = episode.reader.status().published
+    if status is not None and status.state != "unpublished":
+        found.append(TableRef(path=status.table))
+    return found
+
+
+@operation(1)
+def comment(episode):
+    for table in list_tables(episode):
+        episode.lake.spark.sql(f"COMMENT ON TABLE {table.sql()} IS 'Reviewed at step {episode.step}'")
+
+
+@operation(1, when=lambda episode: episode.model.merged)
+def optimize(episode):
+    for table in list_tables(episode):
+        episode.lake.spark.sql(f"OPTIMIZE {table.sql()}").collect()
+
+
+@operation(1, when=lambda episode: episode.model.merged)
+def vacuum(episode):
+    _drop_old_versions(episode, lambda table: vacuum_everything(episode.lake.spark, table))
+
+
+@operation(1, when=lambda episode: episode.model.merged and not episode.widened)
+def expire_history(episode):
+    _drop_old_versions(episode, lambda table: tables.expire_history(Path(table.path)))
+
+
+def _drop_old_versions(episode, drop):
+    """Snapshots and an incomplete log rely on old versions of the latest table, whose retention then protects them."""
+    model = episode.model
+    with_latest = not model.lossy and not episode.reader.snapshots()
+    episode.note(f"with the latest table: {with_latest}")
+    for table in list_tables(episode, with_latest=with_latest):
+        drop(table)
+    if with_latest:
+        episode.followed = episode.reader.status().silver_version
+        model.versions = {episode.followed: model.merged}
+
+
+@operation(2, when=lambda episode: episode.model.merged and episode.model.merged != episode.model.timeline)
+def merge_without_a_file(episode):
+    """While a file is away, the merge either does not need it, or fails and changes nothing."""
+    table = episode.random.choice([episode.topic.silver, episode.topic.silver, episode.topic.bronze])
+    try:
+        with take_away(_draw_file(episode, table)):
+            episode.topic.merge()
+    except Damaged as error:
+        episode.note(error.name)
+    else:
+        episode.model.merge()
+
+
+@operation(1, when=lambda episode: episode.model.merged and len(list_tables(episode)) == 3)
+def publish_without_a_file(episode):
+    """Whatever a publish does while a file is away, the next one must find or leave the right rows."""
+    try:
+        with take_away(_draw_file(episode, episode.topic.silver)):
+            episode.topic.publish()
+    except Damaged as error:
+        episode.note(error.name)
+    publish(episode)
+
+
+def _draw_file(episode, table):
+    # File names are random, so they cannot order the choice of a seed.
+    files = sorted(list_data_files(episode.lake.spark, table), key=lambda file: (file.parent, file.stat().st_mtime_ns))
+    file = episode.random.choice(files)
+    episode.note(str(file.relative_to(episode.lake.root)))
+    return file
