@@ -49,7 +49,7 @@ def try_append(
 ) -> Appended | None:
     """Append records that the ledger did not list in ``epoch``. With ``sync``, they are a full dump.
 
-    A plain Parquet file that needs no mapping is written by delta-rs, and everything else by Spark.
+    A plain Parquet file that needs no mapping is written by lakelog's native writer, and everything else by Spark.
 
     Returns:
         None if another process appended some of them or the log was restored. The caller must reread the ledger.
