@@ -57,6 +57,11 @@ def test_repeated_call_keeps_the_topic_and_its_choices(lake):
         with pytest.raises(InvalidRequest, match=message):
             lake.init("orders", "in", **CHOICES | change)
 
+    with pytest.warns(LakelogWarning, match="changes where from None to 'amount > 0'.*replace=True"):
+        lake.init("orders", "in", where="amount > 0")
+    with pytest.warns(LakelogWarning, match="changes where from 'amount > 0' to None"):
+        assert lake.init("orders", "in") == config
+
 
 @pytest.mark.long
 def test_wrong_first_attempt_is_replaced(lake):

@@ -15,7 +15,7 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError, edit_m
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.job.config.init import NONE, Choices, describe_source, split_names
-from lakelog.job.config.keywords import parse_source_keywords, spell_as_keywords
+from lakelog.job.config.keywords import KEYWORDS, parse_source_keywords, spell_as_keywords
 from lakelog.job.config.settings import parse_mapping
 from lakelog.job.config.topic_setup import Dialog, SetupRequest, derive_section, has_topic, make_room
 from lakelog.model.config import ALL_VECTORS
@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 
 # The log's property with the source's kind and the settings that the first call settled, such as its delete condition.
 SETTLED = f"{table_properties.PREFIX}topic.init"
+# Its field with the last call's options, which the next call compares with its own.
+LAST_OPTIONS = "options"
 
 
 class _WarningDialog(Dialog):
@@ -107,6 +109,7 @@ def _repeat(lake: BaseLake, request: SetupRequest) -> dict[str, Any]:
     _require_same_choices(context, request)
     source = _recall_source(context, request) or _sample_source(context, request)
     parse_source(source, "init", request.folder)
+    _warn_of_changed_options(context, source)
     settled = _format_settled(request, source)
     if not request.dry_run and settled != context.properties.get(SETTLED):
         table_properties.require_writable(context.name, context.properties)
@@ -122,7 +125,26 @@ def _format_settled(request: SetupRequest, source: Mapping[str, Any]) -> str:
     if "decode" in source:
         given = request.source_table.get("decode", {})
         added["decode"] = {name: value for name, value in source["decode"].items() if name not in given}
-    return json.dumps({request.source.KIND: added}, sort_keys=True)
+    return json.dumps({request.source.KIND: added, LAST_OPTIONS: _select_options(source)}, sort_keys=True)
+
+
+def _select_options(source: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings of a source that `Lake.init` has keywords for, except ``decode``, which may hold secrets."""
+    return {name: source[name] for name in KEYWORDS if name != "decode" and source.get(name, False) is not False}
+
+
+def _warn_of_changed_options(context: TopicContext, source: Mapping[str, Any]) -> None:
+    """Warn if the source is read differently from now on, whether an option was corrected or forgotten."""
+    new = _select_options(source)
+    old = json.loads(context.properties.get(SETTLED, "{}")).get(LAST_OPTIONS, new)
+    changes = [
+        f"{name} from {old.get(name)!r} to {new.get(name)!r}" for name in old | new if old.get(name) != new.get(name)
+    ]
+    if changes:
+        warn(
+            f"{context.name}: this call changes {' and '.join(changes)}. That applies to what is loaded from now on."
+            " To delete the topic's rows and load the source again with these options, pass replace=True once."
+        )
 
 
 def _recall_source(context: TopicContext, request: SetupRequest) -> dict[str, Any] | None:
