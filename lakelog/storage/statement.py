@@ -35,6 +35,7 @@ _write_locks: weakref.WeakKeyDictionary[SparkSession, threading.RLock] = weakref
 # Held while a Spark Connect session analyzes a time travel query. Acquire no other lock while holding it.
 _analysis_lock = threading.RLock()
 _write_locks_lock = threading.Lock()
+_private_sessions: weakref.WeakSet[SparkSession] = weakref.WeakSet()
 
 
 @contextlib.contextmanager
@@ -89,7 +90,7 @@ def plan_once(spark: SparkSession, when: bool = True) -> contextlib.AbstractCont
 
     Unlike `small_statement`, this keeps code generation, so the statements may scan many rows. In place of Spark's
     default of 200 shuffle partitions they get very few, so what they shuffle must not grow with the data. If the user
-    has chosen many partitions, adaptive execution stays on. Threads that share a session may overlap.
+    has chosen many partitions, or `can_narrow` forbids it, adaptive execution stays on. Threads may overlap.
     """
     return _limit_planning(spark, {}) if when else contextlib.nullcontext()
 
@@ -99,12 +100,31 @@ def plan_once_if_narrow(spark: SparkSession, when: bool = True) -> contextlib.Ab
     return plan_once(spark, when and session_conf.read(spark, SHUFFLE_PARTITIONS) is not None)
 
 
+def mark_private(spark: SparkSession) -> None:
+    """Note that a session is lakelog's own copy, in which the user runs no queries."""
+    _private_sessions.add(spark)
+
+
+def can_narrow(spark: SparkSession) -> bool:
+    """Return whether a statement may take away the session's shuffle partitions.
+
+    A program that calls lakelog from a worker thread likely runs other queries in the same session meanwhile. Those
+    would shuffle all their rows into one task.
+    """
+    is_alone = threading.current_thread() is threading.main_thread() or spark in _private_sessions
+    return is_alone or _is_few(session_conf.read(spark, SHUFFLE_PARTITIONS))
+
+
+def _is_few(partitions: str | None) -> bool:
+    return partitions is not None and partitions.isdigit() and int(partitions) <= FEW_SHUFFLE_PARTITIONS
+
+
 def _limit_planning(spark: SparkSession, settings: Mapping[str, str]) -> contextlib.AbstractContextManager[None]:
     chosen = session_conf.read(spark, SHUFFLE_PARTITIONS)
-    if chosen is None:
+    if chosen is None and can_narrow(spark):
         partitions = str(min(session_conf.count_metadata_partitions(spark), FEW_SHUFFLE_PARTITIONS))
         settings = {**settings, ADAPTIVE: "false", SHUFFLE_PARTITIONS: partitions}
-    elif chosen.isdigit() and int(chosen) <= FEW_SHUFFLE_PARTITIONS:
+    elif _is_few(chosen):
         settings = {**settings, ADAPTIVE: "false"}
     return override_conf(spark, settings, is_narrow=True)
 

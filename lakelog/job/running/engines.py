@@ -27,6 +27,7 @@ from lakelog.storage.lock import is_locked, table_lock
 from lakelog.storage.reader import open_table
 from lakelog.storage.session import clone_session, count_cores, release_clone, set_active_session
 from lakelog.storage.session_conf import run_foreign_query
+from lakelog.storage.statement import mark_private
 from lakelog.storage.table_properties import FORMAT
 
 if TYPE_CHECKING:
@@ -177,6 +178,7 @@ class Engines:
                 clone = clone_session(lake.spark)
             if clone is not lake.spark:
                 self._clones.append(clone)
+                mark_private(clone)
             return BaseLake(clone, lake.root, clock=lake.clock)
 
         isolated = Engines(self.native, open_clone)
