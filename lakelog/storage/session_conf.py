@@ -131,6 +131,8 @@ def _begin_operation(spark: SparkSession, state: _SessionState, layer: _Layer, k
         layer.values = state.operations[0].values
         position = state.layers.index(state.operations[0])
     else:
+        # A lost connection may have kept the last operation from restoring the user's values.
+        _send_changes(spark, state)
         state.current.clear()
         _load(spark, state, [*RESULT_CONF, *WRITER_CONF, *WRITER_TUNING, SNAPSHOT_PARTITIONS, *STATEMENT_SETTINGS])
         unchosen = {name: value for name, value in WRITER_TUNING.items() if state.current[name] is None}

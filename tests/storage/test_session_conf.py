@@ -122,3 +122,12 @@ def test_a_harmful_setting_that_cannot_be_overridden_is_named(stock, monkeypatch
         with pytest.raises(InvalidConfig, match=f"{AUTO_MERGE}=true"), session_conf.operation(stock):
             pytest.fail("the operation started")
     assert stock.conf.getAll == before
+
+
+def test_values_that_could_not_be_restored_are_not_taken_for_the_users(stock, monkeypatch):
+    stock.conf.set(AUTO_MERGE, "true")
+    with monkeypatch.context() as patch, session_conf.operation(stock):
+        fail_to_set(patch, stock, AUTO_MERGE, ConnectionResetError())
+    with session_conf.operation(stock):
+        assert read(stock, AUTO_MERGE) == ["false"]
+    assert read(stock, AUTO_MERGE) == ["true"]

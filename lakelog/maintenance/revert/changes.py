@@ -124,7 +124,7 @@ def _rank_keys(log: TopicLog, state: TopicState, target: Target, evidence: Evide
     with tables.translate_errors(log.name), plan_once(log.spark, target.records <= INTERPRETED_MAX_ROWS):
         candidates = frames.checkpoint_lazily(_read_candidates(log, state, target, evidence, load, records))
         candidates.count()
-    with tables.translate_errors(log.name), small_statement(log.spark, target.records):
+    with tables.translate_errors(log.name), small_statement(log.spark, None if evidence.lacks_keys else target.records):
         keys = _compare(log, state, target, candidates, single_task=small)
         keys = keys.withColumn("replaces", F.col("replaces") & F.lit(not evidence.settled))
         keys = keys.withColumns({"change": F.expr(VISIBLE_CHANGE), "derived": F.expr(_build_derived_sql(log, target))})
