@@ -9,7 +9,8 @@ EMPTY_ORDER = "empty_order"
 FUTURE_ORDER = "future_order"
 PADDED_KEY = "padded_key"
 ZERO_PADDED = "leading_zeros"
-ROW_HAZARDS = (EMPTY_ORDER, FUTURE_ORDER, PADDED_KEY, ZERO_PADDED)
+TOTAL_ROW = "total_row"
+ROW_HAZARDS = (EMPTY_ORDER, FUTURE_ORDER, PADDED_KEY, ZERO_PADDED, TOTAL_ROW)
 
 # In inferred.columns: every column, also one that is added later, and the prefix of an exception.
 ALL_COLUMNS = "*"

@@ -133,3 +133,12 @@ def test_a_clean_batch_costs_no_job(lake, write_file):
         # count_jobs names its group after the function, which therefore has to stay alive.
         jobs.append((count_jobs(lake.spark, append)[0], append))
     assert jobs[0][0] == jobs[1][0]
+
+
+def test_a_total_is_suspicious_but_not_a_company_of_that_name(lake, write_file):
+    topic = lake.create_topic("t", key="id STRING", value="city STRING, qty INT", config={"input.hazards": "fail"})
+    path = write_file("in.csv", "id,city,qty", "Total,Paris,1", "Eni,,2", "Grand Total,,3")
+    error = reject(topic.append, path)
+    assert error.problem.startswith(f"{path}, line 4: id is 'Grand Total'")
+    (where,) = re.findall(r'where = "(.*?)"', error.fix)
+    assert topic.append(path, where=where).records == 2

@@ -18,9 +18,10 @@ from lakelog.model.input_settings import (
     FUTURE_ORDER,
     PADDED_KEY,
     ROW_HAZARDS,
+    TOTAL_ROW,
     ZERO_PADDED,
 )
-from lakelog.model.names import quote_identifier
+from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
@@ -59,7 +60,7 @@ def list_fields(log: TopicLog, side: str) -> list[Field]:
     return [Field((side, field.name), field.dataType.simpleString()) for field in data_type.fields]
 
 
-def plan_checks(log: TopicLog) -> Mapping[str, list[Field]]:
+def plan_checks(log: TopicLog, *, is_csv: bool = False) -> Mapping[str, list[Field]]:
     """Return the columns to check for each hazard. A replica has none, because its database is right by definition."""
     config = log.config
     if config.text(SETTING) == "ignore" or config.text("replica.of"):
@@ -77,6 +78,7 @@ def plan_checks(log: TopicLog) -> Mapping[str, list[Field]]:
         EMPTY_ORDER: order,
         FUTURE_ORDER: times,
         PADDED_KEY: [field for field in keys if field.type_name == "string"],
+        TOTAL_ROW: [field for field in keys if field.type_name == "string" and is_csv],
         ZERO_PADDED: [field for field in integers if is_inferred(field.name, inferred)],
     }
     return {kind: checks[kind] for kind in ROW_HAZARDS if checks[kind] and kind not in config.names(ALLOWED_HAZARDS)}
@@ -106,6 +108,9 @@ def describe(log: TopicLog, kind: str, *, location: str, name: str, text: str, c
         if text.strip(" ") != text.strip(PADDING):
             trimmed = f"btrim({column}, {' || '.join(f'chr({ord(character)})' for character in PADDING)})"
         remedy = f'remove the padding with select = "*, {trimmed} AS {column}"'
+    elif kind == TOTAL_ROW:
+        problem = f"{name} is {shown} and the rest is numbers, so this looks like a spreadsheet's total"
+        remedy = f'skip it with where = "{column} IS DISTINCT FROM {quote_literal(text)}"'
     else:
         example = f", so {shown} becomes {text.lstrip('0')[:60] or 0}" if text else ""
         problem = f"{name} has leading zeros, but was inferred to be an integer{example}"

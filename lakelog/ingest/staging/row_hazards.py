@@ -16,8 +16,9 @@ from lakelog.ingest.staging.hazards import Hazard
 from lakelog.ingest.staging.invalid_records import format_location, list_problems
 from lakelog.ingest.staging.row_checks import DAY_MS, PADDING, Field
 from lakelog.ingest.values import leading_zeros
+from lakelog.ingest.values.texts import is_number
 from lakelog.ingest.values.times import convert_valid_micros
-from lakelog.model.input_settings import EMPTY_ORDER, FUTURE_ORDER, PADDED_KEY, ZERO_PADDED
+from lakelog.model.input_settings import EMPTY_ORDER, FUTURE_ORDER, PADDED_KEY, TOTAL_ROW, ZERO_PADDED
 from lakelog.model.names import quote_identifier
 from lakelog.model.spark_functions import F
 from lakelog.storage import frames
@@ -31,11 +32,12 @@ if TYPE_CHECKING:
 
 # The prefix of a hazard's column. It holds a suspect's column name, a tab and its text, and NULL in other rows.
 SUSPECT = "suspect_"
+TOTAL_LABEL = r"(?i)\A\s*(grand |sub)?totals?:?\s*\z"
 
 
 def build_suspects(log: TopicLog, request: Request, now: int) -> dict[str, Column]:
     """Build the `SUSPECT` columns for a request's rows."""
-    checks = dict(row_checks.plan_checks(log)) if request.read_known_keys else {}
+    checks = dict(row_checks.plan_checks(log, is_csv=request.numbered)) if request.read_known_keys else {}
     if PADDED_NUMBERS not in request.rows.columns:
         checks.pop(ZERO_PADDED, None)
     if request.changes is not None:
@@ -43,7 +45,7 @@ def build_suspects(log: TopicLog, request: Request, now: int) -> dict[str, Colum
         checks.pop(PADDED_KEY, None)
     return {
         SUSPECT + kind: F.coalesce(
-            *[F.concat(F.lit(f"{field.name}\t"), _find_text(kind, field, now)) for field in fields]
+            *[F.concat(F.lit(f"{field.name}\t"), _find_text(log, kind, field, now)) for field in fields]
         )
         for kind, fields in checks.items()
     }
@@ -54,7 +56,7 @@ def list_suspects(rows: DataFrame) -> list[str]:
     return [name for name in rows.columns if name.startswith(SUSPECT)]
 
 
-def _find_text(kind: str, field: Field, now: int) -> Column:
+def _find_text(log: TopicLog, kind: str, field: Field, now: int) -> Column:
     """Return a field's text if it makes its row a suspect, and otherwise NULL."""
     cell = F.col(field.sql)
     if kind == EMPTY_ORDER:
@@ -65,6 +67,10 @@ def _find_text(kind: str, field: Field, now: int) -> Column:
         return F.when(cell >= limit, in_utc.cast("string"))
     if kind == PADDED_KEY:
         return F.when(cell != F.btrim(cell, F.lit(PADDING)), cell)
+    if kind == TOTAL_ROW:
+        texts = [other for other in row_checks.list_fields(log, "value") if not is_number(other.type_name)]
+        is_described = F.array_contains(F.array("tombstone", *[_has_value(F.col(one.sql), one) for one in texts]), True)
+        return F.when(cell.rlike(TOTAL_LABEL) & ~is_described, cell)
 
     def is_source(number: Column) -> Column:
         # A nested JSON field may have the same name.
