@@ -34,6 +34,7 @@ class Changes:
         count: The number of rows.
         hashes: The hashes of the keys, or None if there are too many.
         ranges: Ranges that cover the values of each key column, if its type can have any.
+        has_null: Whether any key has a NULL column.
     """
 
     rows: DataFrame
@@ -41,6 +42,7 @@ class Changes:
     count: int
     hashes: Sequence[int] | None
     ranges: Mapping[str, Sequence[tuple[Any, Any]]]
+    has_null: bool
 
     @classmethod
     def compute(cls, log: TopicLog, rows: DataFrame, at_most: int | None = None) -> Changes:
@@ -52,16 +54,17 @@ class Changes:
         keys = [KeyField(name, field.dataType) for name, field in fields]
         ordered = [key for key in keys if key.data_type.typeName() in ENCODINGS]
         rows = frames.checkpoint_lazily(rows, ordered=False)
+        has_null = " OR ".join(f"{key.path} IS NULL" for key in keys)
         if at_most is None or at_most > MAX_FILTERED_CHANGES:
             bounds = [f"array(min({key.encoded}), max({key.encoded}))" for key in ordered]
-            totals = rows.selectExpr("count(*)", *bounds).collect()[0]
+            totals = rows.selectExpr("count(*)", *bounds, f"any({has_null})").collect()[0]
             if totals[0] > MAX_FILTERED_CHANGES:
                 ranges = {key.path: find_ranges(totals[index], 1) for index, key in enumerate(ordered, 1)}
-                return cls(rows, keys, totals[0], None, ranges)
+                return cls(rows, keys, totals[0], None, ranges, has_null=totals[-1])
         key_hash = _build_hash_sql([key.path for key in keys])
-        found = rows.selectExpr(key_hash, *[key.encoded for key in ordered]).collect()
+        found = rows.selectExpr(key_hash, *[key.encoded for key in ordered], has_null).collect()
         ranges = {key.path: find_ranges(row[index] for row in found) for index, key in enumerate(ordered, 1)}
-        return cls(rows, keys, len(found), [row[0] for row in found], ranges)
+        return cls(rows, keys, len(found), [row[0] for row in found], ranges, has_null=any(row[-1] for row in found))
 
     @property
     def source(self) -> DataFrame:

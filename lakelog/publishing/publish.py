@@ -49,6 +49,8 @@ if TYPE_CHECKING:
 
 # Up to this many rows, one task can join the few percent that pass the filter on key hashes.
 MAX_FILTERED_ROWS = 20_000_000
+# Up to this many times a small table, adaptive execution would take several jobs to arrive at one task too.
+ONE_TASK_FACTOR = 4
 # Delta's errors for a write that a rule of the table forbids.
 REJECTED = re.compile(
     r"\[DELTA_(?:VIOLATE_CONSTRAINT|NOT_NULL_CONSTRAINT|EXCEED_CHAR|CANNOT_MODIFY_APPEND_ONLY|IDENTITY_COLUMNS"
@@ -499,15 +501,16 @@ class _Write:
         same_value = "FALSE" if self._is_untimed else rows.build_same_value_sql(conversion)
         update = f" WHEN MATCHED AND NOT ({same_value}) THEN UPDATE SET {assignments}"
         key_sql = conversion.list_key_sql("t.")
-        conditions = [rows.build_same_key_sql(conversion)]
-        in_one_task = self._is_small
+        conditions = [rows.build_same_key_sql(conversion, has_null=changes.has_null)]
+        is_few = changes.count <= limits.SMALL_MERGE_RECORDS
+        in_one_task = is_few and self._table_bytes <= ONE_TASK_FACTOR * limits.SMALL_TABLE_BYTES
         # Literals make Spark compile new code, which costs more than reading the keys of a small table.
         if not self._is_small:
             conditions.append(changes.build_range_filter(key_sql))
             if self._layout.has_vectors:
                 # Delta then shuffles only the rows that pass this filter, and not their whole files.
                 conditions.append(changes.build_hash_filter(key_sql))
-                in_one_task = changes.count <= limits.SMALL_MERGE_RECORDS and self._table_rows <= MAX_FILTERED_ROWS
+                in_one_task = is_few and self._table_rows <= MAX_FILTERED_ROWS
         with override_conf(self.log.spark, ONE_TASK_CONF if in_one_task else {}, is_narrow=True):
             tables.merge(
                 changes.source,

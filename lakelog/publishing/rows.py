@@ -30,10 +30,15 @@ if TYPE_CHECKING:
 DELETED = "_lakelog_deleted"
 
 
-def build_same_key_sql(conversion: Conversion) -> str:
-    """Build the condition that the topic's row ``s`` and the table's row ``t`` have the same key, NULL included."""
+def build_same_key_sql(conversion: Conversion, *, has_null: bool = True) -> str:
+    """Build the condition that the topic's row ``s`` and the table's row ``t`` have the same key, NULL included.
+
+    Spark joins on two expressions for each column that may be NULL, so say if no key of ``s`` has one.
+    """
+    equals = "<=>" if has_null else "="
     return " AND ".join(
-        f"s.{quote_identifier(field.name)} <=> {conversion.build_read_sql(field, 't.')}" for field in conversion.keys
+        f"s.{quote_identifier(field.name)} {equals} {conversion.build_read_sql(field, 't.')}"
+        for field in conversion.keys
     )
 
 

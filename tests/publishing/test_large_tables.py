@@ -9,11 +9,20 @@ import pyarrow
 import pytest
 from deltalake import DeltaTable
 
+from lakelog import Lake
 from lakelog.latest import layout
 from lakelog.maintenance.clustering import cluster_published_table
 from lakelog.publishing import changes, target
 from lakelog.publishing.changes import Changes
-from tests.publishing.tables import create_customers, create_published, put, read_feed, read_published, summarize
+from tests.publishing.tables import (
+    create_customers,
+    create_published,
+    get_name,
+    put,
+    read_feed,
+    read_published,
+    summarize,
+)
 from tests.table_sizes import set_table_size
 
 
@@ -56,6 +65,22 @@ def test_a_publish_keeps_key_order_and_reads_only_the_files_with_its_keys(lake, 
     assert read_published(customers) == sorted(expected.items())
 
 
+def test_a_key_with_a_null_column_is_kept_and_updated(lake, monkeypatch):
+    topic = lake.create_topic("t", key="id INT, shop STRING", value="n INT", config={"publish.table": True})
+
+    def publish(*rows):
+        Lake(lake.root).topic("t").append([{"key": {"id": 1, "shop": shop}, "value": {"n": n}} for shop, n in rows])
+        topic.merge()
+        with monkeypatch.context() as patch:
+            set_table_size(patch, "large")
+            return summarize(topic.publish())
+
+    publish((None, 0), ("a", 0))
+    assert publish(("a", 1)) == ("incremental", 0, 1, 0)
+    assert publish((None, 2)) == ("incremental", 0, 1, 0)
+    assert set(lake.spark.table(get_name(topic)).collect()) == {(1, "a", 1), (1, None, 2)}
+
+
 def test_a_restore_publishes_the_keys_that_it_changed(lake, monkeypatch):
     customers = create_published(lake)
     bad = put(customers, k1="bad", k2=None, k5="bad")
@@ -85,7 +110,7 @@ def test_many_changes_narrow_a_table_to_little_more_than_their_keys(lake, spark,
     many = Changes.compute(log, spark.range(0, 10_000, 20).unionAll(spark.sql("SELECT NULL")))
     table = spark.range(20_000).unionAll(spark.sql("SELECT NULL"))
     kept = {row.id for row in many.narrow(table, ["id"]).collect()}
-    assert many.hashes is None
+    assert many.hashes is None and many.has_null
     assert kept >= {None, *range(0, 10_000, 20)}
     assert len(kept) < 750
 
