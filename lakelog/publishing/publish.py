@@ -42,7 +42,7 @@ from lakelog.storage.lock import table_lock
 from lakelog.storage.lost_executors import survives_lost_executors
 from lakelog.storage.reader import open_table
 from lakelog.storage.session_conf import override_conf
-from lakelog.storage.statement import lock_for_commit, plan_once, small_statement
+from lakelog.storage.statement import can_narrow, lock_for_commit, plan_once, small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -511,7 +511,8 @@ class _Write:
                 # Delta then shuffles only the rows that pass this filter, and not their whole files.
                 conditions.append(changes.build_hash_filter(key_sql))
                 in_one_task = is_few and self._table_rows <= MAX_FILTERED_ROWS
-        with override_conf(self.log.spark, ONE_TASK_CONF if in_one_task else {}, is_narrow=True):
+        narrow_conf = ONE_TASK_CONF if in_one_task and can_narrow(self.log.spark) else {}
+        with override_conf(self.log.spark, narrow_conf, is_narrow=True):
             tables.merge(
                 changes.source,
                 self.table,
