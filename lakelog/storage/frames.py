@@ -221,6 +221,19 @@ def checkpoint_lazily(frame: DataFrame, *, deserialized: bool = False, ordered: 
     return _checkpoint_to_files(frame, ordered)
 
 
+def seal_checkpoint(rows: DataFrame) -> None:
+    """Make lost blocks of an evaluated checkpoint an error, because its source might return other rows next time.
+
+    Spark does that after any job except a Spark Connect ``collect``, so only there does this run a statement.
+    """
+    if is_connect_session(rows.sparkSession) and type(rows._plan).__name__ == "CachedRemoteRelation":
+        try:
+            rows.select(F.lit(1)).limit(1).write.format("noop").mode("append").save()
+        except Exception as error:
+            if not (is_unsupported(error) or "noop" in str(error).partition("\n")[0]):
+                raise
+
+
 def _checkpoint_to_files(frame: DataFrame, ordered: bool) -> DataFrame:
     """Write rows to temporary Parquet files and read them back. The files are removed when no plan needs them."""
     spark, fields = frame.sparkSession, frame.schema.fields

@@ -11,6 +11,7 @@ from lakelog import Conflict, Damaged, FencedEpoch, Lake
 from lakelog.log import append, bronze, guard
 from lakelog.maintenance.cleaner import rewrite
 from lakelog.maintenance.revert import changes
+from lakelog.model import limits
 from lakelog.quality import engine
 from lakelog.quality.merge_gate import MergeGate
 from lakelog.storage import checkpoint_scope, lost_executors
@@ -66,7 +67,7 @@ def test_append_with_an_unknown_outcome_is_not_repeated():
     assert not lost_executors.is_lost(Damaged(f"the append failed ({LOST})", name="OUTCOME_UNKNOWN"))
 
 
-def check_main_steps(lake, lose, monkeypatch, caplog):
+def check_main_steps(lake, lose, monkeypatch):
     topic = create_topic(lake, {"publish.table": True})
     topic.append(build_batch(lake.spark, 1))
     topic.merge()
@@ -77,7 +78,6 @@ def check_main_steps(lake, lose, monkeypatch, caplog):
     merged = topic.merge()
     published = topic.publish()
 
-    assert count_repeats(caplog) == 3
     assert (merged.inserted, merged.updated) == (published.inserted, published.updated) == (6, 4)
     assert read_log(topic) == [*range(10), *range(6, 16)]
     assert count_batches(lake.spark.table(f"delta.`{table}`" if "/" in table else table)) == {1: 6, 2: 10}
@@ -87,7 +87,8 @@ def check_main_steps(lake, lose, monkeypatch, caplog):
 def test_append_merge_publish_and_clean_are_repeated(lake, lose, monkeypatch, caplog):
     set_table_size(monkeypatch, "large")
     before = list_checkpoints(lake.spark)
-    topic = check_main_steps(lake, lose, monkeypatch, caplog)
+    topic = check_main_steps(lake, lose, monkeypatch)
+    assert count_repeats(caplog) == 3
     topic.roll()
     run_before_first_call(monkeypatch, rewrite, "rewrite", lose)
     assert topic.clean(force=True).records == 4
@@ -97,11 +98,14 @@ def test_append_merge_publish_and_clean_are_repeated(lake, lose, monkeypatch, ca
 
 @pytest.mark.long
 def test_steps_are_repeated_over_spark_connect(spark, lose, monkeypatch, caplog):
+    monkeypatch.setattr(limits, "SINGLE_TASK_MAX_RECORDS", 5)
     with connect_to(spark) as client:
         client.conf.set("spark.sql.adaptive.enabled", "true")
         schema = f"lost_{uuid.uuid4().hex}"
         client.sql(f"CREATE SCHEMA {schema}")
-        check_main_steps(Lake(client, schema), lose, monkeypatch, caplog)
+        check_main_steps(Lake(client, schema), lose, monkeypatch)
+    # Spark itself recomputes the rows of the merge and the publish, which read fixed table versions.
+    assert count_repeats(caplog) == 1
 
 
 def test_loss_after_the_commit_does_not_append_again(lake, monkeypatch):

@@ -24,6 +24,7 @@ from lakelog.ingest.staging.invalid_records import list_problems, summarize_prob
 from lakelog.ingest.staging.numbering import SLICE, Group, Slices, add_group_columns
 from lakelog.ingest.staging.row_hazards import build_suspects, confirm_suspects
 from lakelog.ingest.staging.screening import Screening
+from lakelog.model import limits
 from lakelog.model.config import LONG_MAX, TopicConfig
 from lakelog.model.expected_offsets import UNCONDITIONAL
 from lakelog.model.records import (
@@ -217,6 +218,8 @@ def stage_request(
     if request.repeatable and not request.held and conditional and checked:
         rows = frames.checkpoint_lazily(rows)
         groups = collect_groups(rows, now, rules)
+    if sum(row["all"] for row in groups) > limits.SINGLE_TASK_MAX_RECORDS:
+        frames.seal_checkpoint(rows)
     positions = compute_positions(groups)
     if not request.offsets:
         require_each_file_once(groups, positions)
