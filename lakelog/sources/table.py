@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from lakelog.errors import LakelogError, NotFound, Refused
@@ -23,7 +23,7 @@ from lakelog.model.names import TableRef, resolve_root
 from lakelog.model.results import Taken, TakenBatch
 from lakelog.model.spark_functions import F
 from lakelog.model.toml_tables import SettingType
-from lakelog.sources.append import try_append
+from lakelog.sources.append import try_append, try_record
 from lakelog.sources.moved import require_unmoved
 from lakelog.sources.protocol import (
     Backlog,
@@ -258,6 +258,12 @@ def _is_append(commit: Row) -> bool:
     return operation in APPEND_OPERATIONS and _get_mode(commit) in ("append", "errorifexists")
 
 
+def _is_overwrite(commit: Row) -> bool:
+    """Return whether a commit wrote a table or a part of it again. Its feed then lists old rows as new, like a dump."""
+    operation = str(commit["operation"]).upper()
+    return _get_mode(commit) in ("overwrite", "complete") or "REPLACE" in operation or operation == "RESTORE"
+
+
 def _is_unlabeled(commit: Row) -> bool:
     """Return whether a commit may be anything. Delta's Flink sink writes appends, upserts and deletes like this."""
     return str(commit["operation"] or "WRITE").upper() in APPEND_OPERATIONS and _get_mode(commit) is None
@@ -280,7 +286,7 @@ def ingest(topic: Topic, source: TableSource, *, on_progress: ProgressCallback =
     try:
         if _are_due_to_pass(position.commits.values()):
             entry = LedgerEntry(str(consumed), 0, position.identity, more={"to": max(position.commits)})
-            if try_append(topic, [], SourceToken.of(source.identity, [entry]), position.epoch) is not None:
+            if try_record(topic, SourceToken.of(source.identity, [entry]), position.epoch) is not None:
                 consumed = max(position.commits)
         while pending := [version for version in position.versions if consumed is None or version > consumed]:
             rows, version = _read_next(topic, source, position, pending[0])
@@ -288,8 +294,11 @@ def ingest(topic: Topic, source: TableSource, *, on_progress: ProgressCallback =
                 str(NO_VERSION if consumed is None else consumed), 0, position.identity, more={"to": version}
             )
             token = SourceToken.of(source.identity, [entry])
-            with _translate_expired_files(topic, source, version):
-                result = try_append(topic, rows, token, position.epoch, **source.mapping.arguments())
+            if rows is None:
+                result = try_record(topic, token, position.epoch)
+            else:
+                with _translate_expired_files(topic, source, version):
+                    result = try_append(topic, rows, token, position.epoch, **source.mapping.arguments())
             if result is None:
                 # Another process appended this version first, or the log was restored.
                 position = find_position(topic, source)
@@ -304,8 +313,13 @@ def ingest(topic: Topic, source: TableSource, *, on_progress: ProgressCallback =
         raise
 
 
-def _read_next(topic: Topic, source: TableSource, position: TablePosition, version: int) -> tuple[DataFrame, int]:
-    """Return the records of a version and the last version they cover, which is a later one after a reload."""
+def _read_next(
+    topic: Topic, source: TableSource, position: TablePosition, version: int
+) -> tuple[DataFrame | None, int]:
+    """Return the records of a version and the last version they cover, which is a later one after a reload.
+
+    The records are None if the version changed no row. Unlike an empty batch, that cannot fail a quality suite.
+    """
     from lakelog.sources.table_changes import build_records, drop_erased
 
     def read(at: int) -> DataFrame:
@@ -325,14 +339,17 @@ def _read_next(topic: Topic, source: TableSource, position: TablePosition, versi
                 if (added := _find_appended(read(version), read(version - 1))) is not None:
                     return added, version
             changes = change_feed.read_changes(topic.spark, source.ref, version)
-            if changes is None and read_effect(topic.spark, source.ref, position.commits[version]).is_harmless:
-                return read(version).filter(F.lit(False)), version
+            is_silent = changes is None or changes.is_empty
+            if is_silent and read_effect(topic.spark, source.ref, position.commits[version]).is_harmless:
+                return None, version
             if changes is None and source.reload_without_feed:
                 current = read(position.versions[-1])
                 added = drop_erased(topic._context, current, source.mapping)
                 changes = change_feed.Changes(removed=read(version - 1), added=added)
                 return build_records(changes, current, topic.types, source.mapping), position.versions[-1]
             if changes is not None:
+                if _is_overwrite(position.commits[version]):
+                    changes = replace(changes, added=drop_erased(topic._context, changes.added, source.mapping))
                 return build_records(changes, read(version), topic.types, source.mapping), version
     except NotFound as error:
         raise _build_expired_error(topic, source, version) from error

@@ -26,6 +26,7 @@ class Changes:
 
     removed: DataFrame
     added: DataFrame
+    is_empty: bool = False
 
 
 def read_changes(spark: SparkSession, table: TableRef, version: int) -> Changes | None:
@@ -36,13 +37,17 @@ def read_changes(spark: SparkSession, table: TableRef, version: int) -> Changes 
     reader = spark.read.format("delta").options(readChangeFeed=True, startingVersion=version, endingVersion=version)
     try:
         feed = reader.table(table.sql()) if table.path is None else reader.load(table.path)
-        feed.count()
+        rows = feed.count()
     except Exception as error:
         if NO_FEED.search(str(error)):
             return None
         raise
     is_removed = F.col("_change_type").isin("delete", "update_preimage")
-    return Changes(feed.filter(is_removed).drop(*FEED_COLUMNS), feed.filter(~is_removed).drop(*FEED_COLUMNS))
+    return Changes(
+        removed=feed.filter(is_removed).drop(*FEED_COLUMNS),
+        added=feed.filter(~is_removed).drop(*FEED_COLUMNS),
+        is_empty=not rows,
+    )
 
 
 @contextlib.contextmanager

@@ -3,17 +3,21 @@
 import os
 
 import pyarrow
+import pytest
 from deltalake import DeltaTable, write_deltalake
 
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource
+from tests.quality.folders import make_metric_rule, write
 from tests.tables import expire_history
 
 
-def test_upkeep_and_expired_history_stop_nothing(lake, tmp_path):
+@pytest.mark.parametrize("feed", ["false", pytest.param("true", marks=pytest.mark.long)])
+def test_upkeep_and_expired_history_stop_nothing(lake, tmp_path, feed):
     table = tmp_path / "raw"
-    write_deltalake(table, pyarrow.table({"id": [1], "v": ["a"]}))
-    topic = lake.create_topic("t", key="id BIGINT", value="v STRING")
+    write_deltalake(table, pyarrow.table({"id": [1], "v": ["a"]}), configuration={"delta.enableChangeDataFeed": feed})
+    suites = write(tmp_path / "suites", "t", append=[make_metric_rule("not_empty", "records", min_value=1)])
+    topic = lake.create_topic("t", key="id BIGINT", value="v STRING", config={"quality.suites": suites})
 
     def load():
         (taken,) = append_from(topic, [TableSource(str(table))])
