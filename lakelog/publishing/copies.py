@@ -42,7 +42,11 @@ def compare_origin(log: TopicLog, table: TableRef, origin: Mapping[str, str] | N
     """Return the lake that has published to this very table, unless it is at this root."""
     if origin is None or origin["root"] == log.root or log.config.text(SETTING) == "true":
         return None
-    if table.path is not None and "/" in origin["table"] and not is_same_location(table.path, origin["table"]):
+    if (
+        table.path is not None
+        and "/" in origin["table"]
+        and not is_same_location(table.path, origin["table"], log.spark)
+    ):
         return None
     relation = Home(origin["root"], origin["host"]).relate(log.spark, log.root)
     if relation is Relation.MOVED_OR_COPIED and log.spark and {origin["root"], log.root} <= _read_accepted(log):

@@ -15,10 +15,13 @@ from typing import TYPE_CHECKING, NamedTuple
 from lakelog.errors import LakelogError
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.storage import tables
-from lakelog.storage.location import resolve_local_path
+from lakelog.storage.location import qualify_location, resolve_local_path
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
+
+# The schemes that reach the same storage as another one.
+SCHEME_ALIASES = {"s3a": "s3", "s3n": "s3", "abfss": "abfs", "wasbs": "wasb"}
 
 
 class Relation(enum.Enum):
@@ -48,7 +51,7 @@ class Home(NamedTuple):
 
     def relate(self, spark: SparkSession | None, root: str) -> Relation:
         """Return what the lake at ``root`` is to the one that was here. This is free if they are spelled alike."""
-        if is_same_location(self.root, root):
+        if is_same_location(self.root, root, spark):
             return Relation.SAME
         if "/" not in self.root:
             return _relate_schemas(spark, self.root, root)
@@ -63,19 +66,28 @@ class Home(NamedTuple):
         return Relation.COPIED
 
 
-def is_same_location(one: str, other: str) -> bool:
-    """Return whether two paths or names are spellings of one, as through a symbolic link or with s3:// and s3a://."""
+def is_same_location(one: str, other: str, spark: SparkSession | None = None) -> bool:
+    """Return whether two paths or names are spellings of one, as through a symbolic link or with s3:// and s3a://.
+
+    With a session, a path without a scheme also equals its URI in the default file system, such as dbfs:/mnt/lake.
+    """
     if _normalize(one) == _normalize(other):
         return True
+    if "/" not in one or "/" not in other:
+        return False
+    if spark is not None and _normalize(qualify_location(spark, one)) == _normalize(qualify_location(spark, other)):
+        return True
     with contextlib.suppress(OSError):
-        return "/" in one and "/" in other and os.path.samefile(_normalize(one), _normalize(other))
+        return os.path.samefile(_normalize(one), _normalize(other))
     return False
 
 
 def _normalize(location: str) -> str:
     if "/" not in location:
         return location.lower()
-    return re.sub(r"^s3[an]:", "s3:", to_local_path(location) or location).rstrip("/")
+    scheme, colon, rest = (to_local_path(location) or location).partition(":")
+    # An empty authority may be left out: dbfs:///lake is dbfs:/lake.
+    return (SCHEME_ALIASES.get(scheme, scheme) + colon + re.sub("^///", "/", rest)).rstrip("/")
 
 
 def _get_lake_table(root: str) -> TableRef:

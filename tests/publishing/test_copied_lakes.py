@@ -9,6 +9,7 @@ import pytest
 
 from lakelog import Lake, Refused
 from lakelog.publishing.ownership import find_owned
+from lakelog.storage import location
 from lakelog.storage.home import Home, Relation
 from tests.job import catalogs
 from tests.platforms.connect_server import connect_to
@@ -34,6 +35,15 @@ def test_a_copy_is_told_from_a_move_and_from_another_spelling(stored, tmp_path):
     Path(stored.root).rename(other)
     assert home.relate(None, other) is Relation.MOVED
     assert home._replace(host="another").relate(None, other) is Relation.MOVED_OR_COPIED
+
+
+def test_a_root_on_a_cluster_may_be_spelled_with_its_scheme(spark, monkeypatch):
+    monkeypatch.setitem(location._default_filesystems, spark, "dbfs:")
+    home = Home.at("/mnt/lake")
+    for spelling in ("dbfs:/mnt/lake", "dbfs:///mnt/lake/"):
+        assert home.relate(spark, spelling) is Relation.SAME
+    assert home.relate(spark, "dbfs:/mnt/copy") is Relation.MOVED_OR_COPIED
+    assert Home.at("abfs://data@account/lake").relate(spark, "abfss://data@account/lake") is Relation.SAME
 
 
 def test_a_copied_or_moved_project_publishes_only_its_own_table(spark, clock, cli, tmp_path):
