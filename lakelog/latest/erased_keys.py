@@ -20,7 +20,7 @@ from lakelog.storage.table_properties import PREFIX
 if TYPE_CHECKING:
     from pyspark.sql import Column
 
-# The ids of the topics that this one was copied, rebuilt or imported from, separated by spaces. Their erasures apply.
+# The ids of the topics that this one was made from or has replaced, separated by spaces. Their erasures apply.
 ANCESTORS = f"{PREFIX}topic.ancestors"
 ADVICE = "Remove such keys from the source. To load one again, append a record for it."
 LEFT_OUT = f"Rows were left out because their keys have been erased. {ADVICE}"
@@ -34,6 +34,12 @@ def describe_erased(count: int) -> str:
 def build_ancestry(parent: str, properties: Mapping[str, str]) -> dict[str, str]:
     """Return the property of a topic that is made from the one with this id and these properties."""
     return {ANCESTORS: " ".join([parent, *properties.get(ANCESTORS, "").split()])}
+
+
+def count_erased(log: TopicLog, properties: Mapping[str, str]) -> int:
+    """Count the keys that were erased in a topic and in each of its ancestors."""
+    digests = erased.read_digests(log.spark, log.root, [log.uuid, *properties.get(ANCESTORS, "").split()])
+    return sum(len(set(listed)) for listed in digests.values())
 
 
 def select_is_erased(log: TopicLog, end: LogEnd, properties: Mapping[str, str], key: str = "key") -> Column | None:

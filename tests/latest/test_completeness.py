@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from lakelog import Damaged
+from lakelog import Damaged, Lake
 from lakelog.latest.merge import MergeOptions, StaleMerge, commit_merge, plan_merge
 from lakelog.storage import tables
 from lakelog.storage.local_tables import READER_VARIABLE
@@ -66,3 +66,21 @@ def test_rows_that_another_commit_removed_are_no_damage(lake):
     with pytest.raises(StaleMerge):
         commit_merge(topic.log, planned)
     assert topic.merge().inserted == 1
+
+
+@pytest.mark.long
+def test_records_that_lakelog_removed_are_no_damage(lake):
+    topic = lake.create_topic("t", key="INT", value="STRING", config={"deletion.vectors": True})
+    writer = Lake(lake.root, clock=lake.clock).topic("t")
+    write(writer, 1, 2)
+    topic.snapshot("first")
+    write(writer, 1, 3)
+    wrong = writer.append([{"key": 4, "value": "v"}])
+    write(writer, 5)
+    topic.revert(wrong)
+    topic.restore("first", log="keep")
+    assert topic.merge().records == 3
+    write(writer, 2, 6)
+    topic.erase(2)
+    topic.merge()
+    assert sorted(row["key"] for row in topic.latest().collect()) == [1, 3, 5, 6]

@@ -44,16 +44,29 @@ def test_a_copy_in_a_catalog_leaves_the_key_out(spark):
 
 
 @pytest.mark.long
-def test_full_reads_of_a_delta_table_leave_the_key_out(lake, tmp_path):
+@pytest.mark.parametrize("feed", ["false", "true"])
+def test_full_reads_of_a_delta_table_leave_the_key_out(lake, tmp_path, feed):
     topic = create_with_erased_key(lake)
     path = str(tmp_path / "raw")
     for email in ("first", "reloaded"):
         rows = lake.spark.createDataFrame([(1, email), (2, email)], "id INT, email STRING")
-        rows.write.format("delta").mode("overwrite").save(path)
+        rows.write.format("delta").option("delta.enableChangeDataFeed", feed).mode("overwrite").save(path)
         with pytest.warns(LakelogWarning, match="members lacks 1 erased key"):
             (taken,) = append_from(topic, [TableSource(path, reload_without_feed=True)])
         assert taken.records == 1
         assert read_rows(topic) == [(2, email)]
+
+
+@pytest.mark.long
+def test_a_replaced_topic_leaves_the_key_out(lake, tmp_path):
+    create_with_erased_key(lake)
+    (tmp_path / "in").mkdir()
+    (tmp_path / "in/dump.csv").write_text("id,email\n1,a\n2,b\n")
+    with pytest.warns(LakelogWarning) as warned:
+        config = lake.init("members", tmp_path / "in", key_columns="id", sync=True, replace=True)
+    assert any("members has 1 erased key" in str(warning.message) for warning in warned)
+    lake.run(config)
+    assert read_rows(lake.topic("members")) == [(2, "b")]
 
 
 @pytest.mark.long

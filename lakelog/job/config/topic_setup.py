@@ -13,9 +13,11 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.job.config import init, layouts, sampling
 from lakelog.job.config.init import NONE, Choices
 from lakelog.job.config.sampling import Sample
+from lakelog.latest import erased_keys
 from lakelog.model.config import ALL_VECTORS, AUTO_VECTORS
 from lakelog.model.hints import quote_argument
 from lakelog.model.names import TableRef
+from lakelog.model.text import format_count
 from lakelog.publishing import ownership, target
 from lakelog.sources.configured import parse_source
 from lakelog.sources.files.directory import DirectorySource
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.base_lake import BaseLake
+    from lakelog.api.topic import Topic
     from lakelog.sources.protocol import Source
 
 
@@ -228,7 +231,7 @@ def make_room(
         sections: Describes the sections of lakelog.toml that the caller would replace.
 
     Returns:
-        The properties with which the new topic replaces the rows of a named table.
+        The properties with which the new topic replaces the rows of a named table, and inherits the erased keys.
     """
     topic = request.topic
     source = request.source
@@ -257,10 +260,25 @@ def make_room(
             dialog.warn(
                 f"The next run would load what you reverted: {', '.join(names)}. Move that out of {source} first."
             )
+    ancestry = _pass_on_erasures(lake.topic(topic), dialog) if exists else {}
     dialog.confirm_deletion(f"Delete {' and '.join(found)}. Only what the source still has will be loaded again.")
     succession = ownership.build_succession(lake.topic(topic).log, {}) if named else {}
     if exists:
         lake.delete_topic(topic)
     if published:
         init.drop_published(lake, published)
-    return succession
+    return {**succession, **ancestry}
+
+
+def _pass_on_erasures(topic: Topic, dialog: Dialog) -> dict[str, str]:
+    """Return the property that keeps a topic's erased keys out of its replacement's dumps, and warn of other input."""
+    properties = topic._context.properties
+    count = erased_keys.count_erased(topic.log, properties)
+    if not count:
+        return {}
+    dialog.warn(
+        f"{topic.name} has {format_count(count, 'erased key')}. Files of changes and messages that still have such a"
+        " key will load it again, and so will full dumps if the key's columns or types change. Remove it from the"
+        " source first, or erase it again after the next run."
+    )
+    return erased_keys.build_ancestry(topic.uuid, properties)
