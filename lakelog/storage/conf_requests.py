@@ -67,7 +67,8 @@ def write(spark: SparkSession, values: Mapping[str, str | None]) -> list[str]:
 def _request(spark: SparkSession, **operation: Any) -> Any:
     from pyspark.sql.connect import proto
 
-    return spark.client.config(proto.ConfigRequest.Operation(**operation))
+    client: Any = spark.client
+    return client.config(proto.ConfigRequest.Operation(**operation))
 
 
 def _raise_unless_rejected(error: Exception) -> None:
