@@ -21,6 +21,7 @@ def init(cli, tmp_path, monkeypatch):
 
     def run(files, options=""):
         for name, text in files.items():
+            Path("in", name).parent.mkdir(parents=True, exist_ok=True)
             Path("in", name).write_text(text)
         answer = cli(f"init orders ./in --dry-run --json {options}")
         assert answer.code == 0, answer
@@ -117,3 +118,31 @@ def test_a_file_that_unpacks_to_too_much_is_left_to_spark(tmp_path, monkeypatch)
     (tmp_path / "1.csv.gz").write_bytes(gzip.compress((ORDERS + "1,2\n" * 3000).encode()))
     with pytest.raises(InterruptedError):
         sampling.sample_directory(start_spark, DirectorySource(str(tmp_path)), ["id"])
+
+
+@pytest.mark.parametrize(
+    ("name", "pattern"),
+    [("{}/1.csv", "orders/*"), ("{}/2026/1.csv", "orders/*"), ("2026-01-01/{}/1.csv", "*/orders/*")],
+)
+def test_each_folder_with_its_own_table_gets_a_pattern(init, name, pattern):
+    section = init({name.format("orders"): ORDERS, name.format("depots"): DEPOTS}, "--recursive")
+    assert (section["sources"][0]["pattern"], section["value"]) == (pattern, "qty BIGINT")
+
+
+def test_folders_of_one_table_need_no_pattern(init):
+    assert "pattern" not in init({"north/1.csv": ORDERS, "south/1.csv": ORDERS}, "--recursive")["sources"][0]
+
+
+@pytest.mark.parametrize("name", ["0.zip", "2.zip", "2.csv.zip", "2.json.zip"])
+def test_a_corrupt_archive_is_not_sampled(init, cli, name):
+    assert init({"1.csv": ORDERS, name: "PK cut short"})["value"] == "qty BIGINT"
+    assert name in cli("init orders ./in --dry-run").err
+    Path("in/1.csv").unlink()
+    assert cli("init orders ./in --dry-run").code == 2
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "order"), [("d1", "", "auto"), ("2026-01-01", "", "name"), ("d1", "--order-by none", "arrival")]
+)
+def test_changes_without_an_ordering_column_get_a_file_order(init, name, options, order):
+    assert init({f"{name}.csv": ORDERS}, options)["sources"][0]["file_order"] == order

@@ -202,7 +202,7 @@ def _choose_file_order(sample: Sample, choices: Choices) -> dict[str, str]:
     """Return the setting that decides between files of changes whose rows do not say which is the newest."""
     if choices.order_by == NONE:
         return {"file_order": name_order.ARRIVAL}
-    return {"file_order": name_order.NAME} if all(map(name_order.has_date, sample.inputs)) else {}
+    return {"file_order": name_order.NAME if all(map(name_order.has_date, sample.inputs)) else name_order.AUTO}
 
 
 def _find_columns(sample: Sample, names: Sequence[str], option: str) -> list[str]:

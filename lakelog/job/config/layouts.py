@@ -20,18 +20,19 @@ from lakelog.model.proposals import is_key_name
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.file_rows import open_unpacked, read_rows
 from lakelog.sources.files.listing import File
-from lakelog.sources.files.name_order import MONTH
+from lakelog.sources.files.name_order import MONTH, WEEKDAY
 
 # The part of a file name that changes with each delivery: a date, a counter or a random id.
 SERIAL = re.compile(r"((?<![a-z])[a-f]*)?\d([\da-f_.:T-]*\d)?([a-f]*(?![a-z]))?", re.IGNORECASE)
 # Words that change like a serial. A pattern with Jan in it would leave out February's files.
-WEEKDAY = r"(?:mon|tues?|wed(?:nes)?|thu(?:rs)?|fri|sat(?:ur)?|sun)(?:day)?"
 CALENDAR_WORD = re.compile(rf"{MONTH}|(?<![a-z])(?:{WEEKDAY}|[ap]m)(?![a-z])", re.IGNORECASE)
 # Columns that any two tables may share.
 AUDIT_COLUMN = re.compile("created|updated|modified|deleted")
 # With more kinds of name than this, the names are taken to be random.
 MAX_TABLES = 50
 COMPARED_ROWS = 100
+# How many of a table's last files are tried until one is readable.
+TRIED_FILES = 3
 # Where APIs put their records.
 WRAPPER_NAMES = ("data", "records", "results", "rows")
 
@@ -39,16 +40,45 @@ WRAPPER_NAMES = ("data", "records", "results", "rows")
 def find_tables(source: DirectorySource, keys: Sequence[str]) -> dict[str, list[str]]:
     """Return the pattern and the columns of each table if a directory has several, and otherwise nothing.
 
-    Files are of different tables if their names differ in more than a serial, and each has columns that the other
-    lacks, as many as they share apart from those like updated_at.
+    Files are of different tables if their names or folders differ in more than a serial, and each has columns that
+    the other lacks, as many as they share apart from those like updated_at.
     """
+    files = source.list_finished()
+    depth = max((file.name.count("/") for file in files), default=0)
+    groupings = [_group_by_name(files), *(_group_by_folder(files, level + 1) for level in range(depth))]
+    return next(filter(None, (_compare_groups(groups, source, keys) for groups in groupings)), {})
+
+
+def _mask_serials(text: str) -> str:
+    return "*".join(map(glob.escape, SERIAL.sub("/", CALENDAR_WORD.sub("0", text)).split("/")))
+
+
+def _group_by_name(files: Sequence[File]) -> dict[str, list[File]]:
     groups: dict[str, list[File]] = {}
-    for file in source.list_finished():
-        stem = CALENDAR_WORD.sub("0", _get_base_name(file).partition(".")[0])
-        groups.setdefault("*".join(map(glob.escape, SERIAL.sub("/", stem).split("/"))), []).append(file)
+    for file in files:
+        groups.setdefault(_mask_serials(_get_base_name(file).partition(".")[0]), []).append(file)
+    return {_complete_pattern(stem, groups): groups[stem] for stem in groups} if len(groups) <= MAX_TABLES else {}
+
+
+def _group_by_folder(files: Sequence[File], depth: int) -> dict[str, list[File]]:
+    """Group the files in subdirectories by a pattern for their first folders, such as ``*/orders/*``."""
+    groups: dict[str, list[File]] = {}
+    for file in files:
+        if folders := file.name.split("/")[:-1][:depth]:
+            groups.setdefault("/".join([*map(_mask_serials, folders), "*"]), []).append(file)
+    return groups
+
+
+def _compare_groups(
+    groups: dict[str, list[File]], source: DirectorySource, keys: Sequence[str]
+) -> dict[str, list[str]]:
+    """Return the columns of each group if some are different tables, and otherwise nothing."""
     if not 1 < len(groups) <= MAX_TABLES:
         return {}
-    tables = {_complete_pattern(stem, groups): _read_columns(files[-1], source, keys) for stem, files in groups.items()}
+    tables: dict[str, list[str]] = {}
+    for pattern, files in groups.items():
+        found = (_read_columns(file, source, keys) for file in reversed(files[-TRIED_FILES:]))
+        tables[pattern] = next(filter(None, found), [])
     columns = [set(itertools.filterfalse(AUDIT_COLUMN.search, names)) for names in tables.values()]
     pairs = itertools.combinations(columns, 2)
     differ = any(min(len(one - other), len(other - one)) >= max(len(one & other), 1) for one, other in pairs)
@@ -92,11 +122,11 @@ def _read_columns(file: File, source: DirectorySource, keys: Sequence[str]) -> l
 
 def find_record_paths(file: File, source: DirectorySource, keys: Collection[str]) -> list[str]:
     """List the arrays of objects in a JSON file's first object, longest first, unless that object is a record."""
-    if detect_format([file.path], source.files.get("format")) != "ndjson":
-        return []
     scalars = []
     lengths = {}
     try:
+        if detect_format([file.path], source.files.get("format")) != "ndjson":
+            return []
         with open_unpacked(file) as data:
             for path, elements in JsonSplitter(decode_stream(SampledStream(data)), MAX_RECORD_BYTES).walk_value():
                 if not path:
@@ -106,7 +136,7 @@ def find_record_paths(file: File, source: DirectorySource, keys: Collection[str]
                 elif isinstance(first := json.loads(next(elements, b"null")), dict):
                     if set(map(fold_name, keys)) <= set(map(fold_name, first)):
                         lengths[path] = sum(1 for _ in elements)
-    except (OSError, ValueError):
+    except (InvalidRequest, OSError, ValueError):
         return []
     if not set(map(fold_name, scalars)).isdisjoint(map(fold_name, keys or ["id"])):
         return []

@@ -85,7 +85,8 @@ def choose_files(source: DirectorySource) -> list[File]:
         if sum(item.size for item in chosen) + file.size > BATCH_BYTES:
             break
         chosen.append(file)
-    for file in files.values():
+    # An archive's format depends on its content. Sampling reports one that is damaged.
+    for file in (file for file in files.values() if source.decode or get_codec(file.name) != "zip"):
         try:
             detect_format([file.path], source.files.get("format"), messages=bool(source.decode))
         except InvalidRequest as error:
@@ -113,8 +114,9 @@ def sample_directory(
             readable[file] = read_rows(file, options, keys, None if is_complete else SAMPLE_ROWS // len(files) + 1)
         except InvalidRequest as error:
             errors.append(error)
-    # If most files are unreadable, an option is probably wrong.
-    if 2 * len(errors) >= len(files):
+    # If most files are unreadable, an option is probably wrong. No option repairs an archive.
+    unreadable = [file for file in files if file not in readable and get_codec(file.name) != "zip"]
+    if len(unreadable) >= len(readable):
         raise errors[0]
     for file in _find_unrelated_files(readable):
         errors.append(InvalidRequest(f"{file.path} has none of the columns of most other files."))

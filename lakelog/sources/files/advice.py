@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import glob
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.log.ledger import LedgerEntry
-from lakelog.model.text import format_count
+from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.settings import DirectorySettings
 
@@ -62,6 +62,50 @@ def describe_late_changes(name: str, newer: str, *, is_certain: bool) -> str:
     return (
         f'{problem} To keep the later changes, set file_order = "name" {WHERE}. If the last file to arrive should win,'
         ' set file_order = "arrival".'
+    )
+
+
+def describe_arrival(name: str, doubt: str) -> str:
+    """Warn of a file that seems old, but loads in the order of arrival because its source has no ``file_order``."""
+    return (
+        f"{name} {doubt}, so it may have replaced later changes of its keys. To check the order of files and skip"
+        f' copies, set file_order = "auto" {WHERE}. If the last file to arrive should win, set file_order = "arrival".'
+    )
+
+
+def describe_doubtful_order(name: str, other: str) -> str:
+    """Warn of a file that follows another only in the alphabet."""
+    return (
+        f"{name} was loaded after {other} because of its name, but was modified earlier. If {other} is newer, append"
+        f' it again. To load files in the order in which they were written, set file_order = "modified" {WHERE}.'
+    )
+
+
+def describe_mistyped_date(name: str, *, is_placed: bool) -> str:
+    """Warn of a date in the future. ``is_placed`` means that the file's modification time counted instead."""
+    problem = f"{name} is dated long after it was written"
+    if is_placed:
+        return f"{problem}, so its modification time decided its place. If it replaced newer rows, revert it."
+    return f'{problem}. To place such a file by its modification time, set file_order = "auto" {WHERE}.'
+
+
+def advise_delete_ratio(topic: str) -> str:
+    """Say how to accept all dumps of a table that often loses most of its rows."""
+    return "If dumps often drop this many rows, accept them from now on with " + choose_hint(
+        'configure({"sync.max.delete.ratio": 1}).', f"`lakelog topic configure {topic} sync.max.delete.ratio=1`."
+    )
+
+
+def build_parts_error(topic: str, name: str, sibling: str, counts: Mapping[str, int]) -> Refused:
+    """Build the error for a mass delete by a file that may be only a part of a dump, and so must not be confirmed."""
+    return Refused(
+        f"{topic}: as a whole dump, {name} would delete {format_count(counts['deleted'], 'row')}, but it shares its"
+        f" folder with {sibling}.",
+        effect=NOTHING_WRITTEN,
+        fix=f'If the files of a dated folder are the parts of one dump, set done_file = "" {WHERE}. Only if this file'
+        " holds the whole table, sync it by hand.",
+        name="SYNC_UNCONFIRMED",
+        counts=counts,
     )
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import hashlib
+import posixpath
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidRecords, InvalidRequest, LakelogError, extend_message
@@ -18,6 +20,7 @@ from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.deliveries import Delivery
 from lakelog.sources.files.file_rows import read_rows
 from lakelog.sources.files.listing import File
+from lakelog.sources.files.name_order import is_dated_by_folder
 from lakelog.sources.files.settings import DirectorySettings
 
 if TYPE_CHECKING:
@@ -73,6 +76,19 @@ def _is_broken(topic: Topic, source: DirectorySettings, file: File, contents: Co
     names = [*getattr(found.layout, "names", found.layout or ()), *(name for row in found.rows for name in row)]
     is_damaged = get_codec(file.name) is not None and contents.hash_unpacked(file) is None
     return is_damaged or expected.isdisjoint(map(fold_name, names))
+
+
+def explain_mass_delete(error: LakelogError, topic: str, dump: Delivery, files: Iterable[File]) -> LakelogError:
+    """Return the error for an unconfirmed dump, with a remedy that lasts. ``files`` are all those of its source."""
+    counts = error.details["counts"]
+    if not dump.has_parts and is_dated_by_folder(dump.name):
+        for file in files:
+            if file.name != dump.name and posixpath.dirname(file.name) == posixpath.dirname(dump.name):
+                return advice.build_parts_error(topic, dump.name, file.name, counts)
+    # No ratio admits an empty dump.
+    if counts["deleted"] < sum(counts.values()):
+        extend_message(error, after=advice.advise_delete_ratio(topic))
+    return error
 
 
 def explain_stop(error: LakelogError, source: DirectorySettings, delivery: Delivery, *, waiting: int) -> None:

@@ -11,8 +11,8 @@ from typing import NamedTuple
 from lakelog.ingest.inputs.opening import FORMATS
 from lakelog.log.ledger import LedgerEntry
 from lakelog.sources.files.listing import File
-from lakelog.sources.files.name_order import get_series, get_stem, has_date, strip_codec
-from lakelog.sources.files.settings import DirectorySettings
+from lakelog.sources.files.name_order import get_series, get_stem, has_date, is_dated_by_folder, strip_codec
+from lakelog.sources.files.settings import UNFINISHED_STARTS, DirectorySettings
 
 # Checksums, signatures, markers and notes that senders put beside their data.
 COMPANION_EXTENSIONS = frozenset(
@@ -21,6 +21,12 @@ COMPANION_EXTENSIONS = frozenset(
 COMPANION_NAME = re.compile("manifest|readme|checksums?|md5sums?|sha256sums?|schema|metadata", re.IGNORECASE)
 # The number in part-00000.csv, or in export_2026-05-06_part1.csv.
 PART = re.compile(r"(?<![^/])part-(?:[mr]-)?\d{5}|(?:(?<=/)|(?<=\d[-_.]))part[-_]?\d{1,5}(?!\d)", re.IGNORECASE)
+# How other exporters end the names of parts: data_0_0_0, 0000_part_00, 000000_0, x-000000000000, x-1-of-4 or chunk1.
+EXPORTED_PART = re.compile(
+    r"(?:_\d+_\d_\d+|/0\d{5}_\d|0{8}\d{4}|\d[-_]?of[-_]?\d+|(?<![a-z])(?:part|chunk|shard)[-_]?\d+)\.[^/]*$",
+    re.IGNORECASE,
+)
+SLICE = re.compile(r"\D*0\d{3}_part_\d\d")
 JOB_ID = re.compile("[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 NOT_DATA = "not a data file"
 EXCLUDED = "matches exclude"
@@ -79,10 +85,13 @@ def take_inventory(source: DirectorySettings, files: Sequence[File], entries: Ma
     groups: dict[str, list[File]] = {}
     for file in finished:
         if file.name not in companions:
-            groups.setdefault(_name_dump(file.name, markers, folders) if source.sync else file.name, []).append(file)
+            name = _name_dump(source, file.name, markers, folders) if source.sync else file.name
+            groups.setdefault(name, []).append(file)
     # Earlier releases loaded each part on its own. A sender who then wrote no marker is not expected to now.
-    needs_marker = source.done_file and (
-        markers or not any(PART.search(name) and not entry.dump for name, entry in entries.items())
+    needs_marker = (
+        source.sync
+        and source.done_file
+        and (markers or not any(not entry.dump and _is_part(source, name) for name, entry in entries.items()))
     )
     for delivery in (item for name, parts in groups.items() for item in _split_by_job(Delivery(name, parts))):
         names = [file.name for file in delivery.files]
@@ -96,8 +105,8 @@ def take_inventory(source: DirectorySettings, files: Sequence[File], entries: Ma
         if delivery.has_parts and needs_marker:
             inventory.markers[delivery.name] = _find_marker(delivery.name, markers)
     for name in inventory.unfinished:
-        if source.sync and PART.search(name) and source.is_unfinished(posixpath.basename(name)):
-            inventory.markers[_name_dump(name, markers, folders)] = None
+        if source.sync and _is_upload_of_part(source, name):
+            inventory.markers[_name_dump(source, name, markers, folders)] = None
     return inventory
 
 
@@ -156,16 +165,34 @@ def _find_marker(dump: str, markers: Mapping[str, File]) -> File | None:
     return markers.get(folder)
 
 
-def _name_dump(name: str, marked: Collection[str], series: Collection[str]) -> str:
+def _is_part(source: DirectorySettings, name: str) -> bool:
+    return bool(PART.search(name)) or _is_part_of_day(source, name)
+
+
+def _is_part_of_day(source: DirectorySettings, name: str) -> bool:
+    """Return whether a file is a part of its dated folder's dump. If the sender writes no marker, every file is."""
+    return bool(not source.done_file or EXPORTED_PART.search(name)) and is_dated_by_folder(name)
+
+
+def _is_upload_of_part(source: DirectorySettings, name: str) -> bool:
+    """Return whether a part is still being written. Hidden files, such as checksums, may stay for good."""
+    base = posixpath.basename(name)
+    is_part = PART.search(name) or (not base.startswith(UNFINISHED_STARTS) and _is_part_of_day(source, name))
+    return bool(is_part) and source.is_unfinished(base)
+
+
+def _name_dump(source: DirectorySettings, name: str, marked: Collection[str], series: Collection[str]) -> str:
     """Name the dump that a file is a part of, or return its own name if it is a whole one.
 
     ``marked`` are the folders with a marker, and ``series`` those of the folders that are known to hold one dump each.
     """
     base = posixpath.basename(name)
     part = PART.search(name, len(name) - len(base))
-    if part and part.start() > len(name) - len(base):
+    is_part_of_day = _is_part_of_day(source, name)
+    # The number before the word in 0001_part_00 is that of a part too.
+    if part and part.start() > len(name) - len(base) and not (is_part_of_day and SLICE.match(base)):
         return f"{name[: part.start()]}*"
-    if not part and not series:
+    if not (part or is_part_of_day or series):
         return name
     # A folder such as depot=north is inside a dump, whereas day=2026-05-06 is one unless a marker above says otherwise.
     folders = _list_folders(name)
@@ -173,7 +200,7 @@ def _name_dump(name: str, marked: Collection[str], series: Collection[str]) -> s
         folder for folder in folders if "=" not in posixpath.basename(folder) or _ends_with_date(folder)
     )
     dump = posixpath.join(folder, "*")
-    is_in_dump = part or (get_series(dump) in series and (has_date(dump) or not has_date(base)))
+    is_in_dump = part or is_part_of_day or (get_series(dump) in series and (has_date(dump) or not has_date(base)))
     return dump if is_in_dump else name
 
 

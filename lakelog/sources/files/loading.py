@@ -201,7 +201,7 @@ class _Loader:
         if start and self._may_have_wrong_row(files[0], start) and self._revert_start(files[0], start):
             return False
         try:
-            warnings = self._find_warnings(batch)
+            warnings = self._find_warnings(batch) | self._get_order_warnings(batch)
             result = append_batch(self.topic, self.source, batch, self.listing)
         except LakelogError as error:
             if not bad_files.is_input_error(error):
@@ -214,8 +214,7 @@ class _Loader:
                 return all(map(self._load, batches.split_batch(batch, str(error))))
             if bad_files.can_set_aside(self.topic, self.source, batch[0].delivery, self.listing.contents, error):
                 return self._set_aside(batch[0], error)
-            bad_files.explain_stop(error, self.source, batch[0].delivery, waiting=self._total - self._count)
-            raise
+            raise self._explain_stop(error, batch[0]) from error.__cause__
         if result is None:
             return False
         result = replace(result, warnings={**result.warnings, **warnings, **self._first_warnings})
@@ -224,6 +223,18 @@ class _Loader:
         self._count += len(files)
         self.on_progress(self._count, self._total)
         return True
+
+    def _explain_stop(self, error: LakelogError, load: Load) -> LakelogError:
+        plan = self.listing.plan
+        if error.name == "SYNC_UNCONFIRMED":
+            error = bad_files.explain_mass_delete(error, self.topic.name, load.delivery, [*plan.loaded, *plan.new])
+        bad_files.explain_stop(error, self.source, load.delivery, waiting=self._total - self._count)
+        return error
+
+    def _get_order_warnings(self, batch: Sequence[Load]) -> dict[str, int]:
+        """Return the plan's first warning about a batch. Under random names, every other file would have one."""
+        warning = next(filter(None, (self.listing.plan.warnings.get(load.delivery.name) for load in batch)), None)
+        return {warning: 0} if warning and self.topic.config.text("input.hazards") != "ignore" else {}
 
     def _may_have_wrong_row(self, file: File, start: LedgerEntry) -> bool:
         """Return whether the loaded start of a CSV file ended in a field that the whole file cannot simply overwrite.

@@ -18,15 +18,17 @@ from lakelog.ingest.files.tasks import get_codec
 
 # The ways to read a date, most usual first, each with the positions of the year, the month and the day.
 READINGS = {"year_first": (0, 1, 2), "month_first": (2, 0, 1), "day_first": (2, 1, 0)}
+AUTO = "auto"
 NAME = "name"
 MODIFIED = "modified"
 ARRIVAL = "arrival"
 # The values of a source's ``file_order``. A reading implies `NAME`.
-FILE_ORDERS = (NAME, *READINGS, MODIFIED, ARRIVAL)
+FILE_ORDERS = (AUTO, NAME, *READINGS, MODIFIED, ARRIVAL)
 
 MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 YEAR = r"(?:19[7-9]\d|20\d\d)"
 MONTH = rf"(?<![a-z])(?:{'|'.join(MONTHS)})(?:r?uary|ch|il|e|y|ust|t|t?ember|ober)?(?![a-z])"
+WEEKDAY = r"(?:mon|tues?|wed(?:nes)?|thu(?:rs)?|fri|sat(?:ur)?|sun)(?:day)?"
 # What separates the fields of a date, including folders such as month=05.
 GAP = r"(?:[-_. /]|/[a-z]+=)"
 DATES = [
@@ -51,6 +53,11 @@ NUMBER = re.compile("[0-9]+")
 TIME_OF_DAY = re.compile(rf"@(?:{GAP}|t)?(?:[01]\d|2[0-3])(?:(?:[0-5]\d){{2}}\d*|[0-5]\d)?(?![\da-f]|.*[ap]m\b)")
 TWELVE_HOUR_TIME = re.compile(rf"@(?:{GAP}|a?t)*(1[0-2]|0?[1-9])((?:[-_.: ]?[0-5]\d){{0,2}}){GAP}?([ap])m(?![a-z])")
 WORD_WITH_DIGIT = re.compile(r"[a-z]*[0-9*][a-z0-9]*")
+# Words that tell the versions of a file apart, but not in the order of the alphabet.
+VERSION = r"(?:v|ver|version|rev|final|draft|fix|fixed|corrected|revised|updated|new|old|latest)\d*"
+VERSION_WORD = re.compile(rf"{MONTH}|(?<![a-z])(?:{VERSION}|{WEEKDAY})(?![a-z])")
+# A date such as 311225, or just a number.
+SIX_DIGITS = re.compile(r"(?<!\d)(\d\d)(\d\d)(\d\d)(?!\d)", re.ASCII)
 # Numbers count up if at least one in this many of their range occurs.
 COUNTER_SPREAD = 5
 # Times since 1970, in seconds or a finer unit, and the share by which they grow in about a month.
@@ -113,6 +120,11 @@ def get_series(name: str) -> str:
 def has_date(name: str) -> bool:
     """Return whether a name has a valid date."""
     return bool(_parse_name(name).days)
+
+
+def is_dated_by_folder(name: str) -> bool:
+    """Return whether all of a file's date is in its folders, as in ``2026-05-06/north.csv``."""
+    return has_date(name) and "/" in get_series(name).partition("@")[2]
 
 
 @functools.lru_cache(MAX_CACHED_NAMES)
@@ -247,8 +259,33 @@ class NameOrder:
 
     def _is_ahead(self, name: str, reading: str) -> bool:
         """Return whether a reading dates a file long after it was written."""
-        day = self._parsed[name].days.get(reading, datetime.date.min)
+        return self._is_written_before(name, self._parsed[name].days.get(reading, datetime.date.min))
+
+    def _is_written_before(self, name: str, day: datetime.date) -> bool:
         return (day - datetime.date(1970, 1, 1)).days - self._times[name] // (24 * HOUR_NS) >= MISTYPED_DAYS
+
+    def find_mistyped(self) -> set[str]:
+        """Find the names that are dated long after both their modification times and all plausible names."""
+        days = {name: place.day for name, place in self.positions.items() if place.day}
+        plausible = [day for name, day in days.items() if not self._is_written_before(name, day)]
+        newest = max(plausible, default=datetime.date.max)
+        return {name for name, day in days.items() if (day - newest).days >= MISTYPED_DAYS}
+
+    def list_doubtful_pairs(self, names: Iterable[str]) -> list[tuple[str, str]]:
+        """List the pairs of sorted names that mean an order which may be the reverse, such as x_final and x_v2.
+
+        Names such as north and south mean none.
+        """
+        pairs = []
+        last_of_kind: dict[str, str] = {}
+        for name in names:
+            text = SIX_DIGITS.sub("", VERSION_WORD.sub("", get_stem(name).lower()))
+            kind = re.sub("[-_. ()]", "", text)
+            before = last_of_kind.get(kind)
+            if before and not self.precedes(before, name) and _may_be_newer(before, name):
+                pairs.append((before, name))
+            last_of_kind[kind] = name
+        return pairs
 
     def get_day(self, name: str) -> datetime.date | None:
         """Return the date in a name."""
@@ -333,6 +370,15 @@ class NameOrder:
                 if len(answers) > 1 and self._times[first] >= self._times[second]:
                     return Ambiguity(first, second, readings)
         return None
+
+
+def _may_be_newer(first: str, second: str) -> bool:
+    """Return whether a name may be a later version of another, or have a slightly later date of six digits."""
+    for one, other in zip(SIX_DIGITS.findall(first), SIX_DIGITS.findall(second), strict=False):
+        if one != other:
+            others = _read_date(other)
+            return any(0 < (day - others.get(way, day)).days < MISTYPED_DAYS for way, day in _read_date(one).items())
+    return VERSION_WORD.findall(first.lower()) != VERSION_WORD.findall(second.lower())
 
 
 def _sort_some(names: Sequence[str], get_key: Callable[[str], Any]) -> list[str]:

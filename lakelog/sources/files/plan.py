@@ -11,13 +11,14 @@ import posixpath
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from lakelog.ingest.files.file_order import sort_paths
 from lakelog.log.ledger import LedgerEntry, Placement
 from lakelog.model.records import as_datetime
 from lakelog.sources.files import advice, copies
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.deliveries import Delivery, Inventory, take_inventory
 from lakelog.sources.files.listing import File
-from lakelog.sources.files.name_order import ARRIVAL, MISTYPED_DAYS, MODIFIED, NameOrder, get_stem, strip_codec
+from lakelog.sources.files.name_order import ARRIVAL, AUTO, MISTYPED_DAYS, MODIFIED, NameOrder, get_stem, strip_codec
 from lakelog.sources.files.settings import DirectorySettings
 
 # Some file systems have coarse modification times. Trust one only if the file was appended at least this much later.
@@ -64,6 +65,7 @@ class Plan:
         passed_over: The names of files that are empty or still being written.
         waiting: Why each incomplete dump does not load yet.
         skipped: Why each other file does not load.
+        warnings: Doubts about the place of a delivery that loads anyway, by its name.
     """
 
     loads: list[Load] = field(default_factory=list)
@@ -73,6 +75,7 @@ class Plan:
     passed_over: list[str] = field(default_factory=list)
     waiting: dict[str, str] = field(default_factory=dict)
     skipped: dict[str, str] = field(default_factory=dict)
+    warnings: dict[str, str] = field(default_factory=dict)
 
     @property
     def new(self) -> list[File]:
@@ -151,13 +154,17 @@ class _Planner:
         self.plan = plan
         self.new = new
         self.unchanged = unchanged
-        self.is_by_arrival = source.file_order == ARRIVAL or source.is_change_stream
-        self.needs_order = not self.is_by_arrival and bool(source.sync or source.file_order or not has_versions)
+        self.is_by_arrival = source.stated_order == ARRIVAL or source.is_change_stream
+        self.needs_order = not self.is_by_arrival and bool(source.sync or source.stated_order or not has_versions)
+        # Earlier releases wrote no setting for --order-by none, so such a source may rely on the order of arrival.
+        self.only_warns = self.needs_order and not source.sync and source.file_order is None
         history = [revision for entry in entries.values() for revision in (*entry.earlier, entry)]
         # The ledger's times outlast a copy of the folder.
         times = {entry.delivery: entry.modified for entry in history} | {item.name: item.modified for item in new}
-        self.order = NameOrder(times, source.file_order)
-        self.rank = {name: index for index, name in enumerate(source.sort(times, self.order))}
+        self.order = NameOrder(times, source.stated_order)
+        names = sort_paths(times) if self.only_warns else source.sort(times, self.order)
+        self.rank = {name: index for index, name in enumerate(names)}
+        self.mistyped = self.order.find_mistyped() if self.needs_order else set()
         self.history = sorted(history, key=lambda entry: (entry.taken_ms, entry.revision, self.rank[entry.delivery]))
         self.in_force = [entry for entry in self.history if not entry.skipped and not entry.reverted]
         self.is_before_any = self.order.compare_with([entry.delivery for entry in self.in_force])
@@ -165,7 +172,8 @@ class _Planner:
 
     def add_loads(self, inventory: Inventory, *, find_copies: bool) -> None:
         """Leave out what is outdated, a copy or incomplete, and give the rest its place."""
-        if self.needs_order and (ambiguity := self.order.find_ambiguity(delivery.name for delivery in self.new)):
+        may_ask = self.needs_order and not self.only_warns
+        if may_ask and (ambiguity := self.order.find_ambiguity(delivery.name for delivery in self.new)):
             raise advice.build_order_error(*ambiguity)
         ready = []
         for delivery in self.new:
@@ -182,6 +190,8 @@ class _Planner:
         ready = self._sort(self._drop_copies(ready) if find_copies else ready)
         if self.source.sync and find_copies:
             self._require_order_of_dumps(ready)
+        if self.needs_order and find_copies:
+            self._check_order(ready)
         self.plan.loads = [self._place_dump(item) if self.source.sync else self._place_changes(item) for item in ready]
 
     def _mark_obsolete(self, delivery: Delivery, reason: str) -> None:
@@ -259,7 +269,7 @@ class _Planner:
             return None
         day = self.order.get_day(dump.name)
         entry = self.entries.get(dump.files[0].name)
-        newer = self._list_newer(dump.name) if day or entry or self.source.file_order else []
+        newer = self._list_newer(dump.name) if day or entry or self.source.stated_order else []
         if entry and entry.settings and not previous and dump.name not in self.order.positions:
             newer = self._list_loaded_after(entry)
         return newer[-1].delivery if newer else None
@@ -275,11 +285,12 @@ class _Planner:
         }
 
     def _sort(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
-        """Sort by name. A name that is reused goes before the files that were clearly written after it."""
+        """Sort by name. A name that is reused or mistyped goes before the files that were clearly written after it."""
         reused = set() if self.source.is_change_stream else self._list_reused(deliveries)
+        by_time = set(filter(self._find_previous, reused)) if self.only_warns else reused | self.mistyped
         by_name = sorted(deliveries, key=lambda delivery: self.rank[delivery.name])
-        ordered = [delivery for delivery in by_name if delivery.name not in reused]
-        for delivery in (delivery for delivery in by_name if delivery.name in reused):
+        ordered = [delivery for delivery in by_name if delivery.name not in by_time]
+        for delivery in (delivery for delivery in by_name if delivery.name in by_time):
             previous = self._find_previous(delivery.name)
             is_repair = previous and (previous.reverted or self._has_grown(delivery.files[0], previous))
             index = (
@@ -308,7 +319,8 @@ class _Planner:
             are_dumps=bool(self.source.sync),
         )
         reused = self._list_reused(deliveries)
-        verdicts = (copies.MOVED,) if self.is_by_arrival else (copies.MOVED, copies.RESENT)
+        verdicts = (copies.MOVED,) if self.is_by_arrival or self.only_warns else (copies.MOVED, copies.RESENT)
+        doubtful = (copies.UNCLEAR, copies.RESENT) if self.only_warns else (copies.UNCLEAR,)
         kept = []
         # Of two equal new files, the one that is named like most others is the original.
         for delivery in sorted(self._sort(deliveries), key=lambda item: -self.order.count_series(item.name)):
@@ -318,25 +330,52 @@ class _Planner:
             if len(matches) == len(files) and all(match.verdict in verdicts for match in matches.values()):
                 self._mark_obsolete(delivery, f"{COPY} {matches[files[0]].original.delivery}")
                 continue
-            if not self.source.file_order:
-                self.matches |= {file.name: match for file, match in matches.items() if match.verdict == copies.UNCLEAR}
+            if not self.source.stated_order:
+                self.matches |= {file.name: match for file, match in matches.items() if match.verdict in doubtful}
             originals.add(delivery)
             kept.append(delivery)
         return kept
 
     def _require_order_of_dumps(self, dumps: Sequence[Delivery]) -> None:
         """Ask if the last dump is only last in the alphabet, as tuesday.csv is beside a newer friday.csv."""
-        for dump in dumps[:-1] if not self.source.file_order else ():
+        for dump in dumps[:-1] if not self.source.stated_order else ():
             last = dumps[-1]
             if not self.order.precedes(dump.name, last.name) and _is_clearly_before(last.modified, dump.modified):
                 raise advice.build_order_error(dump.name, last.name, ())
+
+    def _check_order(self, deliveries: Sequence[Delivery]) -> None:
+        """Ask if doubtful names of changes contradict the modification times, or warn if the order is settled."""
+        times = {delivery.name: delivery.modified for delivery in deliveries}
+        for name in self.mistyped.intersection(times):
+            self.plan.warnings[name] = advice.describe_mistyped_date(name, is_placed=not self.only_warns)
+        if self.source.sync:
+            return
+        for first, second in self.order.list_doubtful_pairs(times):
+            if _is_clearly_before(times[second], times[first]):
+                if self.source.file_order == AUTO:
+                    raise advice.build_order_error(first, second, ())
+                self.plan.warnings[second] = advice.describe_doubtful_order(second, first)
+        if self.only_warns:
+            likely = {name: index for index, name in enumerate(self.order.sort(times))}
+            for first, second in itertools.pairwise(itertools.filterfalse(self._find_previous, times)):
+                if likely[second] < likely[first]:
+                    self.plan.warnings[second] = advice.describe_arrival(second, f"seems older than {first}")
+
+    def _warn_of_arrival(self, name: str, later: Sequence[LedgerEntry], match: copies.Match | None) -> None:
+        """Warn of a file that is late, or that repeats one which others may have followed."""
+        if later:
+            self.plan.warnings[name] = advice.describe_arrival(name, f"arrived after {later[0].name}")
+        elif match and not match.original.is_empty:
+            is_overtaken = match.original.taken_ms and self._list_loaded_after(match.original)
+            if is_overtaken or match.verdict == copies.RESENT:
+                self.plan.warnings[name] = advice.describe_arrival(name, f"has the content of {match.original.name}")
 
     def _place_dump(self, dump: Delivery) -> Load:
         """Load a dump as the newest, with a hazard if there are signs that it is not."""
         previous = self._find_previous(dump.name)
         if previous and previous.reverted and (not self._is_reused(previous) or self._list_newer(dump.name)):
             return Load(dump, is_correction=True)
-        if self.source.file_order in (ARRIVAL, MODIFIED) or not self.in_force:
+        if self.source.stated_order in (ARRIVAL, MODIFIED) or not self.in_force:
             return Load(dump)
         if previous and not self._is_next_under_name(previous):
             raise self._build_changed_error(dump.files[0], previous)
@@ -359,7 +398,7 @@ class _Planner:
 
     def _is_next_under_name(self, previous: LedgerEntry) -> bool:
         """Return whether new content under a name is the next delivery, as opposed to an edit of an old one."""
-        if self.source.file_order in (ARRIVAL, MODIFIED):
+        if self.source.stated_order in (ARRIVAL, MODIFIED):
             return True
         if previous.name in self.order.positions:
             return bool(self.source.sync)
@@ -371,7 +410,7 @@ class _Planner:
         file = delivery.files[0]
         entry = self.entries.get(file.name)
         previous = self._find_previous(file.name)
-        is_ordered = file.name in self.order.positions or self.source.file_order == MODIFIED
+        is_ordered = file.name in self.order.positions or self.source.stated_order == MODIFIED
         if previous is None:
             if entry and entry.settings:
                 first = (*entry.earlier, entry)[0]
@@ -379,6 +418,9 @@ class _Planner:
                 return self._put_before(delivery, later, is_certain=True)
             later = self._list_newer(file.name) if self.needs_order else []
             match = self.matches.get(file.name) if self.needs_order and not later else None
+            if self.only_warns:
+                self._warn_of_arrival(file.name, later, match)
+                return Load(delivery)
             if match and match.original.taken_ms and not match.original.is_empty:
                 keys = tuple(other.key for other in self._list_loaded_after(match.original))
                 doubt = advice.describe_equal_changes(file.name, match.original.name)
@@ -393,7 +435,7 @@ class _Planner:
             later = self._list_newer(file.name) if is_ordered else self._list_loaded_after(previous)
             load = self._put_before(delivery, later, is_certain=is_ordered or self.order.is_random)
             return replace(load, completes=previous if has_grown else None)
-        if self._is_next_under_name(previous) and not (self.order.is_random and not self.source.file_order):
+        if self._is_next_under_name(previous) and not (self.order.is_random and not self.source.stated_order):
             return Load(delivery, is_first_reuse=not self._is_reused(previous))
         if previous.is_empty:
             return self._put_before(delivery, self._list_loaded_after(previous), is_certain=True)
@@ -402,7 +444,7 @@ class _Planner:
     def _put_before(self, delivery: Delivery, later: Sequence[LedgerEntry], *, is_certain: bool) -> Load:
         if not later or self.is_by_arrival:
             return Load(delivery)
-        is_certain = is_certain or self.source.file_order is not None
+        is_certain = is_certain or self.source.stated_order is not None
         later = sorted(later, key=lambda entry: self.rank[entry.delivery])
         hazard = advice.describe_late_changes(delivery.name, later[0].name, is_certain=is_certain)
         return Load(delivery, placement=Placement(tuple(entry.key for entry in later), hazard, is_certain))

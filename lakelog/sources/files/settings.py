@@ -16,7 +16,7 @@ from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.model.mapping import RowMapping
 from lakelog.model.toml_tables import NonEmpty, SettingType
 from lakelog.sources.files.listing import File
-from lakelog.sources.files.name_order import FILE_ORDERS, NameOrder, strip_codec
+from lakelog.sources.files.name_order import AUTO, FILE_ORDERS, NameOrder, strip_codec
 from lakelog.sources.protocol import Source, list_identities
 
 # Names of files that are still being written. Hadoop uses ._COPYING_; suffixes are compared in lower case.
@@ -30,15 +30,16 @@ class DirectorySettings(Source):
 
     Attributes:
         name: The source's name in the ledger; defaults to its path. A named source can be moved.
-        pattern: A shell pattern for the file names to include.
+        pattern: A shell pattern for the file names to include. One with a slash is for their relative paths.
         recursive: Include subdirectories, except symbolic links. A file's name is then its relative path.
         files: The `FILE_OPTIONS` that are set.
         decode: How to decode files of messages, as in `Topic.append`.
         sync: Each file is a full dump, as in `Topic.sync`. With None, a run warns if the first files look like that.
         declared: The ledger keys of all the topic's sources, if this one is from lakelog.toml.
         exclude: Shell patterns for the files to pass over.
-        file_order: What decides which file is newer, one of `FILE_ORDERS`. With None, the names do, and a file that
-            arrives out of order is a hazard.
+        file_order: What decides which file is newer, one of `FILE_ORDERS`. With `AUTO`, the names do, and a file that
+            arrives out of order is a hazard. None is the same, except that changes without an ordering column load in
+            the order of their arrival, with a warning.
         done_file: The name of the file that completes a dump in parts, or "" if the sender writes none.
     """
 
@@ -74,7 +75,7 @@ class DirectorySettings(Source):
                 fix=f"Use one of {', '.join(FILE_ORDERS)}.",
                 setting="file_order",
             )
-        if self.file_order and self.is_change_stream:
+        if self.stated_order and self.is_change_stream:
             raise InvalidConfig(
                 f"{self.directory}: file_order cannot be combined with decode or preset, which fix the order.",
                 fix="Remove it.",
@@ -105,6 +106,11 @@ class DirectorySettings(Source):
         return list_identities(self.KIND, self.name, self.directory)
 
     @property
+    def stated_order(self) -> str | None:
+        """The ``file_order``, unless it leaves the decision to each run."""
+        return None if self.file_order == AUTO else self.file_order
+
+    @property
     def may_have_dumps(self) -> bool:
         """Whether no setting says if its files hold changes or whole tables."""
         mapping = self.mapping
@@ -120,7 +126,8 @@ class DirectorySettings(Source):
 
     def takes(self, name: str) -> bool:
         """Return whether a file's relative name matches the pattern."""
-        return self.pattern == "*" or fnmatch.fnmatchcase(name.rsplit("/", 1)[-1], self.pattern)
+        compared = name if "/" in self.pattern else name.rpartition("/")[2]
+        return self.pattern == "*" or fnmatch.fnmatchcase(compared, self.pattern)
 
     def is_unfinished(self, name: str) -> bool:
         """Return whether a file's name marks it as still being written."""
@@ -149,7 +156,7 @@ class DirectorySettings(Source):
         """Sort names for loading: by their dates, dump9 before dump10, and DMS files by their own rules."""
         if self.is_change_stream:
             return sorted(sort_paths(names), key=self.mapping.rank_file)
-        return (order or NameOrder(dict.fromkeys(names, 0), self.file_order)).sort(names)
+        return (order or NameOrder(dict.fromkeys(names, 0), self.stated_order)).sort(names)
 
     @abstractmethod
     def select_complete(self, files: Sequence[File]) -> list[File]:

@@ -62,7 +62,7 @@ class PlannedTopic:
     def __init__(self, folder, *, has_quarantine=False, **settings):
         self.folder = folder
         self.has_quarantine = has_quarantine
-        self.settings = {"directory": "/in", "recursive": True, **settings}
+        self.settings = {"directory": "/in", "recursive": True, "file_order": "auto", **settings}
         self.rows = {}
         self.ledger = []
         self._appended = {}

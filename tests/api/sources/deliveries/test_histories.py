@@ -170,7 +170,7 @@ def declare_topic(directory, settings):
         "key": "id BIGINT",
         "value": "qty BIGINT",
         "settings": {"publish.table": True, "input.hazards": "fail", **settings},
-        "sources": [{"directory": directory, "recursive": True}],
+        "sources": [{"directory": directory, "recursive": True, "file_order": "auto"}],
     }
     return tomlkit.dumps({"topics": {"t": topic}})
 

@@ -54,3 +54,45 @@ def test_an_undated_file_goes_first_only_if_it_is_much_older(age, qty):
     topic = create()
     topic.folder.write("stock.csv", b"id,qty\n1,1\n", START - age)
     assert deliver(topic, "2026-01-02.csv:2") == qty
+
+
+def write_all(topic, names):
+    """Write files whose quantities count up from 0, and return the plan's warnings."""
+    for qty, name in enumerate(names.split()):
+        topic.folder.write(f"{name}.csv", b"id,qty\n1,%d\n" % qty)
+    return topic.plan().warnings
+
+
+@pytest.mark.parametrize("names", ["311225 010126", "x_123125 x_010126", "x_v2 x_final", "tue fri", "x_jan x_feb"])
+def test_changes_whose_doubtful_names_contradict_the_times(names):
+    older, newer = names.split()
+    topic = create()
+    assert 'file_order = "modified"' in deliver(topic, f"{older}.csv:1", f"{newer}.csv:2")
+    topic.settings["file_order"] = "modified"
+    assert deliver(topic) == 2
+    assert list(write_all(create(file_order="name"), names)) == [f"{older}.csv"]
+    assert write_all(create(), f"{newer} {older}") == {}
+
+
+@pytest.mark.parametrize("names", ["south north", "260101 251231", "x_v2 x_v1", "e_834120 e_102330", "b_v2 a_final"])
+def test_other_changes_may_be_written_in_any_order(names):
+    assert write_all(create(), names) == {}
+
+
+@pytest.mark.parametrize("settings", [{"sync": True}, {"file_order": "name"}, {}])
+def test_a_mistyped_year_among_new_files(settings):
+    topic = create(**settings)
+    assert list(write_all(topic, "2026-01-01 2062-01-02 2026-01-03")) == ["2062-01-02.csv"]
+    assert [deliver(topic), deliver(topic, "2026-01-04.csv:4")] == [2, 4]
+
+
+@pytest.mark.parametrize(
+    ("names", "doubted"),
+    [("d2", "d2"), ("again", "again"), ("12-31-2025 01-01-2026", "12-31-2025"), ("x_v2 x_final", "x_v2")],
+)
+def test_changes_without_a_file_order_load_by_arrival_and_name_with_a_warning(names, doubted):
+    topic = create()
+    del topic.settings["file_order"]
+    assert deliver(topic, "d1.csv:0", "d3.csv:3") == 3
+    assert "set file_order" in write_all(topic, names)[f"{doubted}.csv"]
+    assert deliver(topic) == 0

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from lakelog import InvalidConfig
-from lakelog.sources.files import batches
+from lakelog import InvalidConfig, Refused
+from lakelog.sources.files import bad_files, batches
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.listing import File
 from tests.api.sources.deliveries.folders import START, Folder, PlannedTopic
@@ -182,6 +182,8 @@ def test_files_that_may_be_data_are_no_companions():
         ("d1/part-0.csv d1/part-1.csv.tmp d1/_SUCCESS", []),
         ("d1/part-00000.csv d1/.part-00000.csv.crc d1/_SUCCESS", ["d1/*"]),
         ("d1/stock.csv d2/stock.csv", ["d1/stock.csv", "d2/stock.csv"]),
+        ("20260101/0900.csv 20260101/1500.csv", ["20260101/0900.csv", "20260101/1500.csv"]),
+        ("data_1_5_2026.csv data_1_6_2026.csv", ["data_1_5_2026.csv", "data_1_6_2026.csv"]),
         ("d1/part-0.csv _SUCCESS", []),
     ],
 )
@@ -200,6 +202,39 @@ def test_dump_without_a_marker_is_synced_again_when_a_part_follows():
     assert deliver(topic) == 1
     topic.folder.write("x_20260101_part2.csv", encode([(2, 2)]))
     assert (topic.run(), topic.rows) == (None, {1: 1, 2: 2})
+
+
+@pytest.mark.parametrize("part", ["data_0_{}_0", "000{}_part_00", "00000{}_0", "x-00000000000{}", "x_chunk{}"])
+def test_parts_of_other_exporters_are_one_dump(part):
+    topic = create(sync=True)
+    for key in range(2):
+        topic.folder.write(f"2026-01-01/{part.format(key)}.csv", encode([(key, 1)]))
+    assert 'done_file = ""' in topic.plan().waiting["2026-01-01/*"]
+    topic.settings["done_file"] = ""
+    assert (topic.run(), topic.rows) == (None, {0: 1, 1: 1})
+
+
+def explain_mass_delete(topic, **counts):
+    plan = topic.plan()
+    error = Refused("Use --confirm.", name="SYNC_UNCONFIRMED", counts=counts)
+    return str(bad_files.explain_mass_delete(error, "t", plan.loads[0].delivery, [*plan.loaded, *plan.new]))
+
+
+def test_a_possible_part_is_not_to_be_confirmed():
+    topic = create(sync=True)
+    deliver(topic, "2026-01-01/north.csv:1")
+    topic.folder.write("2026-01-01/south.csv", encode([(2, 2)]))
+    message = explain_mass_delete(topic, new=1, deleted=1)
+    assert 'done_file = ""' in message and "--confirm" not in message
+    topic.settings["done_file"] = ""
+    assert (topic.run(), topic.rows) == (None, {1: 1, 2: 2})
+
+
+def test_a_mass_delete_has_a_lasting_remedy_unless_the_dump_is_empty():
+    topic = create(sync=True)
+    topic.folder.write("d1.csv", encode([(2, 2)]))
+    assert "sync.max.delete.ratio" in explain_mass_delete(topic, new=1, deleted=9)
+    assert "sync.max.delete.ratio" not in explain_mass_delete(topic, new=0, deleted=9)
 
 
 def test_overwritten_dump_waits_for_a_new_marker():
