@@ -27,6 +27,7 @@ from lakelog.log.loads import Appends
 from lakelog.log.tokens import SyncToken, Token
 from lakelog.maintenance.revert.places import LoadOrder
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Appended, Synced
 from lakelog.model.text import choose_hint, format_count
@@ -227,7 +228,7 @@ def _describe_risk(log: TopicLog, difference: Difference) -> str | None:
     deleted, limit = difference.counts["deleted"], log.config.share(MAX_DELETE_RATIO)
     effect = f"would delete {deleted:,} of {format_count(difference.live, 'row')}"
     if deleted and deleted == sum(difference.counts.values()):
-        return f"the dump is empty and {effect}."
+        return None if EMPTY_DUMP in log.config.names(ALLOWED_HAZARDS) else f"the dump is empty and {effect}."
     if deleted and deleted / difference.live > limit:
         return f"the dump {effect}, more than {MAX_DELETE_RATIO}={limit:g}."
     return None

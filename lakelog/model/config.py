@@ -209,7 +209,7 @@ SETTINGS: Mapping[str, Setting] = {
             input_settings.ALLOWED_HAZARDS,
             "",
             input_settings.normalize_hazards,
-            f"hazards that are not checked: any of {', '.join(input_settings.ROW_HAZARDS)}",
+            f"hazards that are not checked: any of {', '.join(input_settings.ALLOWABLE_HAZARDS)}",
         ),
         Setting(
             "adopt.late.keys",

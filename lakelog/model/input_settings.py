@@ -11,6 +11,8 @@ PADDED_KEY = "padded_key"
 ZERO_PADDED = "leading_zeros"
 TOTAL_ROW = "total_row"
 ROW_HAZARDS = (EMPTY_ORDER, FUTURE_ORDER, PADDED_KEY, ZERO_PADDED, TOTAL_ROW)
+EMPTY_DUMP = "empty_dump"
+ALLOWABLE_HAZARDS = (*ROW_HAZARDS, EMPTY_DUMP)
 
 # In inferred.columns: every column, also one that is added later, and the prefix of an exception.
 ALL_COLUMNS = "*"
@@ -35,8 +37,8 @@ def format_aliases(aliases: dict[str, str]) -> str:
 
 
 def normalize_hazards(text: str) -> str:
-    """Return a list of `ROW_HAZARDS` as it is stored. Raises `ValueError` for an unknown name."""
+    """Return a list of `ALLOWABLE_HAZARDS` as it is stored. Raises `ValueError` for an unknown name."""
     names = [name.strip() for name in text.split(",") if name.strip()]
-    if not set(names) <= set(ROW_HAZARDS):
-        raise ValueError(f"must be any of {', '.join(ROW_HAZARDS)}, separated by commas")
+    if not set(names) <= set(ALLOWABLE_HAZARDS):
+        raise ValueError(f"must be any of {', '.join(ALLOWABLE_HAZARDS)}, separated by commas")
     return ",".join(names)

@@ -32,6 +32,9 @@ def test_suspicious_dumps_change_nothing(lake, cli, tmp_path):
     assert lake.topic("t").types.value.names == ["item"]
     confirmed = json.loads(cli(f"--root {lake.root} --json sync t {path} --confirm").out)
     assert confirmed["appended"]["offsets"] == {"0": [3, 6]}
+    topic.configure({"input.hazards.allowed": "empty_dump"})
+    path.write_text("id,item,size\n")
+    assert topic.sync(str(path)).deleted == 1
 
 
 @pytest.mark.long

@@ -112,7 +112,7 @@ def test_warnings_about_dumps(expect):
     expect("sync t dump.csv", "the table has a later version")
     expect(f"append t {write('again.csv', 'id,item,rev', '0,bolt,2')}", "brings back 1 deleted key")
     Path("in/1.csv").rename("in/3.csv")
-    expect("run t", "3.csv was already loaded as 1.csv")
+    assert "3.csv (a copy of 1.csv)" in expect("run t").out
 
 
 @pytest.mark.long

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from prometheus_client.utils import floatToGoString
 
-from lakelog import Conflict, Damaged, InvalidRequest, Lake
+from lakelog import Conflict, Damaged, InvalidRequest, Lake, LakelogWarning
 from lakelog.job.leases import runs_table
 from lakelog.job.reporting import report_files
 from lakelog.model.results import Finding, Run, Verdict
@@ -118,7 +118,8 @@ def test_runs_over_several_nights(lake: Lake, clock: Clock, tmp_path: Path) -> N
     # The file before a bad one is merged.
     assert (outcomes(stopped)["append"], stopped.exit_code, stopped.counts["appended"]) == ("failed", 2, 1)
     assert topic.latest().filter("key = 'd'").count() == 1
-    missing = run(lake, "nothing")
+    with pytest.warns(LakelogWarning, match="no topic"):
+        missing = run(lake, "nothing")
     assert (missing.exit_code, missing.steps, missing.recorded) == (5, [], True)
 
     run_rows = rows(lake)

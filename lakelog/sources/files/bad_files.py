@@ -13,6 +13,7 @@ from lakelog.ingest.files.tasks import get_codec
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import flatten_types
 from lakelog.ingest.values.texts import is_mismatch
+from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
 from lakelog.model.mapping import find_references
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.files import advice
@@ -88,6 +89,8 @@ def explain_mass_delete(error: LakelogError, topic: str, dump: Delivery, files: 
     # No ratio admits an empty dump.
     if counts["deleted"] < sum(counts.values()):
         extend_message(error, after=advice.advise_delete_ratio(topic))
+    else:
+        extend_message(error, after=f"If the table is often empty, add {EMPTY_DUMP} to the topic's {ALLOWED_HAZARDS}.")
     return error
 
 

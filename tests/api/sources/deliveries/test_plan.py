@@ -230,11 +230,12 @@ def test_a_possible_part_is_not_to_be_confirmed():
     assert (topic.run(), topic.rows) == (None, {1: 1, 2: 2})
 
 
-def test_a_mass_delete_has_a_lasting_remedy_unless_the_dump_is_empty():
+def test_a_mass_delete_has_a_lasting_remedy():
     topic = create(sync=True)
     topic.folder.write("d1.csv", encode([(2, 2)]))
     assert "sync.max.delete.ratio" in explain_mass_delete(topic, new=1, deleted=9)
     assert "sync.max.delete.ratio" not in explain_mass_delete(topic, new=0, deleted=9)
+    assert "empty_dump" in explain_mass_delete(topic, new=0, deleted=9)
 
 
 def test_overwritten_dump_waits_for_a_new_marker():
