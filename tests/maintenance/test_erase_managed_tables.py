@@ -15,10 +15,35 @@ from lakelog.maintenance.erasure import erase, old_files, receipt
 from lakelog.model.names import TableRef, strip_file_scheme
 from lakelog.model.records import as_datetime
 from lakelog.quality import quarantine
-from lakelog.storage import table_properties, tables
+from lakelog.storage import history, table_properties, tables
 from lakelog.storage.statement import override_conf
+from tests.administrator import list_data_files
+from tests.publishing.tables import create_customers, put, read_published
 
 DAY = 86_400_000
+
+
+@pytest.mark.long
+def test_hidden_rows_are_purged_where_executors_cannot_run_reorg(lake, monkeypatch):
+    commit = history._commit
+
+    def commit_on_a_cluster(spark, table, statement, *arguments):
+        if statement.startswith("REORG"):
+            raise RuntimeError("Job aborted: [INTERNAL_ERROR] No active or default Spark session found")
+        return commit(spark, table, statement, *arguments)
+
+    monkeypatch.setattr(history, "_commit", commit_on_a_cluster)
+    topic = create_customers(lake, deletion_vectors=True, publish_deletion_vectors=True)
+    put(topic, k1="secret", k2="b")
+    published = TableRef(path=topic.publish().table)
+    topic.erase({"id": 1})
+    for table in (topic.silver, published):
+        assert [row["operation"] for row in tables.read_history(lake.spark, table, 20)].count("OPTIMIZE") == 1
+        stored = [pyarrow.parquet.ParquetFile(file).read().to_pylist() for file in list_data_files(lake.spark, table)]
+        assert "secret" not in str(stored)
+    put(topic, k3="c")
+    topic.publish()
+    assert read_published(topic) == [(2, "b"), (3, "c")]
 
 
 @pytest.mark.long
