@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import CATALOG_RESTRICTED, InvalidRequest
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.spark_functions import F
-from lakelog.storage.catalog import CATALOG_RESTRICTED
 from lakelog.storage.commits import (
     build_tag_conf,
     create_commit_tag,

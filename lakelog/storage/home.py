@@ -69,7 +69,7 @@ class Home(NamedTuple):
 def is_same_location(one: str, other: str, spark: SparkSession | None = None) -> bool:
     """Return whether two paths or names are spellings of one, as through a symbolic link or with s3:// and s3a://.
 
-    With a session, a path without a scheme also equals its URI in the default file system, such as dbfs:/mnt/lake.
+    With a session, a path without a scheme also equals its URI in the default file system, such as HDFS or DBFS.
     """
     if _normalize(one) == _normalize(other):
         return True
