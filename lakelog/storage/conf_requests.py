@@ -67,8 +67,8 @@ def write(spark: SparkSession, values: Mapping[str, str | None]) -> list[str]:
 def _request(spark: SparkSession, **operation: Any) -> Any:
     from pyspark.sql.connect import proto
 
-    client: Any = spark.client
-    return client.config(proto.ConfigRequest.Operation(**operation))
+    session: Any = spark
+    return session.client.config(proto.ConfigRequest.Operation(**operation))
 
 
 def _raise_unless_rejected(error: Exception) -> None:

@@ -8,11 +8,11 @@ from lakelog import Damaged, Lake
 from lakelog.latest.merge import MergeOptions, StaleMerge, commit_merge, plan_merge
 from lakelog.storage import tables
 from lakelog.storage.local_tables import READER_VARIABLE
+from lakelog.storage.operation_conf import RESULT_CONF
 from lakelog.storage.statement import override_conf
 from tests.administrator import list_data_files, take_away
 from tests.table_sizes import set_table_size
 
-# The tests call the steps of a merge, because `Topic.merge` would override this.
 SKIP_MISSING = {"spark.sql.files.ignoreMissingFiles": "true"}
 
 
@@ -40,6 +40,8 @@ def test_skipped_files_stop_the_merge(lake, monkeypatch, reader):
     (unmerged,) = list_data_files(lake.spark, topic.bronze, "segment=0") - merged
     write(topic, 5)
     monkeypatch.setenv(READER_VARIABLE, reader)
+    # It stands for a cause that lakelog does not know, and so does not override.
+    monkeypatch.delitem(RESULT_CONF, *SKIP_MISSING)
 
     with override_conf(lake.spark, SKIP_MISSING):
         with take_away(stored), pytest.raises(Damaged, match="only 2 of 3 files"):
