@@ -202,7 +202,7 @@ def build_opener(
 ) -> Callable[[], TabularInput | RecordSource]:
     """Return `open_source` for a step that may be repeated.
 
-    Files are opened anew each time, because that can make checkpoints. Any other source may be an iterator, and is
+    Files are opened again each time, because that can make checkpoints. Any other source may be an iterator, and is
     opened once.
     """
     opener = functools.partial(open_source, context, source, files, mapping)

@@ -98,7 +98,8 @@ def test_partial_updates_match_the_model(lake, rule):
     topic.merge()
     topic.append(draw_updates(generator, model, ignore_nulls=True), partial=True, ignore_nulls=True)
     result = topic.append(draw_updates(generator, model), partial=True)
-    assert (result.records, result.warnings) == (700, {})
+    assert result.records == 700
+    assert ["v is empty" in warning for warning in result.warnings] == ([True] if model.by_column else [])
     assert read_live(topic) == model.live
 
 

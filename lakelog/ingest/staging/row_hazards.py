@@ -132,7 +132,7 @@ def _keep_lost_updates(
         stored = known.filter(_has_value(version, field)).select("key").join(suspects, "key", "left_semi")
         rivals = rivals.unionByName(stored, allowMissingColumns=True)
     if log.rule.barriers:
-        # After a delete without a version, the key starts anew.
+        # After a delete without a version, the key starts again.
         rivals = rivals.join(batch.filter(F.col("tombstone") & log.rule.version().isNull()), "key", "left_anti")
     is_earlier = F.col("place").isNull() | (F.col("place") < place)
     return suspects.join(rivals.toDF("rival", "place"), (F.col("key") == F.col("rival")) & is_earlier, "left_semi")

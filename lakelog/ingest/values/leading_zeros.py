@@ -62,7 +62,8 @@ def list_in_json(text: Column, types: Types) -> Column:
         name = F.lower(F.translate(F.regexp_extract(field, pattern, 1), " ", "_"))
         return F.struct(name.alias("name"), F.regexp_extract(field, pattern, 2).alias("text"))
 
-    return F.when(text.contains('"0'), F.transform(F.regexp_extract_all(text, F.lit(pattern), 0), split))
+    is_padded = text.contains('"0') & text.rlike(pattern)
+    return F.when(is_padded, F.transform(F.regexp_extract_all(text, F.lit(pattern), 0), split))
 
 
 def find_padded(collected: Any, types: Types) -> Iterator[tuple[int, str, str]]:
