@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -17,7 +18,7 @@ class StaleContext:
     """A fake topic context whose configuration is stale until it is refreshed."""
 
     name = "t"
-    session = object()
+    session = Mock(**{"conf.get.return_value": None})
     known: Any = "old"
 
     @property

@@ -172,6 +172,7 @@ def test_erasure_does_not_hide_damage(lake: Lake, tmp_path: Path) -> None:
 
 def test_error_without_message_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(export_registry, "_list_directories", lambda log: ["/export"])
+    monkeypatch.setattr(export_registry, "_find_originals", lambda log: {})
     monkeypatch.setattr(manifest, "read", Mock(side_effect=TimeoutError()))
     [holder] = export_registry.find_key(Mock(), "digest").held
     assert holder.where == "the export /export, which could not be searched or rewritten: TimeoutError"

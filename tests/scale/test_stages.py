@@ -27,9 +27,12 @@ def read_task_records(context, group):
     stages = {stage for job in tracker.getJobIdsForGroup(group) for stage in tracker.getJobInfo(job).stageIds}
     records = {}
     for stage in sorted(stages):
+        # When its history is full, Spark first forgets the stages that it skipped.
+        if (info := tracker.getStageInfo(stage)) is None:
+            continue
         tasks = store.taskList(stage, 0, 1000)
         metrics = [tasks.apply(index).taskMetrics().get() for index in range(tasks.size())]
-        records[f"{stage} {tracker.getStageInfo(stage).name}"] = [
+        records[f"{stage} {info.name}"] = [
             max(
                 task.inputMetrics().recordsRead() + task.shuffleReadMetrics().recordsRead(),
                 task.outputMetrics().recordsWritten(),
