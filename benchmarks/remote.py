@@ -11,6 +11,7 @@ import contextlib
 import os
 import random
 import statistics
+import sys
 import tempfile
 import time
 import uuid
@@ -223,6 +224,8 @@ def measure_round(server: Server, folder: Path) -> Iterator[tuple[str, str, Cost
 def main(rounds: int) -> None:
     """Print the medians of so many rounds, after one that warms up Java."""
     samples: dict[str, dict[str, list[Cost]]] = defaultdict(lambda: defaultdict(list))
+    # The workers that parse CSV need PyArrow, as a platform provides it.
+    os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
     with tempfile.TemporaryDirectory(prefix="lakelog-bench-") as temporary:
         spark = start_stock_session({"spark.sql.warehouse.dir": f"{temporary}/warehouse"})
         with serve(spark) as server:
