@@ -26,9 +26,14 @@ def locate(log: TopicLog) -> TableRef | None:
     return resolve(log.spark, log.root, log.name, log.config.text(SETTING))
 
 
+def is_enabled(setting: str | bool) -> bool:
+    """Return whether a stored or declared value of ``publish.table`` turns publishing on."""
+    return str(setting).lower() not in ("", "false")
+
+
 def resolve(spark: SparkSession | None, root: str, topic: str, setting: str) -> TableRef | None:
     """Return the table that a value of ``publish.table`` names for a topic."""
-    if setting in ("", "false"):
+    if not is_enabled(setting):
         return None
     beside = TableRef.of(root, topic, DEFAULT_NAME)
     if setting == "true":

@@ -81,6 +81,18 @@ def test_options_go_to_kafka_or_to_the_driver(tmp_path):
     assert (database.stream.options, database.connection.options) == ({"kafka.client.id": "a"}, {"ssl": "true"})
 
 
+def test_replicate_says_how_to_add_topic_settings(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    section = build_section("postgres://me@127.0.0.1/shop", {}, {})
+    Draft("shop", section, root=None, config=None).write()
+    section["settings"] = {"deletion.vectors": True}
+    with pytest.raises(InvalidConfig, match='Add `settings = {"deletion.vectors" = true}` .* `lakelog apply`'):
+        Draft("shop", section, root=None, config=None)
+    with (tmp_path / "lakelog.toml").open("a") as file:
+        file.write('settings = {deletion.vectors = true, "history.keep" = true}\n')
+    assert Draft("shop", section, root=None, config=None).addition == ""
+
+
 def test_replicate_extends_the_file(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     file, before = tmp_path / "lakelog.toml", '# mine\n[topics.a]\nkey = "INT"'

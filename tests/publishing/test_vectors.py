@@ -108,6 +108,8 @@ def test_init_declares_them(cli, tmp_path, monkeypatch):
 
     assert list_settings("") == {"deletion.vectors.auto": True}
     assert list_settings("--deletion-vectors") == {"deletion.vectors": True, "publish.deletion.vectors": True}
+    (tmp_path / "lakelog.toml").write_text('[defaults.settings]\n"publish.table" = false\n')
+    assert list_settings("") == {}
 
 
 @pytest.mark.long

@@ -29,7 +29,7 @@ from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
 from lakelog.model.text import choose_hint
 from lakelog.model.widening import build_struct
 from lakelog.publishing.state import read_table_state
-from lakelog.publishing.target import DEFAULT_NAME, SETTING
+from lakelog.publishing.target import DEFAULT_NAME, SETTING, is_enabled
 from lakelog.sources.files import name_order
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.dumps import describe_dumps
@@ -168,7 +168,8 @@ def build_section(
     if choices.sync is not None:
         source["sync"] = choices.sync
     settings: dict[str, Any] = {} if SETTING in defaults else {SETTING: True}
-    if AUTO_VECTORS not in defaults:
+    # Without a published table, other tools read the latest table, and may not support deletion vectors.
+    if AUTO_VECTORS not in defaults and is_enabled(defaults.get(SETTING, True)):
         settings[AUTO_VECTORS] = True
     order = split_names(choices.order_by)
     if isinstance(sample, DerivedTopic):

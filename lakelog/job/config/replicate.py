@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import unquote
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
-from lakelog.job.config.draft import ConfigDraft
+from lakelog.job.config.draft import ConfigDraft, format_value
 from lakelog.sources.jdbc.connection import JdbcConnection
 
 # The variables from which each database's own client takes its password.
@@ -48,10 +48,17 @@ class Draft(ConfigDraft):
         existing = self.content.get("databases", {}).get(name)
         if existing is None:
             self.put("databases", name, section)
-        elif any(existing.get(setting) != value for setting, value in section.items()):
+        elif any(existing.get(setting) != value for setting, value in section.items() if setting != "settings"):
             raise InvalidConfig(
                 f"{self.file} already has [databases.{name}] with other settings.",
                 effect=NOTHING_WRITTEN,
                 fix="Edit that section and run `lakelog run --all`, or add another database with --name.",
+                setting=f"databases.{name}",
+            )
+        elif not section.get("settings", {}).items() <= self.settings.databases[name].section["settings"].items():
+            raise InvalidConfig(
+                f"{self.file} already has [databases.{name}] with other topic settings.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Add `settings = {format_value(section['settings'])}` to that section, and run `lakelog apply`.",
                 setting=f"databases.{name}",
             )

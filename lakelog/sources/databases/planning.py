@@ -31,7 +31,7 @@ from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.inference import combine_settings
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.ingest.messages.events import TableName
-from lakelog.model.config import did_you_mean, parse
+from lakelog.model.config import AUTO_VECTORS, did_you_mean, parse
 from lakelog.model.databases import DatabaseReport
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import configure_hint
@@ -39,6 +39,7 @@ from lakelog.model.mapping import DMS, RowMapping
 from lakelog.model.names import check_topic_name, quote_identifier, quote_literal
 from lakelog.model.records import format_ddl
 from lakelog.model.results import Taken
+from lakelog.publishing import target
 from lakelog.sources.databases.config import REPLICA_OF, TOPIC_DEFAULTS, Database, matches
 from lakelog.sources.databases.readers import DatabaseReader, DatabaseSource, DmsReader, Lakes
 from lakelog.sources.databases.slot_feed import open_jdbc_reader
@@ -297,6 +298,9 @@ class DatabasePlan:
                 fix=f"Correct {self.database.format_section(table)}.",
             )
         settings = combine_settings(derived, parse(self._build_settings(table)))
+        # Other tools may read the latest table of an existing or unpublished topic, so that keeps its protocol.
+        if target.is_enabled(settings[target.SETTING]):
+            settings = {AUTO_VECTORS: "true", **settings}
         declaration = TopicDeclaration(sides["key"], sides["value"], options.get("partitions"), settings)
         try:
             apply_declarations(lake, {name: declaration}, dry_run=True)
