@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.latest.key_ranges import ENCODINGS, KeyField, find_ranges
 from lakelog.latest.offset_filters import build_bitmap_filter
 from lakelog.model import limits
+from lakelog.model.records import build_size_sql
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import columns
@@ -17,7 +18,7 @@ from lakelog.storage import frames
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-# Up to this many changes are broadcast, and their keys are collected.
+# The keys of up to this many changes are collected.
 MAX_FILTERED_CHANGES = 100_000
 # More keys are hashed into a table of bitmaps. Each row has this many words of 64 bits, for about this many keys.
 BITMAP_WORDS = 8
@@ -35,6 +36,7 @@ class Changes:
         hashes: The hashes of the keys, or None if there are too many.
         ranges: Ranges that cover the values of each key column, if its type can have any.
         has_null: Whether any key has a NULL column.
+        can_broadcast: Whether the rows are few and small enough for the driver's memory.
     """
 
     rows: DataFrame
@@ -43,6 +45,7 @@ class Changes:
     hashes: Sequence[int] | None
     ranges: Mapping[str, Sequence[tuple[Any, Any]]]
     has_null: bool
+    can_broadcast: bool = False
 
     @classmethod
     def compute(cls, log: TopicLog, rows: DataFrame, at_most: int | None = None) -> Changes:
@@ -50,7 +53,8 @@ class Changes:
 
         Cost: one Spark job if ``at_most`` says that they are few. Otherwise they are counted first.
         """
-        fields = zip(columns.list_key_columns(log.types), columns.build_schema(log.types), strict=False)
+        schema = columns.build_schema(log.types)
+        fields = zip(columns.list_key_columns(log.types), schema, strict=False)
         keys = [KeyField(name, field.dataType) for name, field in fields]
         ordered = [key for key in keys if key.data_type.typeName() in ENCODINGS]
         rows = frames.checkpoint_lazily(rows, ordered=False)
@@ -62,14 +66,23 @@ class Changes:
                 ranges = {key.path: find_ranges(totals[index], 1) for index, key in enumerate(ordered, 1)}
                 return cls(rows, keys, totals[0], None, ranges, has_null=totals[-1])
         key_hash = _build_hash_sql([key.path for key in keys])
-        found = rows.selectExpr(key_hash, *[key.encoded for key in ordered], has_null).collect()
+        size = f"{build_size_sql('', schema)} AS _lakelog_size"
+        found = rows.selectExpr(key_hash, *[key.encoded for key in ordered], size, has_null).collect()
         ranges = {key.path: find_ranges(row[index] for row in found) for index, key in enumerate(ordered, 1)}
-        return cls(rows, keys, len(found), [row[0] for row in found], ranges, has_null=any(row[-1] for row in found))
+        return cls(
+            rows,
+            keys,
+            count=len(found),
+            hashes=[row[0] for row in found],
+            ranges=ranges,
+            has_null=any(row[-1] for row in found),
+            can_broadcast=sum(row[-2] for row in found) <= limits.BROADCAST_MAX_BYTES,
+        )
 
     @property
     def source(self) -> DataFrame:
-        """The rows, with a broadcast hint if they are few."""
-        return self.rows if self.hashes is None else F.broadcast(self.rows)
+        """The rows, with a broadcast hint if they fit."""
+        return F.broadcast(self.rows) if self.can_broadcast else self.rows
 
     def build_range_filter(self, key_sql: Sequence[str]) -> str:
         """Build a condition on the expressions of a key that matches every changed key, and lets Delta skip files."""

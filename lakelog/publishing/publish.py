@@ -392,7 +392,7 @@ class _Write:
     def _drop_repeated(self, changes: Changes) -> Changes:
         """Drop a delivery that repeats the published rows. A MERGE would rewrite their files and change nothing."""
         conversion = self._conversion
-        if not changes.count or (changes.hashes is not None and rows.replaces_any(conversion, changes, self._stored)):
+        if not changes.count or (changes.can_broadcast and rows.replaces_any(conversion, changes, self._stored)):
             return changes
         candidates = changes.narrow(self._stored, conversion.list_key_sql())
         return Changes.compute(self.log, rows.drop_applied(conversion, changes.rows, candidates), changes.count)
@@ -502,7 +502,7 @@ class _Write:
         update = f" WHEN MATCHED AND NOT ({same_value}) THEN UPDATE SET {assignments}"
         key_sql = conversion.list_key_sql("t.")
         conditions = [rows.build_same_key_sql(conversion, has_null=changes.has_null)]
-        is_few = changes.count <= limits.SMALL_MERGE_RECORDS
+        is_few = changes.can_broadcast and changes.count <= limits.SMALL_MERGE_RECORDS
         in_one_task = is_few and self._table_bytes <= ONE_TASK_FACTOR * limits.SMALL_TABLE_BYTES
         # Literals make Spark compile new code, which costs more than reading the keys of a small table.
         if not self._is_small:

@@ -12,11 +12,15 @@ from deltalake import DeltaTable
 from lakelog import Lake
 from lakelog.latest import layout
 from lakelog.maintenance.clustering import cluster_published_table
+from lakelog.model import limits
 from lakelog.publishing import changes, target
 from lakelog.publishing.changes import Changes
+from lakelog.storage import tables
+from tests.interleaving import run_before_first_call
 from tests.publishing.tables import (
     create_customers,
     create_published,
+    describe,
     get_name,
     put,
     read_feed,
@@ -115,6 +119,15 @@ def test_many_changes_narrow_a_table_to_little_more_than_their_keys(lake, spark,
     assert len(kept) < 750
 
 
+def test_a_few_wide_rows_are_not_broadcast(lake, spark, monkeypatch):
+    log = create_published(lake).log
+    monkeypatch.setattr(limits, "BROADCAST_MAX_BYTES", 1000)
+    narrow = spark.range(3).selectExpr("id", "'a' AS email")
+    wide = spark.range(3).selectExpr("id", "repeat('a', 400) AS email")
+    assert Changes.compute(log, narrow, at_most=3).can_broadcast
+    assert not Changes.compute(log, wide, at_most=3).can_broadcast
+
+
 def test_maintenance_restores_key_order_and_changes_no_row(lake, small_files):
     customers = create_customers(lake)
     for first in (0, 1):
@@ -129,3 +142,48 @@ def test_maintenance_restores_key_order_and_changes_no_row(lake, small_files):
     assert read_published(customers) == [(key, "a") for key in range(60)]
     assert read_feed(customers, published.version + 1) == []
     assert customers.status().published.state == "current"
+
+
+@pytest.mark.long
+def test_sorting_keeps_a_publish_that_overtakes_it(lake, monkeypatch):
+    customers = create_published(lake)
+    put(customers, k5="e")
+    customers.publish()
+    put(customers, k1="a2", k2=None, k6="f")
+    set_table_size(monkeypatch, "small")
+    run_before_first_call(monkeypatch, tables, "replace", customers.publish)
+    cluster_published_table(customers.log, target.locate(customers.log))
+    assert read_published(customers) == [(1, "a2"), (3, "c"), (4, "d"), (5, "e"), (6, "f")]
+
+
+@pytest.mark.long
+def test_an_adopted_table_with_many_key_types_is_filtered_and_sorted(lake, spark, tmp_path, monkeypatch):
+    keys = {
+        "`shop name` VARCHAR(60)": r"elt(n + 1, 'O\'Neil', '{Ørsted}', '東京', repeat('long', 10), '', 'a')",
+        "day DATE": "date_add(DATE '1960-01-01', 5000 * n)",
+        "at TIMESTAMP": "timestamp_micros(1700000000000999 + n)",
+        "local TIMESTAMP_NTZ": "TIMESTAMP_NTZ '2020-03-29 02:30:00'",
+        "number DECIMAL(38, 0)": "12345678901234567890123BD + n",
+        "digest BINARY": "unhex(md5(string(n)))",
+        "weight DOUBLE": "n / 3",
+    }
+    key_columns = ["shop name", "day", "at", "local", "number", "digest", "weight"]
+    table = str(tmp_path / "stock")
+    name = f"delta.`{table}`"
+    spark.sql(
+        f"CREATE TABLE {name} ({', '.join(keys)}, qty INT NOT NULL COMMENT 'In stock') USING delta"
+        " TBLPROPERTIES ('delta.columnMapping.mode' = 'name', 'delta.enableDeletionVectors' = 'true')"
+    )
+    spark.sql(f"INSERT INTO {name} SELECT {', '.join(keys.values())}, n FROM (SELECT int(id) AS n FROM range(6))")
+    definition = describe(spark, name)
+    lake.adopt("stock", table, key_columns=key_columns)
+    stock = lake.topic("stock")
+    stock.append(stock.latest().filter("qty < 5").selectExpr("shop_name", *key_columns[1:], "qty + 10 AS qty"))
+    stock.merge()
+
+    set_table_size(monkeypatch, "large")
+    assert summarize(stock.publish()) == ("incremental", 0, 5, 0)
+    _, added = cluster_published_table(stock.log, target.locate(stock.log))
+    assert added == 1
+    assert sorted(row.qty for row in spark.table(name).collect()) == [5, 10, 11, 12, 13, 14]
+    assert describe(spark, name) == definition
