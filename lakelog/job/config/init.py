@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -153,7 +153,7 @@ def build_section(
     sample: Sample | DerivedTopic,
     choices: Choices,
     source: Mapping[str, Any],
-    defaults: Collection[str],
+    defaults: Mapping[str, Any],
 ) -> tuple[dict[str, Any], list[str]]:
     """Return the section for a source's table from `describe_source`, without the lake's ``defaults``, and warnings.
 

@@ -171,7 +171,7 @@ def _sample_source(context: TopicContext, request: SetupRequest) -> dict[str, An
         key_columns=",".join(flatten_type("key", context.types.key)),
         order_by=",".join(context.rule.columns) or NONE,
     )
-    section = derive_section(replace(request, choices=choices), _WarningDialog(context.name), lambda: context.spark, ())
+    section = derive_section(replace(request, choices=choices), _WarningDialog(context.name), lambda: context.spark, {})
     return dict(section["sources"][0])
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -91,7 +91,7 @@ class Dialog(ABC):
 
 
 def derive_section(
-    request: SetupRequest, dialog: Dialog, start_spark: Callable[[], SparkSession], defaults: Collection[str]
+    request: SetupRequest, dialog: Dialog, start_spark: Callable[[], SparkSession], defaults: Mapping[str, Any]
 ) -> dict[str, Any]:
     """Sample the source, and return the topic's section of lakelog.toml without the settings in ``defaults``.
 
