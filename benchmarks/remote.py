@@ -33,6 +33,8 @@ KEYS = 100_000
 CHANGES = 1_000
 # The measured batches of changes in a round.
 BATCHES = 2
+# The runs with nothing new in a round. Each commits twice to the runs table, so one of five writes its checkpoint.
+IDLE_RUNS = 5
 KEY = "id BIGINT"
 VALUE = "customer STRING, version BIGINT"
 # Every setting that lakelog applies to the MERGE of a small table.
@@ -212,7 +214,8 @@ def measure_round(server: Server, folder: Path) -> Iterator[tuple[str, str, Cost
             cost = server.measure(contender.run)
             if case is not None:
                 yield case, name, cost
-    yield "Nothing new", "lakelog", server.measure(orders.run)
+    for _ in range(IDLE_RUNS):
+        yield "Nothing new", "lakelog", server.measure(orders.run)
     with server.connect() as spark:
         for table in ("orders_published", *(script.name for script in scripts.values())):
             if orders.read_versions(spark, table) != orders.versions:
@@ -237,8 +240,9 @@ def main(rounds: int) -> None:
     for case, by_name in samples.items():
         medians = {name: Cost(*map(statistics.median, zip(*costs, strict=True))) for name, costs in by_name.items()}
         base = medians["script"].cpu if "script" in medians else None
-        lines = [
-            Line(name, cpu, wall, base, more=f"{jobs:g} jobs, {tasks:g} tasks, {round_trips:g} round trips")
-            for name, (jobs, tasks, round_trips, cpu, wall) in medians.items()
-        ]
+        lines = []
+        for name, (jobs, tasks, round_trips, cpu, wall) in medians.items():
+            most_jobs = max(cost.jobs for cost in by_name[name])
+            counts = f"{jobs:g} jobs (at most {most_jobs:g}), {tasks:g} tasks, {round_trips:g} round trips"
+            lines.append(Line(name, cpu, wall, base, more=counts))
         show(f"{case}, {KEYS:,} published keys, Spark Connect and a catalog", lines)
