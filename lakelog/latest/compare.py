@@ -17,7 +17,7 @@ from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, history, tables
 from lakelog.storage.local_tables import scan_files
-from lakelog.storage.statement import plan_once
+from lakelog.storage.statement import plan_once, scan_short_rows
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
@@ -78,11 +78,10 @@ def compare(log: TopicLog, ranked: RankedRange, at: int | None) -> ChangeSet:
     Late-after-delete records add one small Spark job.
     """
     with tables.translate_errors(log.silver), plan_once(log.spark, ranked.size <= INTERPRETED_MAX_ROWS):
-        rows = (
-            frames.checkpoint_lazily(_join_stored_rows(log, ranked, at), ordered=False)
-            if at is not None
-            else add_null_stored_columns(ranked)
-        )
+        if at is None:
+            return summarize_changes(log, ranked, add_null_stored_columns(ranked))
+        with scan_short_rows(log.spark, ranked.has_short_keys):
+            rows = frames.checkpoint_lazily(_join_stored_rows(log, ranked, at), ordered=False)
         return summarize_changes(log, ranked, rows)
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.latest.key_ranges import MAX_RANGES, find_ranges, list_key_fields
 from lakelog.log import bronze
 from lakelog.metadata.log_rows import RECORD_COLUMNS
-from lakelog.model.limits import BROADCAST_MAX_BYTES, BROADCAST_MAX_ROWS, SINGLE_TASK_MAX_RECORDS
+from lakelog.model.limits import BROADCAST_MAX_BYTES, BROADCAST_MAX_ROWS, SHORT_KEY_BYTES, SINGLE_TASK_MAX_RECORDS
 from lakelog.model.records import Types, build_size_sql, sum_header_bytes
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
@@ -62,6 +62,11 @@ class RankedRange:
     def octets(self) -> dict[str, int]:
         """The bytes in the winners' keys (``key``) and values and headers (``value``)."""
         return {side: int(self._summary[side] or 0) for side in ("key", "value")}
+
+    @property
+    def has_short_keys(self) -> bool:
+        """Whether thousands of keys like the winners' take little memory."""
+        return self.octets["key"] <= SHORT_KEY_BYTES * self.size
 
     def build_scan_filter(self) -> str:
         """Build a predicate on the latest table that matches the winners' buckets and key ranges."""

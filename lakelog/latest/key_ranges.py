@@ -22,6 +22,8 @@ from lakelog.model.names import quote_identifier
 PREFIX_LENGTH = 32
 # A field's values are split into at most this many ranges, at gaps of more than 1/GAP_DIVISOR of their span.
 MAX_RANGES, GAP_DIVISOR = 8, 20
+# Integer bounds are rounded to the next power of two above 1/ROUNDING_DIVISOR of their range.
+ROUNDING_DIVISOR = 32
 # A string bound ends before any other character. Quotes, backslashes and dollar signs are parsed according to session
 # settings. Statistics replace invalid UTF-8, which keeps its order only in comparisons with ASCII.
 PLAIN_PREFIX = re.compile(rb"[^\x00-\x1f\x7e-\xff'\\$]*")
@@ -52,6 +54,8 @@ class KeyField:
 
     def build_filter(self, ranges: Sequence[tuple[Any, Any]]) -> str:
         """Build a predicate that matches the inclusive ranges and NULL, which is also the key of the control rows."""
+        if self.data_type.typeName() in INTEGER_SUFFIXES:
+            ranges = [_round_outward(low, high) for low, high in ranges]
         conditions = [f"({self._build_bound('>=', low)} AND {self._build_bound('<=', high)})" for low, high in ranges]
         return f"({' OR '.join([*conditions, f'{self.path} IS NULL'])})"
 
@@ -81,6 +85,15 @@ class KeyField:
             following = prefix[-1] + 1
             prefix = prefix[:-1] + bytes([following + (following in b"'\\$")])
         return f"X'{prefix.hex()}'" if name == "binary" else f"'{prefix.decode()}'"
+
+
+def _round_outward(low: int, high: int) -> tuple[int, int]:
+    """Widen a range of integers a little, so that similar batches get the same bounds.
+
+    Spark puts such a literal into its generated code. For each new one, it and Java compile the scan or join again.
+    """
+    low_bits = (1 << ((high - low) // ROUNDING_DIVISOR).bit_length()) - 1
+    return low & ~low_bits, high | low_bits
 
 
 def list_key_fields(key: Any) -> list[KeyField]:

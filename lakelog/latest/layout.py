@@ -22,13 +22,14 @@ FILE_ROWS_FACTOR = 32
 # A merge with deletion vectors rewrites no file but has a fixed cost for each, so its files are this many times larger.
 DELETION_VECTOR_FACTOR = 16
 MAX_FILE_BYTES = 128 << 20
+# Parquet tries a dictionary on the first page of each row group, which is wasted on unique values.
+SHORT_PAGES = {"parquet.page.row.count.limit": "4096"}
 # Delta passes table properties on to the Parquet writer, so these also apply to other Spark jobs and on serverless.
 LAYOUT_PROPERTIES = {
     "parquet.block.row.count.limit": str(ROW_GROUP_ROWS),
     # Limits row groups of wide rows, and all row groups on Spark 4.0, which ignores the row limit.
     "parquet.block.size": str(8 << 20),
-    # Parquet tries a dictionary on the first page of each row group, which is wasted on unique values.
-    "parquet.page.row.count.limit": "4096",
+    **SHORT_PAGES,
     # Auto compaction would combine files regardless of their keys.
     "delta.autoOptimize.autoCompact": "false",
 }

@@ -30,7 +30,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.storage import tables
 from lakelog.storage.errors import get_condition, has_error_marker
 from lakelog.storage.reader import TableReader, open_table
-from lakelog.storage.statement import plan_once, small_statement
+from lakelog.storage.statement import plan_once, scan_short_rows, small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -309,7 +309,10 @@ class Upsert:
                 f" AND (bucket = {CONTROL_BUCKET} OR ({is_new}) OR {build_offset_filter(replaced, log.partitions)})"
             )
         rows = silver.to_stored_rows(log, compared.changes, self.now)
-        return self._replace(rows, self._count_files(0), where)
+        has_short_keys = self.ranked is not None and self.ranked.has_short_keys
+        # With deletion vectors, Delta reads only the columns of the predicate.
+        with scan_short_rows(log.spark, has_short_keys and self._is_enabled("delta.enableDeletionVectors")):
+            return self._replace(rows, self._count_files(0), where)
 
     def commit_by_merge(self) -> int | None:
         """Commit with one MERGE that joins on the offsets of the replaced rows. It writes unsorted files."""

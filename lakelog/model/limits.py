@@ -17,6 +17,9 @@ SINGLE_TASK_MAX_RECORDS = 100_000
 # The cleaner writes segments up to this total size in a single task, one file per segment.
 SINGLE_TASK_MAX_BYTES = 8 << 20
 
+# Keys of up to this many bytes on average are scanned in large batches.
+SHORT_KEY_BYTES = 256
+
 # One side of a join is broadcast up to these sizes. Above them, both sides are shuffled.
 # The keys of a log tail, a merge or a read of a table:
 BROADCAST_MAX_KEYS = 500_000

@@ -76,7 +76,7 @@ class Layout:
         if not self.is_by_key:
             return {}
         file_rows = int(FILE_ROWS_MARGIN * layout.compute_file_rows(table_rows, has_vectors=self.has_vectors))
-        return {**layout.KEEP_ORDER_CONF, "spark.sql.files.maxRecordsPerFile": str(file_rows)}
+        return {**layout.KEEP_ORDER_CONF, **layout.SHORT_PAGES, "spark.sql.files.maxRecordsPerFile": str(file_rows)}
 
     def build_merge_conf(self, table_rows: int) -> dict[str, str]:
         """Build the session settings for a MERGE."""

@@ -79,6 +79,11 @@ RECORDS_PER_FILE = 20_000
 # The rest is for single statements.
 SHUFFLE_PARTITIONS = "spark.sql.shuffle.partitions"
 ADAPTIVE = "spark.sql.adaptive.enabled"
+# Each task holds a batch of rows whatever their size. Spark's default would fill the heap with large documents, so
+# `local_session` has small batches.
+BATCH_ROWS = "spark.sql.parquet.columnarReaderBatchSize"
+SMALL_BATCH = "128"
+DEFAULT_BATCH = "4096"
 USER_METADATA = "spark.databricks.delta.commitInfo.userMetadata"
 # Spark generates a class for each statement with new literals and compiles it twice, on the driver and for the tasks.
 # For a few rows, interpreting is faster.
@@ -92,6 +97,7 @@ ENFORCE_RETENTION = "spark.databricks.delta.vacuum.enforceTimeTravelWithinDelete
 STATEMENT_SETTINGS = (
     SHUFFLE_PARTITIONS,
     ADAPTIVE,
+    BATCH_ROWS,
     USER_METADATA,
     ENFORCE_RETENTION,
     *NO_CODEGEN_CONF,

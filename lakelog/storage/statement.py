@@ -16,10 +16,13 @@ from lakelog.storage.lock import table_lock
 from lakelog.storage.object_store import warn_if_single_writer
 from lakelog.storage.operation_conf import (
     ADAPTIVE,
+    BATCH_ROWS,
+    DEFAULT_BATCH,
     ENFORCE_RETENTION,
     IDEMPOTENT_WRITE_SETTINGS,
     NO_CODEGEN_CONF,
     SHUFFLE_PARTITIONS,
+    SMALL_BATCH,
 )
 from lakelog.storage.session_conf import override_conf as override_conf
 
@@ -98,6 +101,16 @@ def plan_once(spark: SparkSession, when: bool = True) -> contextlib.AbstractCont
 def plan_once_if_narrow(spark: SparkSession, when: bool = True) -> contextlib.AbstractContextManager[None]:
     """Apply `plan_once` only if the session has few shuffle partitions anyway. The statements may be of any size."""
     return plan_once(spark, when and session_conf.read(spark, SHUFFLE_PARTITIONS) is not None)
+
+
+def scan_short_rows(spark: SparkSession, when: bool = True) -> contextlib.AbstractContextManager[None]:
+    """Lift the small batches of `local_session`, for statements that read no large values from Parquet.
+
+    For each batch of a table with deletion vectors, Spark parses the file's path and Delta allocates a column.
+    """
+    if when and session_conf.read(spark, BATCH_ROWS) == SMALL_BATCH and can_narrow(spark):
+        return override_conf(spark, {BATCH_ROWS: DEFAULT_BATCH}, is_narrow=True)
+    return contextlib.nullcontext()
 
 
 def mark_private(spark: SparkSession) -> None:

@@ -43,6 +43,10 @@ def test_ranges_cover_every_value():
     ("data_type", "low", "high", "expected"),
     [
         (LongType(), -1, 2, "key >= -1L AND key <= 2L"),
+        (LongType(), 670, 3_002_999, "key >= 0L AND key <= 3014655L"),
+        (LongType(), 12, 3_003_999, "key >= 0L AND key <= 3014655L"),
+        (LongType(), -1001, -35, "key >= -1024L AND key <= -33L"),
+        (LongType(), 5 - 2**63, 2**63 - 5, f"key >= {-(2**63)}L AND key <= {2**63 - 1}L"),
         (StringType(), b"a", b"b", "key >= 'a' AND key <= 'b'"),
         (StringType(), b"a'--", b"b&${x}", "key >= 'a' AND key <= 'b('"),
         (StringType(), b"a" * 32, b"a" * 32, f"key >= '{'a' * 32}' AND key <= '{'a' * 31}b'"),

@@ -25,6 +25,7 @@ from lakelog.storage.local_spark.prerequisites import (
     fetch_s3_jars,
     get_cache_dir,
 )
+from lakelog.storage.operation_conf import BATCH_ROWS, SMALL_BATCH
 from lakelog.storage.store_settings import DEFAULT_REGION, HADOOP, S3_SCHEMES, build_s3_conf
 
 if TYPE_CHECKING:
@@ -281,8 +282,7 @@ def local_session(
         "spark.databricks.delta.snapshotPartitions": "2",
         # One append and one merge generate more classes than Spark's default cache of 100 holds.
         "spark.sql.codegen.cache.maxEntries": "1000",
-        # Each task holds a batch of rows whatever their size. Spark's 4,096 would fill the heap with large documents.
-        "spark.sql.parquet.columnarReaderBatchSize": "128",
+        BATCH_ROWS: SMALL_BATCH,
         "spark.sql.catalogImplementation": "in-memory",
         # Capturing a column's call site for error messages costs more than building the column.
         "spark.python.sql.dataFrameDebugging.enabled": "false",
