@@ -99,6 +99,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Start the slowest files first, so that the workers end together: those with a JVM of their own, then Spark's."""
+    if session.config.option.sample:
+        return
     with_own_jvm = {item.path for item in session.items if item.get_closest_marker("java")}
     with_spark = {item.path for item in session.items if not item.get_closest_marker("fast")}
     session.items.sort(key=lambda item: (item.path not in with_own_jvm, item.path not in with_spark))

@@ -5,6 +5,7 @@ stops at the first failure, and ``--last-failed`` does not know which tests have
 """
 
 import json
+import random
 import time
 from collections import Counter
 from datetime import timedelta
@@ -21,13 +22,14 @@ def pytest_addoption(parser):
     group.addoption("--resume", metavar="FILE", help="Record results in FILE, and leave out the tests that it has.")
     group.addoption("--budget", metavar="MINUTES", type=float, help="Start no test after this time. 0 only reports.")
     group.addoption("--repeat", choices=["failed", "skipped"], help="Run only the tests with this result in FILE.")
+    group.addoption("--sample", metavar="SEED", help="Shuffle the files, and pass if the tests that fit the budget do.")
 
 
 def pytest_configure(config):
     if config.option.resume:
         config.pluginmanager.register(Journal(config))
-    elif config.option.budget is not None or config.option.repeat:
-        raise pytest.UsageError("--budget and --repeat need --resume=FILE.")
+    elif config.option.budget is not None or config.option.repeat or config.option.sample:
+        raise pytest.UsageError("--budget, --repeat and --sample need --resume=FILE.")
 
 
 class Journal:
@@ -64,6 +66,9 @@ class Journal:
             config.workeroutput["selected"] = self.selected
         config.hook.pytest_deselected(items=[item for item in items if not self.is_due(item)])
         items[:] = filter(self.is_due, items)
+        if seed := self.options.sample:
+            # A file's tests stay together, because they share fixtures.
+            items.sort(key=lambda item: random.Random(seed + item.nodeid.partition("::")[0]).random())
 
     def is_due(self, item):
         return self.options.budget != 0 and self.start["outcomes"].get(item.nodeid) == self.options.repeat
@@ -104,7 +109,7 @@ class Journal:
         """Exit with 2 while tests remain, and then with 1 if any of them has failed, in whichever piece."""
         if self.is_worker or not self.selected or exitstatus == pytest.ExitCode.INTERNAL_ERROR:
             return
-        if self.count_remaining():
+        if self.count_remaining() and not self.options.sample:
             session.exitstatus = pytest.ExitCode.INTERRUPTED
         elif self.list_results("failed") or session.testsfailed:
             session.exitstatus = pytest.ExitCode.TESTS_FAILED

@@ -21,18 +21,31 @@ def test_it(name):
 """
 
 
+def run_piece(folder, *options):
+    environment = os.environ | {"PYTHONPATH": str(ROOT), "PYTEST_ADDOPTS": "", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    command = [sys.executable, *"-m pytest -p xdist -p tests.resume --dist loadfile --resume=log".split(), *options]
+    return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True)
+
+
+def test_the_seed_chooses_a_sample_which_fails_only_if_a_test_does(tmp_path):
+    (tmp_path / "test_good.py").write_text("def test_it(): pass")
+    (tmp_path / "test_bad.py").write_text("def test_it(): assert False")
+    for seed, code, summary in [("a", 0, "0 failed, 0 skipped, 1 passed"), ("b", 1, "1 failed, 0 skipped, 0 passed")]:
+        piece = run_piece(tmp_path, f"--sample={seed}", "--budget=1e-9")
+        assert piece.returncode == code and f"{summary}, 1 to go" in piece.stdout
+        (tmp_path / "log").unlink()
+
+
 @pytest.mark.parametrize("workers", ["0", pytest.param("2", marks=pytest.mark.long)])
 def test_pieces_run_each_test_once_and_repeat_only_failures(tmp_path, workers):
     (tmp_path / "test_suite.py").write_text(SUITE)
-    environment = os.environ | {"PYTHONPATH": str(ROOT), "PYTEST_ADDOPTS": "", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    command = [sys.executable, *f"-m pytest -p xdist -p tests.resume -n {workers} --dist loadfile --resume=log".split()]
     for options, code, started, summary in [
         (["--budget=1e-9"], 2, "a", "0 failed, 0 skipped, 1 passed, 3 to go"),
         ([], 1, "abcd", "SKIPPED [1] no server"),
         (["--budget=0"], 1, "abcd", "FAILED test_suite.py::test_it[b]"),
         (["--repeat=failed"], 0, "abcdb", "0 failed, 1 skipped, 3 passed, 0 to go"),
     ]:
-        piece = subprocess.run([*command, *options], cwd=tmp_path, env=environment, capture_output=True, text=True)
+        piece = run_piece(tmp_path, f"-n{workers}", *options)
         assert summary in piece.stdout
         assert (piece.returncode, (tmp_path / "started").read_text()) == (code, started)
         if code == 1:
