@@ -71,7 +71,7 @@ def test_confirming_a_dump_uses_the_options_of_its_source(lake, cli, tmp_path):
     )
     config = f"--config {tmp_path / 'lakelog.toml'}"
     rejected = cli(f"{config} append t")
-    assert (rejected.code, "my dumps/1.txt: t: the dump would delete" in rejected.err) == (4, True), rejected.err
+    assert (rejected.code, "my dumps/1.txt: the dump would delete" in rejected.err) == (4, True), rejected.err
     assert "`lakelog topic configure t sync.max.delete.ratio=1`" in rejected.err
     confirmed = cli(f"{config} {re.search('`lakelog (.*?)`', rejected.err)[1]}")
     assert confirmed.out.startswith("t: 1 new, 0 changed, 2 deleted"), confirmed.err

@@ -17,12 +17,13 @@ from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.ingest.staging import hazards
 from lakelog.job.config import sample_checks
-from lakelog.job.config.sampling import Sample, choose_files
+from lakelog.job.config.renamings import select_aliases
+from lakelog.job.config.sampling import Sample, list_in_order
 from lakelog.log import ledger
 from lakelog.model import proposals
 from lakelog.model.config import AUTO_VECTORS, INFERRED, did_you_mean
 from lakelog.model.hints import quote_argument
-from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, PADDED_KEY
+from lakelog.model.input_settings import ALIASES, ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, PADDED_KEY, format_aliases
 from lakelog.model.mapping import RowMapping, find_references
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
@@ -32,7 +33,7 @@ from lakelog.publishing.state import read_table_state
 from lakelog.publishing.target import DEFAULT_NAME, SETTING, is_enabled
 from lakelog.sources.files import name_order
 from lakelog.sources.files.directory import DirectorySource
-from lakelog.sources.files.dumps import describe_dumps
+from lakelog.sources.files.dumps import describe_last_dumps
 from lakelog.sources.files.listing import list_files
 from lakelog.sources.kafka.source import parse_uri
 from lakelog.storage import filesystem, frames, tables
@@ -134,8 +135,9 @@ def find_dumps(source: Source, sample: Sample, choices: Choices) -> str | None:
     has_deletes = choices.delete_when not in (None, NONE, "")
     if not isinstance(source, DirectorySource) or choices.sync is not None or has_deletes:
         return None
-    files, keys = choose_files(source), _find_columns(sample, split_names(choices.key_columns), "--key-columns")
-    return describe_dumps(files[-2], files[-1], FileOptions.of(**source.files), keys) if len(files) > 1 else None
+    keys = _find_columns(sample, split_names(choices.key_columns), "--key-columns")
+    options = replace(FileOptions.of(**source.files), aliases=select_aliases(sample.renamings))
+    return describe_last_dumps(list_in_order(source), options, keys)
 
 
 def has_unknown_names(sample: Sample, *conditions: str | None) -> bool:
@@ -190,6 +192,8 @@ def build_section(
             settings[ALLOWED_HAZARDS] = PADDED_KEY
         if "directory" in source and "unknown.columns" not in defaults:
             settings["unknown.columns"] = "add"
+        if aliases := select_aliases(sample.renamings):
+            settings[ALIASES] = format_aliases(aliases)
         settings[INFERRED] = ",".join(inferred)
         if "kafka" in source:
             source |= _describe_messages(sample, keys, source)

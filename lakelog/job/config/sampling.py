@@ -25,6 +25,7 @@ from lakelog.ingest.inputs.tabular import TabularInput, flatten_type
 from lakelog.ingest.messages.decoding import SIDES, Decoding
 from lakelog.ingest.messages.kafka import DerivedTopic, KafkaRecords, derive_topic
 from lakelog.ingest.request import Request
+from lakelog.job.config.renamings import Renaming, find_renamings, select_aliases
 from lakelog.model.names import to_local_path
 from lakelog.model.records import Types
 from lakelog.model.widening import MAX_PRECISION, add_fields, build_struct, count_digits
@@ -59,6 +60,7 @@ class Sample:
         decode: The formats of the messages.
         declared: The columns whose types the user gave.
         has_gaps: A whole file may lack a column, as some sampled ones do, or as JSON does if it omits nulls.
+        renamings: The columns that changed their names. The schema and the rows have each confirmed one once.
     """
 
     schema: StructType
@@ -69,24 +71,31 @@ class Sample:
     decode: Mapping[str, str] = field(default_factory=dict)
     declared: tuple[str, ...] = ()
     has_gaps: bool = False
+    renamings: Sequence[Renaming] = ()
+
+
+def list_in_order(source: DirectorySource) -> list[File]:
+    """List the finished files of a directory, oldest first."""
+    files = {file.name: file for file in source.list_finished()}
+    return [files[name] for name in sort_names(files, source)]
 
 
 def choose_files(source: DirectorySource) -> list[File]:
     """Return the first files of a directory, up to a limit, and the last, which has the newest columns."""
-    files = {file.name: file for file in source.list_finished()}
+    files = list_in_order(source)
     if not files:
         raise InvalidRequest(
             f"{source} has no file to infer the columns from. Nothing was written. Put a first file there, or include"
             " its subdirectories with `lakelog init --recursive`."
         )
-    *earlier, last = (files[name] for name in sort_names(files, source))
+    *earlier, last = files
     chosen: list[File] = []
     for file in earlier[:SAMPLE_FILES]:
         if sum(item.size for item in chosen) + file.size > BATCH_BYTES:
             break
         chosen.append(file)
     # An archive's format depends on its content. Sampling reports one that is damaged.
-    for file in (file for file in files.values() if source.decode or get_codec(file.name) != "zip"):
+    for file in (file for file in files if source.decode or get_codec(file.name) != "zip"):
         try:
             detect_format([file.path], source.files.get("format"), messages=bool(source.decode))
         except InvalidRequest as error:
@@ -96,11 +105,12 @@ def choose_files(source: DirectorySource) -> list[File]:
 
 
 def sample_directory(
-    start_spark: Callable[[], SparkSession], source: DirectorySource, keys: Sequence[str]
+    start_spark: Callable[[], SparkSession], source: DirectorySource, keys: Sequence[str], named: Collection[str] = ()
 ) -> Sample | DerivedTopic:
     """Sample a directory of rows, or derive the topic of a directory of messages.
 
     Spark starts only for messages, for date patterns, and for text files that are too large to read here.
+    ``named`` are the columns that other options refer to. Like the keys, they keep their names in a renaming.
     """
     files = choose_files(source)
     if source.decode:
@@ -121,9 +131,11 @@ def sample_directory(
     for file in _find_unrelated_files(readable):
         errors.append(InvalidRequest(f"{file.path} has none of the columns of most other files."))
         del readable[file]
+    renamings = find_renamings({file.name: found for file, found in readable.items()}, [*keys, *named])
+    options = replace(options, aliases=select_aliases(renamings))
     groups: dict[tuple[str, object], dict[File, FileRows]] = {}
     for file, found in readable.items():
-        groups.setdefault((found.form, found.layout), {})[file] = found
+        groups.setdefault((found.form, found.layout), {})[file] = found.rename(options.aliases)
 
     def open_group(group: Collection[File]) -> TabularInput | JsonLines:
         folders = [folder for file in group for folder in file.name.split("/")[:-1]]
@@ -135,9 +147,10 @@ def sample_directory(
         return opened
 
     samples = []
-    for (form, layout), group in groups.items():
-        first, rows = next(iter(group)), [row for found in group.values() for row in found.rows]
-        schema = _guess_columns(form, layout, rows, options)
+    for (form, _), group in groups.items():
+        first = next(iter(group))
+        rows = [row for found in group.values() for row in found.rows]
+        schema = _guess_columns(form, group[first].layout, rows, options)
         if not is_complete and form != "parquet":
             with tables.translate_errors(source.directory), tables.translate_input_errors():
                 schema = _prefer_sampled_fractions(infer_columns(open_group(group), first.path)[0], schema)
@@ -145,9 +158,8 @@ def sample_directory(
         inputs = {first.name: partial(open_group, group)}
         samples.append(Sample(schema, rows, inputs, notes, has_gaps=form == "ndjson"))
     sample = reduce(_combine_samples, samples)
-    return replace(
-        sample, warnings=(*sample.warnings, *_describe_bad_files(errors), *_describe_skipped_folders(source))
-    )
+    warnings = (*sample.warnings, *_describe_bad_files(errors), *_describe_skipped_folders(source))
+    return replace(sample, warnings=warnings, renamings=renamings)
 
 
 def _find_unrelated_files(files: Mapping[File, FileRows]) -> list[File]:

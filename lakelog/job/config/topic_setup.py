@@ -10,12 +10,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
-from lakelog.job.config import init, layouts, sampling
+from lakelog.job.config import init, layouts, renamings, sampling
 from lakelog.job.config.init import NONE, Choices
 from lakelog.job.config.sampling import Sample
 from lakelog.latest import erased_keys
 from lakelog.model.config import ALL_VECTORS, AUTO_VECTORS
 from lakelog.model.hints import quote_argument
+from lakelog.model.mapping import find_references
 from lakelog.model.names import TableRef
 from lakelog.model.text import format_count
 from lakelog.publishing import ownership, target
@@ -107,7 +108,7 @@ def derive_section(
             sample = sampling.sample_kafka(start_spark(), source, keys)
     else:
         assert isinstance(source, DirectorySource)
-        sample = sampling.sample_directory(start_spark, source, keys)
+        sample = sampling.sample_directory(start_spark, source, keys, _list_named_columns(request))
     if request.types:
         sample = init.declare_types(start_spark(), sample, request.types)
     needs_spark = not request.dry_run
@@ -116,12 +117,20 @@ def derive_section(
         needs_spark |= init.has_unknown_names(sample, choices.delete_when, request.source_table.get("where"))
     spark = start_spark() if needs_spark else None
     section, warnings = init.build_section(spark, sample, choices, request.source_table, defaults)
+    if isinstance(sample, Sample):
+        warnings += renamings.describe_renamings(request.topic, sample.renamings)
     for warning in warnings:
         dialog.warn(warning)
     if request.deletion_vectors:
         others = {name: value for name, value in section.get("settings", {}).items() if name != AUTO_VECTORS}
         section["settings"] = {**others, **ALL_VECTORS}
     return section
+
+
+def _list_named_columns(request: SetupRequest) -> list[str]:
+    """List the words in the options, other than the key's, that may be names of columns."""
+    paths = find_references(request.choices.delete_when, request.source_table.get("where"), request.types)
+    return [*init.split_names(request.choices.order_by), *(path[0] for path in paths)]
 
 
 def format_columns(sample: Sample) -> str:

@@ -8,11 +8,13 @@ from collections.abc import Mapping, Sequence
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.log.ledger import LedgerEntry
+from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.settings import DirectorySettings
 
 WHERE = "on the source in lakelog.toml"
+KEEP_ARRIVAL = 'If the last file to arrive should win, set file_order = "arrival".'
 
 
 def format_exclude(name: str) -> str:
@@ -39,18 +41,21 @@ def describe_late_dump(name: str, newer: str, *, by_name: bool) -> str:
 
 def describe_equal_dump(name: str, original: str) -> str:
     """Describe the hazard of a dump that equals an earlier one, and whose name does not say which is newer."""
-    return (
-        f"The dump {name} was already loaded as {original}, so it brings back old rows. If it is a copy, set"
-        f' {format_exclude(name)} {WHERE}. If it is a new dump, set file_order = "arrival".'
-    )
+    return f'The dump {_describe_copy(name, original)} If it is a new dump, set file_order = "arrival".'
 
 
 def describe_equal_changes(name: str, original: str) -> str:
     """Describe the hazard of a file that equals an earlier one, but is named like a delivery of its own."""
     return (
-        f"{name} was already loaded as {original}, so it brings back old rows. If it is a copy, set"
-        f' {format_exclude(name)} {WHERE}. If a higher number always means new changes, set file_order = "name".'
+        f'{_describe_copy(name, original)} If a higher number always means new changes, set file_order = "name".'
         ' If every new name does, set file_order = "modified".'
+    )
+
+
+def _describe_copy(name: str, original: str) -> str:
+    return (
+        f"{name} was already loaded as {original}, so it brings back old rows. If it is a copy, set"
+        f" {format_exclude(name)} {WHERE}."
     )
 
 
@@ -59,17 +64,14 @@ def describe_late_changes(name: str, newer: str, *, is_certain: bool) -> str:
     problem = f"{name} arrived after {newer}, and replaces later changes of its keys."
     if is_certain:
         return f"{problem} The log no longer has those loads. Append a copy without the rows that have changed since."
-    return (
-        f'{problem} To keep the later changes, set file_order = "name" {WHERE}. If the last file to arrive should win,'
-        ' set file_order = "arrival".'
-    )
+    return f'{problem} To keep the later changes, set file_order = "name" {WHERE}. {KEEP_ARRIVAL}'
 
 
 def describe_arrival(name: str, doubt: str) -> str:
     """Warn of a file that seems old, but loads in the order of arrival because its source has no ``file_order``."""
     return (
         f"{name} {doubt}, so it may have replaced later changes of its keys. To check the order of files and skip"
-        f' copies, set file_order = "auto" {WHERE}. If the last file to arrive should win, set file_order = "arrival".'
+        f' copies, set file_order = "auto" {WHERE}. {KEEP_ARRIVAL}'
     )
 
 
@@ -89,11 +91,19 @@ def describe_mistyped_date(name: str, *, is_placed: bool) -> str:
     return f'{problem}. To place such a file by its modification time, set file_order = "auto" {WHERE}.'
 
 
-def advise_delete_ratio(topic: str) -> str:
-    """Say how to accept all dumps of a table that often loses most of its rows."""
-    return "If dumps often drop this many rows, accept them from now on with " + choose_hint(
-        'configure({"sync.max.delete.ratio": 1}).', f"`lakelog topic configure {topic} sync.max.delete.ratio=1`."
-    )
+def advise_on_mass_deletes(topic: str, allowed_hazards: Sequence[str], *, is_empty: bool) -> str:
+    """Say how to accept all dumps of a table that often loses most of its rows.
+
+    A table that empties has few rows at times, so it needs the ratio too. The hazards that it allows stay allowed.
+    """
+    settings = {"sync.max.delete.ratio": "1"}
+    condition = "dumps often drop this many rows"
+    if is_empty:
+        settings[ALLOWED_HAZARDS] = ",".join([*allowed_hazards, EMPTY_DUMP])
+        condition = "the table often loses most or all of its rows"
+    assignments = " ".join(f"{name}={value}" for name, value in settings.items())
+    command = choose_hint(f"configure({json.dumps(settings)})", f"`lakelog topic configure {topic} {assignments}`")
+    return f"If {condition}, accept such dumps from now on with {command}."
 
 
 def build_parts_error(topic: str, name: str, sibling: str, counts: Mapping[str, int]) -> Refused:

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import hashlib
 import posixpath
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRecords, InvalidRequest, LakelogError, extend_message
+from lakelog.errors import InvalidRecords, InvalidRequest, LakelogError, edit_message, extend_message
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.files.tasks import get_codec
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import flatten_types
 from lakelog.ingest.values.texts import is_mismatch
-from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
 from lakelog.model.mapping import find_references
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.files import advice
@@ -74,31 +73,32 @@ def _is_broken(topic: Topic, source: DirectorySettings, file: File, contents: Co
         return True
     referenced = [path[0] for path in find_references(*source.mapping.expressions)]
     expected = set(map(fold_name, [*flatten_types(topic.types), *referenced, "key"]))
-    names = [*getattr(found.layout, "names", found.layout or ()), *(name for row in found.rows for name in row)]
     is_damaged = get_codec(file.name) is not None and contents.hash_unpacked(file) is None
-    return is_damaged or expected.isdisjoint(map(fold_name, names))
+    return is_damaged or expected.isdisjoint(map(fold_name, found.names))
 
 
-def explain_mass_delete(error: LakelogError, topic: str, dump: Delivery, files: Iterable[File]) -> LakelogError:
+def explain_mass_delete(
+    error: LakelogError, topic: str, dump: Delivery, files: Iterable[File], allowed_hazards: Sequence[str]
+) -> LakelogError:
     """Return the error for an unconfirmed dump, with a remedy that lasts. ``files`` are all those of its source."""
     counts = error.details["counts"]
     if not dump.has_parts and is_dated_by_folder(dump.name):
         for file in files:
             if file.name != dump.name and posixpath.dirname(file.name) == posixpath.dirname(dump.name):
                 return advice.build_parts_error(topic, dump.name, file.name, counts)
-    # No ratio admits an empty dump.
-    if counts["deleted"] < sum(counts.values()):
-        extend_message(error, after=advice.advise_delete_ratio(topic))
-    else:
-        extend_message(error, after=f"If the table is often empty, add {EMPTY_DUMP} to the topic's {ALLOWED_HAZARDS}.")
+    is_empty = counts["deleted"] == sum(counts.values())
+    extend_message(error, after=advice.advise_on_mass_deletes(topic, allowed_hazards, is_empty=is_empty))
     return error
 
 
-def explain_stop(error: LakelogError, source: DirectorySettings, delivery: Delivery, *, waiting: int) -> None:
+def explain_stop(
+    error: LakelogError, topic: str, source: DirectorySettings, delivery: Delivery, *, waiting: int
+) -> None:
     """Make an input error name its file, and say how to pass over it. ``waiting`` counts the files that are left."""
     error.details = {**error.details, "source": str(source), "file": delivery.name}
     if not any(file.name in error.problem for file in delivery.files):
-        extend_message(error, before=f"{source.directory}/{delivery.name}:")
+        edit_message(error, lambda text: text.removeprefix(f"{topic}: "))
+        extend_message(error, before=f"{topic}: {source.directory}/{delivery.name}:")
     if isinstance(error, InvalidRecords) and error.problems and is_mismatch(error.problems[0]["reason"]):
         extend_message(error, after=_advise_type_change())
     stop = f"The source stops here, with {format_count(waiting, 'new file')}, until that file is corrected."

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -32,6 +33,13 @@ def describe_dumps(earlier: File, later: File, options: FileOptions, keys: Seque
     if len(known := _read_keys(earlier, options, keys)) < MIN_KEYS:
         return None
     return _compare(earlier.name, known, later.name, _read_keys(later, options, keys))
+
+
+def describe_last_dumps(files: Sequence[File], options: FileOptions, keys: Sequence[str]) -> str | None:
+    """Apply `describe_dumps` to the last two files that have rows. An empty or unreadable one shows nothing."""
+    with_rows = (file for file in reversed(files) if _read_keys(file, options, keys, limit=1))
+    newest = list(itertools.islice(with_rows, 2))
+    return describe_dumps(newest[1], newest[0], options, keys) if len(newest) == 2 else None
 
 
 def find_first_dump(topic: Topic, files: Sequence[File], loaded: int, options: FileOptions) -> str | None:
@@ -69,10 +77,10 @@ def compare_with_topic(topic: Topic, file: File, options: FileOptions, *, is_ove
     return _compare("the topic", earlier, file.name, later)
 
 
-def _read_keys(file: File, options: FileOptions, keys: Sequence[str]) -> Keys:
+def _read_keys(file: File, options: FileOptions, keys: Sequence[str], limit: int = MAX_ROWS) -> Keys:
     """Return the keys of a file's first rows as text. Loading the file reports why it is unreadable, if it is."""
     with contextlib.suppress(LakelogError):
-        rows = read_rows(file, options, keys, MAX_ROWS).rows
+        rows = read_rows(file, options, keys, limit).rename(options.aliases).rows
         names = {fold_name(name): name for row in rows[:1] for name in row}
         return [tuple(str(row.get(names.get(fold_name(key), key))) for key in keys) for row in rows]
     return []

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import itertools
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from lakelog.errors import InvalidRequest
-from lakelog.ingest.columns import clean_name
+from lakelog.ingest.columns import clean_name, match_aliases
 from lakelog.ingest.files import arrow, csv, lines
 from lakelog.ingest.files.detection import CsvSettings, HeaderError, detect_csv_layout
 from lakelog.ingest.files.ndjson import ORIENT_HINT
@@ -37,9 +37,24 @@ class FileRows(NamedTuple):
     notes: Sequence[str] = ()
 
     @property
-    def names(self) -> set[str]:
-        """The columns of the header or schema, and of the rows."""
-        return set(getattr(self.layout, "names", self.layout or ())).union(*self.rows)
+    def names(self) -> list[str]:
+        """The columns of the header or schema, and of the rows, in their order."""
+        return list(dict.fromkeys(itertools.chain(getattr(self.layout, "names", self.layout or ()), *self.rows)))
+
+    def rename(self, aliases: Mapping[str, str]) -> FileRows:
+        """Apply ``column.aliases`` to the layout and the rows."""
+        renames = match_aliases(set(map(clean_name, self.names)), aliases)
+        if not renames:
+            return self
+        names = {name: renames.get(clean_name(name), name) for name in self.names}
+        layout = self.layout
+        if self.form == "csv":
+            layout = tuple(names[name] for name in layout)
+        elif self.form == "parquet":
+            for index, column in enumerate(self.layout):
+                layout = layout.set(index, column.with_name(names[column.name]))
+        rows = [{names[name]: value for name, value in row.items()} for row in self.rows]
+        return self._replace(layout=layout, rows=rows)
 
 
 def open_unpacked(file: File) -> Any:

@@ -19,6 +19,7 @@ from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.loads import Appends
 from lakelog.maintenance.revert.places import LoadOrder
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.input_settings import ALLOWED_HAZARDS
 from lakelog.model.mapping import DMS
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.text import format_count
@@ -227,8 +228,10 @@ class _Loader:
     def _explain_stop(self, error: LakelogError, load: Load) -> LakelogError:
         plan = self.listing.plan
         if error.name == "SYNC_UNCONFIRMED":
-            error = bad_files.explain_mass_delete(error, self.topic.name, load.delivery, [*plan.loaded, *plan.new])
-        bad_files.explain_stop(error, self.source, load.delivery, waiting=self._total - self._count)
+            files = [*plan.loaded, *plan.new]
+            allowed = self.topic.config.names(ALLOWED_HAZARDS)
+            error = bad_files.explain_mass_delete(error, self.topic.name, load.delivery, files, allowed)
+        bad_files.explain_stop(error, self.topic.name, self.source, load.delivery, waiting=self._total - self._count)
         return error
 
     def _get_order_warnings(self, batch: Sequence[Load]) -> dict[str, int]:

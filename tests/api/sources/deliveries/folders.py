@@ -113,5 +113,5 @@ class PlannedTopic:
 
     def _stop(self, load, problem):
         error = InvalidRequest(problem)
-        bad_files.explain_stop(error, self.source, load.delivery, waiting=1)
+        bad_files.explain_stop(error, "t", self.source, load.delivery, waiting=1)
         raise error

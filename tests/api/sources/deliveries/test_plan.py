@@ -217,7 +217,9 @@ def test_parts_of_other_exporters_are_one_dump(part):
 def explain_mass_delete(topic, **counts):
     plan = topic.plan()
     error = Refused("Use --confirm.", name="SYNC_UNCONFIRMED", counts=counts)
-    return str(bad_files.explain_mass_delete(error, "t", plan.loads[0].delivery, [*plan.loaded, *plan.new]))
+    return str(
+        bad_files.explain_mass_delete(error, "t", plan.loads[0].delivery, [*plan.loaded, *plan.new], ["padded_key"])
+    )
 
 
 def test_a_possible_part_is_not_to_be_confirmed():
@@ -234,8 +236,18 @@ def test_a_mass_delete_has_a_lasting_remedy():
     topic = create(sync=True)
     topic.folder.write("d1.csv", encode([(2, 2)]))
     assert "sync.max.delete.ratio" in explain_mass_delete(topic, new=1, deleted=9)
-    assert "sync.max.delete.ratio" not in explain_mass_delete(topic, new=0, deleted=9)
-    assert "empty_dump" in explain_mass_delete(topic, new=0, deleted=9)
+    assert "empty_dump" not in explain_mass_delete(topic, new=1, deleted=9)
+    both = 'configure({"sync.max.delete.ratio": "1", "input.hazards.allowed": "padded_key,empty_dump"})'
+    assert both in explain_mass_delete(topic, new=0, deleted=9)
+
+
+@pytest.mark.parametrize("problem", ["t: the dump is empty.", "the dump is empty."])
+def test_a_stop_names_its_topic_and_then_its_file(problem):
+    topic = create(sync=True)
+    topic.folder.write("d1.csv", encode([(2, 2)]))
+    error = Refused(problem, effect="Nothing was written.")
+    bad_files.explain_stop(error, "t", DirectorySource("/in"), topic.plan().loads[0].delivery, waiting=1)
+    assert error.problem == "t: /in/d1.csv: the dump is empty."
 
 
 def test_overwritten_dump_waits_for_a_new_marker():
