@@ -124,8 +124,8 @@ def test_idle_topics_with_the_spark_reader(lake, tmp_path, monkeypatch):
     before = DeltaTable(f"{lake.root}/_lakelog/runs").version()
     jobs, real = [], run_all.execute
 
-    def count(*arguments):
-        number, result = count_jobs(lake.spark, lambda: real(*arguments))
+    def count(*arguments, **options):
+        number, result = count_jobs(lake.spark, lambda: real(*arguments, **options))
         jobs.append(number)
         return result
 
