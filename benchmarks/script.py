@@ -11,6 +11,8 @@ from pathlib import Path
 SCHEMA = (
     "id BIGINT, customer STRING, status STRING, qty INT, amount DECIMAL(12,2), ordered_on DATE, updated_at TIMESTAMP"
 )
+# A peer knows that its rows are short, so it does not need the small batches of `local_session`.
+LARGE_BATCHES = {"spark.sql.parquet.columnarReaderBatchSize": "4096"}
 
 
 def start_stock_session(more=()):
@@ -89,10 +91,10 @@ def run(kind: str, arguments: list[str]) -> int:
 
     if kind in ("s3", "s3-first"):
         # Java and the Parquet reader are tuned as for lakelog, but Delta has its default LogStore.
-        config = {"spark.delta.logStore.class": "io.delta.storage.S3SingleDriverLogStore"}
+        config = {"spark.delta.logStore.class": "io.delta.storage.S3SingleDriverLogStore", **LARGE_BATCHES}
         upsert_with_spark(local_session(brief=True, s3=True, config=config), *pairs[0], is_first=kind == "s3-first")
         return 0
-    spark = start_stock_session() if kind == "stock" else local_session(brief=kind == "brief")
+    spark = start_stock_session() if kind == "stock" else local_session(brief=kind == "brief", config=LARGE_BATCHES)
     for pair in pairs:
         upsert_with_spark(spark, *pair)
     return 0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from benchmarks.script import SCHEMA
+from benchmarks.script import LARGE_BATCHES, SCHEMA
 from lakelog import local_session
 
 # The fastest settings for small batches on one machine.
@@ -13,7 +13,7 @@ SETTINGS = {"spark.sql.shuffle.partitions": "1", "spark.databricks.delta.snapsho
 
 def main(servers: str, table: str) -> None:
     """MERGE each micro-batch of the Kafka topic ``peer``, and start the next one at once."""
-    spark = local_session(kafka=True, config=SETTINGS)
+    spark = local_session(kafka=True, config=SETTINGS | LARGE_BATCHES)
     options = {"kafka.bootstrap.servers": servers, "subscribe": "peer", "startingOffsets": "earliest"}
     options["kafka.fetch.max.wait.ms"] = "10"
     messages = spark.readStream.format("kafka").options(**options).load()

@@ -16,9 +16,10 @@ from typing import NamedTuple
 import duckdb
 
 from benchmarks.measure import measure_block
-from benchmarks.script import upsert_with_spark
+from benchmarks.script import LARGE_BATCHES, upsert_with_spark
 from benchmarks.table import Line, show
 from lakelog import Lake, local_session
+from lakelog.storage.session_conf import override_conf
 
 CHANGES = 10_000
 NEWEST_KEYS = 50_000
@@ -95,7 +96,8 @@ class Orders:
     def run_script(self) -> Metrics:
         """Merge the newest file into the script's table."""
         table = str(self.folder / "script")
-        return self._measure("script", lambda: upsert_with_spark(self.spark, str(self.files[-1]), table))
+        with override_conf(self.spark, LARGE_BATCHES):
+            return self._measure("script", lambda: upsert_with_spark(self.spark, str(self.files[-1]), table))
 
     def _measure(self, name: str, work: Callable[[], object]) -> Metrics:
         metrics: Metrics = {}
