@@ -8,14 +8,11 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from benchmarks import (
-    catalog,
     continuous,
-    debezium,
     many_tables,
     merge,
     remote,
     replicate,
-    revert,
     s3,
     scale,
     scheduled,
@@ -42,8 +39,6 @@ def main() -> None:
             "tables",
             "scale",
             "merge",
-            "revert",
-            "debezium",
             "all",
         ],
     )
@@ -52,11 +47,11 @@ def main() -> None:
     parser.add_argument(
         "--repeats",
         type=int,
-        help="for scheduled and year (default 1), remote, warm, replicate, tables and debezium (3): runs of each kind",
+        help="for scheduled and year (default 1), remote, warm, replicate and tables (3): runs of each kind",
     )
     runs = parser.add_argument_group("scheduled")
     runs.add_argument("--rows", type=int, default=1_000_000, help="keys of the large topic (default 1000000)")
-    runs.add_argument("--cases", default=",".join([*scheduled.CASES, "s3", "catalog"]), help="default %(default)s")
+    runs.add_argument("--cases", default=",".join([*scheduled.CASES, "s3"]), help="default %(default)s")
     parser.add_argument_group("year").add_argument("--days", type=int, default=365, help="the age (default 365)")
     parser.add_argument_group("replicate").add_argument(
         "--parts", default="first,streams", help="of first, streams, slot and net (default %(default)s)"
@@ -82,11 +77,6 @@ def main() -> None:
     merges = parser.add_argument_group("merge")
     merges.add_argument("--keys", default="1,4,10", help="million keys (default 1,4,10)")
     merges.add_argument("--batches", type=int, default=5, help="measured batches for each size (default 5)")
-    reverts = parser.add_argument_group("revert")
-    reverts.add_argument("--size", type=float, default=4.0, help="million keys (default 4)")
-    reverts.add_argument("--reverts", type=int, default=3, help="reverts that are measured (default 3)")
-    changes = parser.add_argument_group("debezium")
-    changes.add_argument("--messages", type=int, default=1_000_000, help="messages to decode (default 1000000)")
     options = parser.parse_args()
     if not set(options.places.split(",")) <= set(many_tables.PLACES):
         parser.error(f"--places {options.places}: choose from {', '.join(many_tables.PLACES)}")
@@ -98,16 +88,12 @@ def main() -> None:
         scheduled.main(
             options.rows,
             options.repeats or 1,
-            [name for name in cases if name not in ("s3", "catalog")],
+            [name for name in cases if name != "s3"],
             chosen,
             options.work,
         )
         if "s3" in cases:
             s3.main(options.repeats or 1)
-        if "catalog" in cases:
-            # It starts a session of its own.
-            with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-                pool.submit(catalog.main, options.repeats or 1).result()
     if options.what in ("year", "all"):
         # It starts and stops a session of its own.
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
@@ -132,10 +118,6 @@ def main() -> None:
         continuous.main(continuous.Plan(options.rows, options.seconds, options.cycles, measures, options.work))
     if options.what == "scale":
         scale.main(int(options.million * 1_000_000), options.work)
-    if options.what in ("debezium", "all"):
-        # The driver's memory is fixed when its JVM starts, so this benchmark gets its own process.
-        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-            pool.submit(debezium.main, options.messages, options.repeats or 3).result()
     if options.what in ("remote", "all"):
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(remote.main, options.repeats or 3).result()
@@ -145,8 +127,6 @@ def main() -> None:
     if options.what in ("merge", "all"):
         sizes = [int(float(keys) * 1_000_000) for keys in options.keys.split(",")]
         merge.main(sizes, options.batches, contenders or list(merge.PARTS), options.work)
-    if options.what in ("revert", "all"):
-        revert.main(int(options.size * 1_000_000), options.reverts)
 
 
 if __name__ == "__main__":
