@@ -54,7 +54,7 @@ def main() -> None:
     runs.add_argument("--cases", default=",".join([*scheduled.CASES, "s3"]), help="default %(default)s")
     parser.add_argument_group("year").add_argument("--days", type=int, default=365, help="the age (default 365)")
     parser.add_argument_group("replicate").add_argument(
-        "--parts", default="first,streams", help="of first, streams, slot and net (default %(default)s)"
+        "--parts", default="first", help="of first, slot and net (default %(default)s)"
     )
     many = parser.add_argument_group("tables (not part of all)")
     many.add_argument("--counts", default="20,100", help="numbers of tables (default %(default)s)")

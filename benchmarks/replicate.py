@@ -1,15 +1,13 @@
 """Replicate a database: ``python -m benchmarks replicate``. It needs PostgreSQL's server programs.
 
 The first load compares ``lakelog replicate`` with Spark's JDBC read and a Delta write. Each is a new process with a
-2 GB driver, and the server's CPU time is left out of both. The second part loads the same change events from one
-directory and from a directory per table, in one session. The part ``slot`` follows a small and a large table
+2 GB driver, and the server's CPU time is left out of both. The part ``slot`` follows a small and a large table
 through a slot, and ``net`` compares a day of the safety net for the large one with its first load.
 """
 
 from __future__ import annotations
 
 import contextlib
-import json
 import shutil
 import statistics
 import tempfile
@@ -29,19 +27,13 @@ from benchmarks.measure import measure_block, read_cpu_seconds
 from benchmarks.scheduled import run_job
 from benchmarks.table import Line, show
 from lakelog import Lake, local_session
-from lakelog.job.config.settings import load
 from lakelog.job.running import steps
-from lakelog.job.running.databases import prepare_databases
-from lakelog.job.running.engines import Engines
 from lakelog.model.records import as_datetime
-from lakelog.sources.append import append_from
 from lakelog.sources.databases import safety_net
 from lakelog.sources.databases.slot_feed import SlotReader
 from lakelog.sources.jdbc.settings import JdbcSettings
 from tests.databases.servers import PostgreSQL
-from tests.ingest.debezium.streams import postgresql
 
-TABLES, EVENTS_PER_TABLE = 20, 5_000
 SMALL_TABLE, SMALL_RUN, LARGE_TRANSACTION = 100_000, 1_000, 1_000_000
 PERIOD_MS = 3_600_000
 DELETION_VECTORS = "delta.enableDeletionVectors = true"
@@ -85,54 +77,6 @@ def measure_first_load(work: Path, rows: int, repeats: int) -> None:
         raise SystemExit("The published table differs from the plain one.")
     base = summarize("JDBC read and Delta write", plain)
     show(f"First load of {rows:,} rows", [base, summarize("lakelog replicate", ours, base)])
-
-
-def write_events(work: Path, number: int, count: int) -> None:
-    """Write one batch of updates to the shared directory, and again to each table's own."""
-    shared = []
-    for index in range(TABLES * count):
-        key, lsn = index // TABLES, number * 10**6 + index + 1
-        row = {"id": key, "name": f"name-{lsn}", "qty": lsn % 20}
-        event = postgresql("u", row, lsn, table=f"t{index % TABLES}", second=number)
-        shared.append(json.dumps({"key": {"id": key}, "value": event}) + "\n")
-    for name, lines in {"all": shared, **{f"t{index}": shared[index::TABLES] for index in range(TABLES)}}.items():
-        (work / "in" / name).mkdir(parents=True, exist_ok=True)
-        (work / "in" / name / f"{number}.ndjson").write_text("".join(lines))
-
-
-def append_all(lake: Lake, toml: Path) -> list[int]:
-    """Do what the append step of ``run --all`` does, and return the number of records of each topic."""
-    settings, _ = prepare_databases(load(root=lake.root, config=str(toml)), Engines.of(lake))
-    return [append_from(lake.topic(name), sources)[0].records for name, sources in settings.sources.items()]
-
-
-def measure_streams(work: Path, repeats: int) -> None:
-    """Append each batch to all topics. The first warms up the JVM. Merges cost the same, and are left out."""
-    spark, source = local_session(memory="2g"), '{{directory = "./in/{}", decode = "debezium"}}'
-    configs = {
-        "shared": f"databases.depot = {source.format('all')}",
-        "separate": "\n".join(f"topics.t{index}.sources = [{source.format(f't{index}')}]" for index in range(TABLES)),
-    }
-    for name, text in configs.items():
-        (work / f"{name}.toml").write_text(text)
-    write_events(work, 0, 100)
-    Lake(spark, work / "shared").apply(work / "shared.toml")
-    shutil.copytree(work / "shared", work / "separate")
-    samples = {name: [] for name in configs}
-    for number in range(repeats + 1):
-        count = EVENTS_PER_TABLE if number else 100
-        if number:
-            write_events(work, number, count)
-        for name in sorted(configs, reverse=number % 2 == 1):
-            metrics = {}
-            with measure_block(work / name, metrics):
-                appended = append_all(Lake(spark, work / name), work / f"{name}.toml")
-            if appended != [count] * TABLES:
-                raise SystemExit(f"The {name} topics got {appended} records.")
-            samples[name].append((metrics["cpu_s"], metrics["wall_s"]))
-    base = summarize(f"{TABLES} separate streams", samples["separate"][1:])
-    lines = [base, summarize(f"one stream of {TABLES} tables", samples["shared"][1:], base)]
-    show(f"{TABLES * EVENTS_PER_TABLE:,} change events", lines)
 
 
 class SlotReplica(NamedTuple):
@@ -293,11 +237,9 @@ def measure_slot(work: Path, rows: int, repeats: int, cases: list[str]) -> None:
 
 
 def main(rows: int, repeats: int, cases: list[str]) -> None:
-    """Measure the cases ``first``, ``streams``, ``net`` and ``slot``."""
+    """Measure the cases ``first``, ``net`` and ``slot``."""
     with tempfile.TemporaryDirectory(prefix="lakelog-bench-") as temporary:
         if "first" in cases:
             measure_first_load(Path(temporary), rows, repeats)
-        if "streams" in cases:
-            measure_streams(Path(temporary), repeats)
         if "slot" in cases or "net" in cases:
             measure_slot(Path(temporary), rows, repeats, cases)
