@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.model import limits
 from lakelog.model.comments import find_comments
+from lakelog.model.names import quote_identifier
 from lakelog.model.records import list_nested_types, parse_declared_type
 from lakelog.model.spark_functions import F
 from lakelog.storage import checkpoint_scope, connect_client, filesystem, row_order, scratch
@@ -74,6 +75,18 @@ def share(frame: DataFrame, spark: SparkSession) -> DataFrame:
 def set_columns(rows: DataFrame, columns: Mapping[str, Column]) -> DataFrame:
     """Add or replace any number of columns. Over Spark Connect, ``withColumns`` fails if there are none."""
     return rows.withColumns(dict(columns)) if columns else rows
+
+
+def hide_lineage(rows: DataFrame, *names: str) -> DataFrame:
+    """Return the same rows, but keep Spark's optimizer from tracing the named columns back to the source.
+
+    To look for partitions to prune, Spark expands each join key into a single expression over the source's columns.
+    For a column that was computed in many steps, that takes seconds per field and can fill the driver's heap. The
+    expansion stops at a generator.
+    """
+    others = [quote_identifier(name) for name in rows.columns if name not in names]
+    generated = F.inline(F.array(F.struct(*map(quote_identifier, names))))
+    return rows.select(*others, generated).select(*map(quote_identifier, rows.columns))
 
 
 def limit_rows(rows: DataFrame, number: int) -> DataFrame:

@@ -82,6 +82,16 @@ def test_both_writers_name_the_row_and_the_value(lake, write_csv):
     assert native.append(to_records(HARMLESS)).offsets == {0: (4, 8)}
 
 
+def test_padded_composite_key_in_json(lake, write_file):
+    """The check joins on the parsed key. If Spark traces it back to the text, planning runs out of memory."""
+    key = "site STRING, aisle STRING, shelf STRING, day DATE"
+    topic = lake.create_topic("t", key=key, value="count INT", config={"input.hazards": "fail"})
+    rows = [{"site": site, "aisle": "2", "shelf": "C", "day": DAY, "count": 1} for site in ("A1", "A1 ")]
+    path = write_file("in.json", *map(json.dumps, rows))
+    (hazard,) = reject(topic.append, path).details["hazards"]
+    assert "line 2: site is 'A1 '" in hazard
+
+
 @pytest.mark.long
 def test_json_and_dumps_over_spark_connect_in_a_catalog(spark, write_file, write_csv):
     with create_schema(spark) as schema, connect_to(spark) as client:

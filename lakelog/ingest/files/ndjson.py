@@ -155,7 +155,7 @@ def parse_lines(
     if converted:
         known = _read_converted()
         columns = {name: F.when(is_converted, known.get(name)).otherwise(column) for name, column in columns.items()}
-    return parsed.select(
+    records = parsed.select(
         "src",
         "block",
         "line",
@@ -165,6 +165,7 @@ def parse_lines(
         leading_zeros.list_in_json(F.col("text"), types).alias(PADDED_NUMBERS),
         *(["text"] if keep_text else []),
     )
+    return frames.hide_lineage(records, "key", "value")
 
 
 def _read_converted() -> dict[str, Column]:
