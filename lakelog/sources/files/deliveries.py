@@ -114,7 +114,7 @@ def _get_extension(name: str) -> str:
     return posixpath.splitext(strip_codec(name))[1].lower().lstrip(".")
 
 
-def _find_companions(source: DirectorySettings, names: Iterable[str], entries: Collection[str]) -> set[str]:
+def _find_companions(source: DirectorySettings, names: Iterable[str], entries: Mapping[str, LedgerEntry]) -> set[str]:
     """Find the files that accompany the data.
 
     A file in an unknown format is one of them, unless it is named like the data or is all that there is. It may then be
@@ -143,7 +143,18 @@ def _find_companions(source: DirectorySettings, names: Iterable[str], entries: C
             is_companion = new[name] not in extensions or bool(COMPANION_NAME.fullmatch(last_word))
         if is_companion:
             companions.add(name)
-    return companions
+    return companions - _find_like_loaded(companions, entries) if companions else companions
+
+
+def _find_like_loaded(names: Collection[str], entries: Mapping[str, LedgerEntry]) -> set[str]:
+    """Find the names that continue a series which has had records, as ``d2.csv.ready`` does after ``d1.csv.ready``."""
+    extensions = set(map(_get_extension, names))
+    loaded = {
+        (get_series(name), extension)
+        for name, entry in entries.items()
+        if not (entry.skipped or entry.is_empty or entry.reverted) and (extension := _get_extension(name)) in extensions
+    }
+    return {name for name in names if loaded and (get_series(name), _get_extension(name)) in loaded}
 
 
 def _is_zip(name: str) -> bool:

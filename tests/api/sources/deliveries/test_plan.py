@@ -171,6 +171,17 @@ def test_files_that_may_be_data_are_no_companions():
     assert sorted(topic.plan().skipped) == ["README", "d1.manifest.json", "d1.xml", "notes.txt"]
 
 
+@pytest.mark.parametrize("name", ["d{}.csv.ready", "d{}.done", "2026-01-0{}/manifest.csv"])
+@pytest.mark.parametrize(("is_empty", "qty"), [(False, 2), (True, None)])
+def test_files_like_those_that_had_records_are_no_companions(name, is_empty, qty):
+    topic = create(format="csv")
+    topic.folder.write(name.format(1), encode([] if is_empty else [(1, 1)]))
+    (file,) = topic.folder.list_files()
+    entry = topic.folder.build_entry(file, file.name)
+    topic.ledger.append(replace(entry, taken_ms=(START + 100) * 1000, is_empty=is_empty))
+    assert deliver(topic, f"{name.format(2)}:2", f"{name.format(2)}.md5:3") == qty
+
+
 @pytest.mark.parametrize(
     ("names", "dumps"),
     [
