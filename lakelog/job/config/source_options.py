@@ -64,7 +64,7 @@ def select_sources(
     from lakelog.sources.configured import require_distinct, resolve_sources
 
     if "file_order" in inputs:
-        raise InvalidRequest("--file-order requires FILE. The files of a directory source are appended in name order.")
+        raise InvalidRequest("--file-order requires FILE. For a directory source, set file_order in lakelog.toml.")
     configured = settings.sources.get(topic, ())
     named = [source for text in locations for source in resolve_sources(text, configured, Path.cwd())] or configured
     has_broker = any("mirror" in source.SETTINGS for source in named)
