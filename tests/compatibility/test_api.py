@@ -1,4 +1,4 @@
-"""Programs written against any release up to 5fa898eb keep working. The surface may grow, but nothing may go."""
+"""Programs written against any release keep working. The surface may grow, but nothing may go."""
 
 import importlib
 import json
@@ -10,8 +10,6 @@ import lakelog
 from tests.compatibility.surface import describe_surface
 
 RELEASED = json.loads((Path(__file__).parent / "released.json").read_text(encoding="utf-8"))
-# Topics run concurrently by default. The results are the same, and ``parallel=1`` is still accepted.
-NEW_DEFAULTS = {("Lake", "run", "parallel"): "None"}
 
 
 @pytest.fixture(scope="module")
@@ -26,7 +24,6 @@ def test_functions_and_classes(current):
         assert set(released.get("attributes", [])) <= set(now.get("attributes", [])), name
         for call, before in released["calls"].items():
             after = now["calls"][call]
-            before = [[one, kind, NEW_DEFAULTS.get((name, call, one), default)] for one, kind, default in before]
             positional = [parameter for parameter in before if parameter[1].startswith("POSITIONAL")]
             assert after[: len(positional)] == positional, (name, call)
             assert [parameter for parameter in before if parameter not in after] == [], (name, call)
