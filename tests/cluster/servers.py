@@ -19,8 +19,6 @@ from typing import Any
 import pytest
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "lakelog-tests"
-# Releases before August 2026 mishandle concurrent conditional puts.
-VERSITYGW = "v1.8.0"
 MAVEN_PLUGIN = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1"
 POM = """<project>
   <modelVersion>4.0.0</modelVersion><groupId>lakelog</groupId><artifactId>tests</artifactId><version>0</version>
@@ -114,36 +112,6 @@ def run_server(
 
 
 @contextlib.contextmanager
-def run_versitygw(folder: Path) -> Iterator[Store]:
-    """Run a real S3 server that stores objects under ``folder``. It is built with Go on first use."""
-    program = CACHE / f"versitygw-{VERSITYGW}" / "versitygw"
-    if not program.exists():
-        environment = {**os.environ, "GOBIN": str(program.parent)}
-        subprocess.run(
-            ["go", "install", f"github.com/versity/versitygw/cmd/versitygw@{VERSITYGW}"],
-            check=True,
-            env=environment,
-            timeout=1100,
-        )
-    objects, port = folder / "objects", find_free_port()
-    objects.mkdir(parents=True)
-    command = [
-        str(program),
-        "--quiet",
-        "--port",
-        f"127.0.0.1:{port}",
-        "--access",
-        ACCESS,
-        "--secret",
-        SECRET,
-        "posix",
-        str(objects),
-    ]
-    with run_server(command, port, folder / "versitygw.log"):
-        yield _create_bucket(Store(f"http://127.0.0.1:{port}"))
-
-
-@contextlib.contextmanager
 def run_minio(folder: Path) -> Iterator[Store]:
     """Run MinIO, from conda-forge's ``minio-server``. Skips the test if it is not on the PATH."""
     program, port = shutil.which("minio"), find_free_port()
@@ -182,6 +150,8 @@ def fetch_jars(coordinates: str, *, transitive: bool = True, pinned: Sequence[st
     parts = coordinates.split(":")
     folder = CACHE / "{1}-{2}".format(*parts)
     if not folder.exists():
+        if shutil.which("mvn") is None:
+            pytest.skip(f"Maven is not installed. Install it, or put the jars of {coordinates} in {folder}.")
         CACHE.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=CACHE) as work:
             dependencies = "".join(DEPENDENCY.format(*package.split(":")) for package in (coordinates, *pinned))

@@ -1,6 +1,6 @@
 """A standalone Spark cluster on loopback, with the lake on a real S3 server.
 
-These are soak tests: they build the S3 server and start about six processes.
+These are soak tests: they start about six processes.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import pytest
 from lakelog import Lake
 from lakelog.storage.deltars.stores import use_settings
 from lakelog.storage.session import LOOPBACK
-from tests.cluster.servers import BUCKET, Store, run_standalone_cluster, run_versitygw
+from tests.cluster.servers import BUCKET, Store, run_minio, run_standalone_cluster
 from tests.conftest import CliResult
 from tests.races.processes import race
 
@@ -33,7 +33,7 @@ SMALL = {
 @pytest.fixture(scope="module")
 def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
     """The S3 server of this module."""
-    with run_versitygw(tmp_path_factory.mktemp("s3")) as running:
+    with run_minio(tmp_path_factory.mktemp("s3")) as running:
         yield running
 
 
