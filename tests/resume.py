@@ -73,10 +73,13 @@ class Journal:
     def is_due(self, item):
         return self.options.budget != 0 and self.start["outcomes"].get(item.nodeid) == self.options.repeat
 
+    def is_time_up(self):
+        return bool(self.options.budget) and time.time() > self.start["time"] + 60 * self.options.budget
+
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_protocol(self, item, nextitem):
         result = yield
-        if nextitem and self.options.budget and time.time() > self.start["time"] + 60 * self.options.budget:
+        if nextitem and self.is_time_up():
             item.session.shouldstop = "the time budget is used up"
         return result
 
@@ -109,7 +112,7 @@ class Journal:
         """Exit with 2 while tests remain, and then with 1 if any of them has failed, in whichever piece."""
         if self.is_worker or not self.selected or exitstatus == pytest.ExitCode.INTERNAL_ERROR:
             return
-        if self.count_remaining() and not self.options.sample:
+        if self.count_remaining() and not (self.options.sample and self.is_time_up()):
             session.exitstatus = pytest.ExitCode.INTERRUPTED
         elif self.list_results("failed") or session.testsfailed:
             session.exitstatus = pytest.ExitCode.TESTS_FAILED

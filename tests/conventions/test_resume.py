@@ -36,6 +36,11 @@ def test_the_seed_chooses_a_sample_which_fails_only_if_a_test_does(tmp_path):
         (tmp_path / "log").unlink()
 
 
+def test_an_interrupted_sample_does_not_pass(tmp_path):
+    (tmp_path / "test_suite.py").write_text("def test_it(): raise KeyboardInterrupt")
+    assert run_piece(tmp_path, "--sample=a", "--budget=10").returncode == 2
+
+
 @pytest.mark.parametrize("workers", ["0", pytest.param("2", marks=pytest.mark.long)])
 def test_pieces_run_each_test_once_and_repeat_only_failures(tmp_path, workers):
     (tmp_path / "test_suite.py").write_text(SUITE)
