@@ -15,6 +15,7 @@ from lakelog.latest import rebuild
 from lakelog.metadata.tail import read_log_end
 from tests.conftest import CliResult, Clock
 from tests.storage.deltars.damages import list_data_files
+from tests.table_sizes import set_table_size
 from tests.tables import read_versions
 
 
@@ -205,7 +206,9 @@ def test_vacuumed_version_is_not_found_in_both_engines(
 
 
 @pytest.mark.long
-def test_missing_file_of_current_version_is_damage_at_any_version(lake: Lake, cli: Callable[..., CliResult]) -> None:
+def test_missing_file_of_current_version_is_damage_at_any_version(lake, cli, monkeypatch) -> None:
+    # The versions of a smaller table share no files.
+    set_table_size(monkeypatch, "large")
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
     older = topic.merge().version
@@ -242,8 +245,9 @@ def is_shared_with_version(topic: Topic, file: Path, version: int) -> bool:
 
 
 @pytest.mark.long
-def test_missing_old_deletion_vector_is_not_damage(lake: Lake, cli: Callable[..., CliResult]) -> None:
+def test_missing_old_deletion_vector_is_not_damage(lake, cli, monkeypatch) -> None:
     """Spark's error names the data file, which still exists."""
+    set_table_size(monkeypatch, "large")
     topic = lake.create_topic("orders", key="STRING", value="STRING", config={"deletion.vectors": True})
     topic.append([{"key": str(number), "value": "1"} for number in range(500)])
     topic.merge()

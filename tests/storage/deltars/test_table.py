@@ -116,13 +116,19 @@ def test_cli_falls_back_to_spark(lake: Lake, cli: Callable[..., CliResult]) -> N
     topic.append([{"key": "a", "value": "1"}])
     topic.merge()
     commands = ("latest t --json", "status t --json", "read t --json")
-    whole = [cli(f"--root {lake.root} {command} --engine spark").out for command in commands]
+
+    def run_commands(options=""):
+        outputs = [cli(f"--root {lake.root} {command} {options}").out for command in commands]
+        # This figure includes the _last_checkpoint file that the test adds.
+        return [re.sub(r'"retained_bytes": \d+', "", output) for output in outputs]
+
+    whole = run_commands("--engine spark")
     for table in ("silver", "bronze"):
         place = Path(lake.root, "t", table)
         DeltaTable(str(place)).create_checkpoint()
         (file,) = (place / "_delta_log").glob("*.checkpoint.parquet")
         file.unlink()
-        assert [cli(f"--root {lake.root} {command}").out for command in commands] == whole
+        assert run_commands() == whole
     refused = cli(f"--root {lake.root} latest t --engine native")
     assert (refused.code, UNSUPPORTED_FEATURE in refused.err) == (2, True), refused
     texts = lake.create_topic("texts", key="STRING", value="STRING")
