@@ -19,6 +19,7 @@ from lakelog.model.names import TableRef
 from lakelog.storage.deltars.table import EPOCH, Table
 from tests.conftest import CliResult, Clock
 from tests.storage.deltars.damages import list_data_files
+from tests.table_sizes import set_table_size
 from tests.tables import find_int96_files
 
 UTC = datetime.timezone.utc
@@ -138,7 +139,10 @@ def test_engines_agree_on_timestamps_after_optimize(
     assert find_int96_files(tmp_path) == []
 
     topic.append([{"key": "late", "value": {"z": TIMES[-1]}}])
-    topic.merge()
+    with pytest.MonkeyPatch.context() as patch:
+        # OPTIMIZE needs a second file, and a tiny table is rewritten as one.
+        set_table_size(patch, "large")
+        topic.merge()
     commands = ["latest contracts --format csv", "read contracts --format json"]
     queries = [f'sql "SELECT * FROM contracts{view} ORDER BY key" --format json' for view in ("", "_log")]
 
