@@ -36,3 +36,8 @@ def open_or_reuse(ref: TableRef, at: int | None) -> DeltaTable:
             _opened.clear()
         _opened[ref] = latest, table
     return table
+
+
+def forget_opened(ref: TableRef) -> None:
+    """Make the next read list the Delta log. A mounted file system may deny for a while that a new commit exists."""
+    _opened.pop(ref, None)
