@@ -66,6 +66,9 @@ def get_condition(error: BaseException) -> str:
     if not condition:
         match = re.search(r"\[([A-Z][A-Z0-9_.]+)\]", str(error))
         condition = match[1] if match else ""
+    # A task that has begun to write reports an unreadable file as a failed write.
+    if condition == "TASK_WRITE_FAILED" and (cause := re.search(r"\[(FAILED_READ_FILE[\w.]*)\]", str(error))):
+        return cause[1]
     return condition
 
 
