@@ -20,6 +20,7 @@ from lakelog.quality.suite_loader import read_builtin_suite
 from lakelog.storage.deltars.row_groups import read_matching_rows
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.local_tables import READER_VARIABLE
+from tests.table_sizes import set_table_size
 
 pytestmark = pytest.mark.long
 
@@ -198,7 +199,8 @@ def test_catalog_views_give_way_to_a_topic(spark, clock):
 
 
 @pytest.mark.parametrize("deletion_vectors", [False, True])
-def test_every_key_type_and_nested_versions(lake, deletion_vectors):
+def test_every_key_type_and_nested_versions(lake, deletion_vectors, monkeypatch):
+    set_table_size(monkeypatch, "large" if deletion_vectors else "tiny")
     time = datetime.datetime(2024, 2, 29, 1, 2, 3, 456789)
     fields = {
         "`it's` STRING": ("é" * 40 + "\\'${a}\x00", ""),
