@@ -28,7 +28,7 @@ PYTHON = re.compile(
     r"\b(merge|append|read|latest|verify|repair|topic|configure|create_topic|delete_topic|rebuild)\(|\w_topic\b"
     r"|(?<![\w.])(rebuild|format|at|encoding|delimiter|null|key_columns|decode|wait_ms|report|metrics)="
 )
-NAMED = {"create": " extra"}
+NAMED = {"create": " extra", "init": " extra --from ./in --key id --yes"}
 
 
 def is_hint(node: ast.AST) -> bool:
@@ -173,6 +173,8 @@ def here(spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
 
 @pytest.mark.long
 def test_advice_is_followed(here: Path, cli: Cli, spark: SparkSession) -> None:
+    (here / "in").mkdir()
+    (here / "in" / "1.csv").write_text("id,name\n1,a\n")
     follow(cli, "topic list")
     lake = Lake(spark, str(here / "lake"))
     for name in ("orders", "prices"):

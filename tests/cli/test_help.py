@@ -98,6 +98,10 @@ def test_help_examples_work(cli: Cli, spark: SparkSession, tmp_path: Path, monke
     assert cli('topic create products --key "sku STRING" --value "price INT"').code == 0
     command_names = [command for command in commands(cli) if command not in WITH_DATABASE]
     assert set(FIRST + LAST) < set(command_names)
+    notices = {
+        "topic delete": r"The published table .* stays, with its rows.*\n",
+        "demo": r"Error \(GATE_FAILED\): .*day5\.csv.*\nError \(GATE_FAILED\): 1 of 1 topics failed: orders\.\n",
+    }
     failures = {}
     for command in [*FIRST, *[command for command in command_names if command not in FIRST + LAST], *LAST]:
         examples = re.findall(r"^  +lakelog (.+)$", cli(f"{command} --help").out.partition("Example:")[2], re.MULTILINE)
@@ -107,7 +111,6 @@ def test_help_examples_work(cli: Cli, spark: SparkSession, tmp_path: Path, monke
         for example in examples:
             assert shlex.split(example)[: len(command.split())] == command.split()
             answer = cli(example, *(["status\n"] if command == "shell" else []))
-            notice = "The published table .* stays, with its rows.*\n" if command == "topic delete" else ""
-            if answer.code or not re.fullmatch(notice, answer.err) or not answer.out:
+            if answer.code or not re.fullmatch(notices.get(command, ""), answer.err) or not answer.out:
                 failures[example] = answer
     assert not failures, "\n".join(map(str, failures.items()))
