@@ -28,7 +28,7 @@ PYTHON = re.compile(
     r"\b(merge|append|read|latest|verify|repair|topic|configure|create_topic|delete_topic|rebuild)\(|\w_topic\b"
     r"|(?<![\w.])(rebuild|format|at|encoding|delimiter|null|key_columns|decode|wait_ms|report|metrics)="
 )
-NAMED = {"create": " extra", "init": " extra --from ./in --key id --yes"}
+NAMED = {"create": " extra", "init": " extra ./in --key-columns id --yes"}
 
 
 def is_hint(node: ast.AST) -> bool:
