@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -362,8 +363,11 @@ def test_kills_an_outage_and_a_revert_end_with_the_right_tables(spark, tmp_path,
         source = WatchedKafkaSource("stream", broker.address)
         connection = kafka_reader.Connection(broker.address, "stream")
         assert source.fetch_end_offsets() == kafka_reader.fetch_end_offsets(spark, connection)
+        printed = len(service.log.read_text())
         service.start()
         service.wait_for(lambda: is_current({"a": "x", "b": "x"}))
+        # Let the cycle end. Otherwise it fails with Spark, and the process exits before it sees the next file.
+        service.wait_for(lambda: re.search(r"stream: .*published.* s\)", service.log.read_text()[printed:]))
 
         # Without Spark, the process ends with a retryable code.
         service.kill_spark()
