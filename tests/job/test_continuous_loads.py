@@ -366,7 +366,7 @@ def test_kills_an_outage_and_a_revert_end_with_the_right_tables(spark, tmp_path,
         printed = len(service.log.read_text())
         service.start()
         service.wait_for(lambda: is_current({"a": "x", "b": "x"}))
-        # Let the cycle end. Otherwise it fails with Spark, and the process exits before it sees the next file.
+        # Let the cycle end. Spark then dies between two cycles, and the next one cannot start.
         service.wait_for(lambda: re.search(r"stream: .*published.* s\)", service.log.read_text()[printed:]))
 
         # Without Spark, the process ends with a retryable code.

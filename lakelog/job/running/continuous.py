@@ -17,7 +17,7 @@ from lakelog.api.base_lake import BaseLake, system_clock
 from lakelog.errors import Conflict, InvalidConfig, LakelogError
 from lakelog.job.config.settings import Settings
 from lakelog.job.interrupt import Interrupted
-from lakelog.job.leases import lease
+from lakelog.job.leases import lease, runs_table
 from lakelog.job.reporting.alerts import Alerts
 from lakelog.job.reporting.backlog import watch_sources
 from lakelog.job.reporting.cycles import Cycle, parse_interval_ms
@@ -351,8 +351,18 @@ class ContinuousRun:
             with contextlib.suppress(Exception):
                 self._leases.release(self._engines, self._caller.signals)
 
+    def _record_unstarted(self) -> None:
+        """Record the failure of a cycle that could not start, so that the next process announces the recovery."""
+        failed = [report for report in self._summary.runs if report.error is not None and report.recorded is False]
+        if failed:
+            recorded = runs_table.record(failed[0].root, failed, None)
+            reports = [replace(item, recorded=recorded) if item in failed else item for item in self._summary.runs]
+            self._summary = replace(self._summary, runs=reports)
+
     def _finish(self, crash: LakelogError | None) -> RunSummary:
         self._release()
+        if crash is not None:
+            self._record_unstarted()
         if self._engines is not None:
             self._engines.release_threads()
         self._write_files()
