@@ -10,7 +10,7 @@ import pytest
 from tests.conformance import support
 from tests.conformance.cases import CASES_DIRECTORY, Case, load_cases, select_covering_cases
 from tests.conformance.runner import run
-from tests.conformance.script import estimate_cost
+from tests.conformance.script import build_script, estimate_cost
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -59,12 +59,20 @@ def get_suite_cases(choice: Suites, suite: str) -> list[Case]:
 
 @pytest.fixture(scope="session")
 def failures(request: pytest.FixtureRequest) -> Callable[[Case], list[str]]:
-    """Run all selected cases in as few topics as possible, and return a function that looks up a case's failures."""
+    """Return a function that gives a case's failures. The selected cases that can share its topic run with it."""
     spark = request.getfixturevalue("spark")
     root = request.getfixturevalue("tmp_path_factory").mktemp("conformance")
     cases = [item.callspec.params["case"] for item in request.session.items if _is_case(item)]
-    results = run(spark, str(root / "lake"), cases)
-    return lambda case: results[case.id]
+    results: dict[str, list[str]] = {}
+
+    def run_case(case: Case) -> list[str]:
+        if case.id not in results:
+            signature = build_script(case).signature
+            group = [other for other in cases if build_script(other).signature == signature]
+            results.update(run(spark, str(root / "lake"), group))
+        return results[case.id]
+
+    return run_case
 
 
 def _is_case(item: pytest.Item) -> bool:

@@ -33,7 +33,7 @@ def test_slow_case(case: Case, failures: Failures) -> None:
 
 @pytest.mark.soak
 def test_remaining_case(case: Case, failures: Failures) -> None:
-    """Run all other cases, which takes hours. Without ``--dist loadfile``, every worker would run all of them."""
+    """Run all other cases. Without ``--dist loadfile``, several workers would repeat those that share a topic."""
     _assert_passes(case, failures)
 
 
