@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,6 +10,7 @@ import pytest
 
 from lakelog import Lake
 from lakelog.storage import table_properties
+from tests.races.kills import find_recovery_failures
 from tests.tables import read_append_metadata
 
 
@@ -28,3 +30,19 @@ def never_blind(request: pytest.FixtureRequest) -> Iterator[None]:
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Do not wait for an interrupted table creation to finish."""
     monkeypatch.setattr(table_properties, "CREATE_TIMEOUT_SECONDS", 0)
+
+
+@pytest.fixture(scope="module")
+def kill_and_recover(request, spark, tmp_path_factory):
+    """Return a function that kills a group of operations, and lists the failures of their recovery.
+
+    The sampled steps are among all steps, so a group whose long and soak tests are both selected is killed only once.
+    """
+    selected = [item.callspec.params for item in request.session.items if "kill_and_recover" in item.fixturenames]
+
+    @functools.cache
+    def run(group):
+        sample = all(params["sample"] for params in selected if params["group"] == group)
+        return find_recovery_failures(spark, tmp_path_factory.mktemp(group), group, sample=sample)
+
+    return run

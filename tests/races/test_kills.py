@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.races.kills import GOING_ON, GROUPS, find_recovery_failures, kill_at_steps, recover
+from tests.races.kills import GOING_ON, GROUPS, kill_at_steps, recover
 from tests.races.operations import OPERATIONS
 
 if TYPE_CHECKING:
@@ -23,9 +23,9 @@ def test_every_operation_is_in_a_group() -> None:
 )
 @pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("group", ["appends", "latest", "topics"])
-def test_operations_killed_at_every_step(spark: SparkSession, tmp_path: Path, group: str, sample: bool) -> None:
+def test_operations_killed_at_every_step(kill_and_recover, group, sample):
     """After any interruption, a retry or another write gives the same result as an uninterrupted run."""
-    assert find_recovery_failures(spark, tmp_path, group, sample=sample) == []
+    assert kill_and_recover(group) == []
 
 
 @pytest.mark.parametrize(
