@@ -36,7 +36,7 @@ from lakelog.model.retry import Attempts, raise_if_locked
 from lakelog.model.row_rules import RowRules
 from lakelog.model.segments import OffsetAssignment
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import commit_cache, tables
+from lakelog.storage import catalog_files, commit_cache, tables
 from lakelog.storage.deltars.reuse import forget_opened
 from lakelog.storage.lock import table_lock
 from lakelog.storage.lost_executors import is_lost
@@ -231,7 +231,7 @@ def _reread_log_end(log: TopicLog, epoch: int | None) -> LogEnd:
         Conflict: Validation settings have changed.
     """
     commit_cache.end_trust()
-    forget_opened(log.table)
+    forget_opened(catalog_files.locate(log.spark, log.table))
     end = read_log_end(log)
     check_epoch(log.name, epoch, end.epoch)
     require_same_settings(log)

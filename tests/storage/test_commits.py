@@ -11,20 +11,22 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from lakelog import Lake
 from lakelog.errors import Conflict, ExpectedOffsetMismatch, InvalidRequest, NotFound, Refused
 from lakelog.latest import rebuild
 from lakelog.log import bronze
 from lakelog.maintenance import create
 from lakelog.metadata.progress import LogPosition
 from lakelog.model.names import TableRef
-from lakelog.storage import commit_file, commits, tables
+from lakelog.storage import catalog_files, commit_file, commits, tables
 from tests.interleaving import run_before_first_call
+from tests.job.catalogs import create_schema
 from tests.tables import read_table_version, read_versions
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
-    from lakelog import Lake, Topic
+    from lakelog import Topic
 
 
 def make_record(key: str) -> dict[str, object]:
@@ -79,9 +81,21 @@ def test_empty_batch_token_is_remembered(lake: Lake) -> None:
     assert (topic.merge().inserted, topic.verify().ok) == (1, True)
 
 
+@pytest.fixture(params=["path", "catalog"])
+def lake_with_readable_files(request, lake):
+    """A lake under a path, or one in a catalog as a run sees it."""
+    if request.param == "path":
+        yield lake
+        return
+    with create_schema(lake.spark) as schema, catalog_files.reading_files():
+        yield Lake(lake.spark, schema, clock=lake.clock)
+
+
 @pytest.mark.long
-def test_rejection_is_confirmed_without_cached_state(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.classic("reads a catalog table's files")
+def test_rejection_is_confirmed_without_cached_state(lake_with_readable_files, monkeypatch):
     """A mounted file system can show a stale directory listing."""
+    lake = lake_with_readable_files
     own_topic, other = lake.create_topic("t", key="STRING", value="STRING"), lake.topic("t")
     own_topic.append([make_record("a")])
     last = commit_file.find_latest(lake.spark, own_topic.bronze)
