@@ -132,6 +132,22 @@ def test_dumps_in_parts_on_a_disk(init, cli):
 
 
 @pytest.mark.long
+def test_whole_dumps_that_are_named_like_parts_are_not_mixed(init):
+    folder = DiskFolder()
+    folder.write("part-00000.csv", b"id,qty\n1,1\n2,2\n3,3\n")
+    folder.write("_SUCCESS", b"")
+    project = init("--sync")
+    assert project.run() is None
+    folder.write("part-00001.csv", b"id,qty\n1,1\n2,5\n")
+    assert "The source stops here" in project.run()
+    assert project.rows == {1: 1, 2: 2, 3: 3}
+
+    folder.remove("part-00000.csv")
+    folder.write("_SUCCESS", b"")
+    assert (project.run(), project.rows) == (None, {1: 1, 2: 5})
+
+
+@pytest.mark.long
 def test_upload_that_was_cut_within_a_key(init):
     folder = DiskFolder()
     folder.write("d1.csv", b"qty,id\n1,12\n")
