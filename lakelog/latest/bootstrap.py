@@ -58,7 +58,7 @@ def bootstrap(
         place: the state to start from.
         rows: reads the silver rows of a state.
 
-    Cost: at most one metadata query. The DataFrames are lazy.
+    Cost: at most one metadata query besides those of ``rows``. The DataFrames are lazy.
     """
     if end.intent is not None and end.intent.operation not in (CONFIGURE, TRUNCATE):
         raise Conflict(

@@ -320,9 +320,10 @@ def read_bootstrap_rows(log: TopicLog, point: Point) -> DataFrame:
     """Read silver as of ``point`` for a reader that will continue from the log.
 
     Deleted keys whose tombstones have expired appear as tombstones without value or headers, so that a late record
-    cannot bring them back.
+    cannot bring them back. Keys that were erased since are left out, because no record in the log would remove them.
     """
-    return silver.drop_control_rows(log, read_stored(log, resolve(log, point))).drop("control")
+    rows = silver.drop_control_rows(log, read_stored(log, resolve(log, point))).drop("control")
+    return erased.exclude_erased(rows, log.uuid, erased.read_erasures(log.spark, log.root, log.uuid))
 
 
 def diff(log: TopicLog, before: Point, after: Point) -> DataFrame:

@@ -18,8 +18,10 @@ from lakelog.maintenance.erasure import redaction
 from lakelog.model.names import TableRef
 from lakelog.storage import tables
 from tests.conftest import Clock
+from tests.job.catalogs import create_schema
 from tests.job.runs import run
 from tests.maintenance.topics import DAY, append, read_people
+from tests.platforms.connect_server import connect_to
 from tests.quality.folders import rows, stock, write
 from tests.snapshots.topics import copy_backdated
 from tests.tables import read_versions
@@ -250,6 +252,30 @@ def test_bootstrap_requires_merge_after_erase(lake: Lake, tmp_path: Path) -> Non
     topic.merge()
     assert {row["key"]: row["mail"] for row in topic.bootstrap().latest.collect()} == {"bob": "b2"}
     assert topic.export(tmp_path / "out").rows == 1
+
+
+def check_bootstrap_from_before_an_erasure(lake):
+    topic = lake.create_topic("people", key="STRING", value="mail STRING")
+    append(topic, ann="a1", bob="b1")
+    version = topic.merge().version
+    topic.erase("ann")
+    start = topic.bootstrap(version)
+    assert [[row["key"] for row in frame.collect()] for frame in (start.rows, start.latest)] == [["bob"], ["bob"]]
+
+    append(topic, ann="a2")
+    topic.merge()
+    assert {row["key"]: row["mail"] for row in topic.bootstrap().latest.collect()} == {"ann": "a2", "bob": "b1"}
+
+
+def test_new_consumer_gets_no_erased_key(lake):
+    check_bootstrap_from_before_an_erasure(lake)
+
+
+@pytest.mark.long
+@pytest.mark.classic("starts a Spark Connect server in the session's JVM")
+def test_new_consumer_gets_no_erased_key_over_spark_connect_in_a_catalog(spark):
+    with create_schema(spark) as root, connect_to(spark) as client:
+        check_bootstrap_from_before_an_erasure(Lake(client, root))
 
 
 def find_tables_with_key(lake: Lake, key: str) -> set[str]:
