@@ -50,6 +50,8 @@ class Clock:
 QUICK_JAVA = "-XX:ReservedCodeCacheSize=256m"
 # Without cached bytecode, every subprocess would recompile its imports.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+# Some tests install tools such as Airflow in separate environments, to which CI's pinned versions do not apply.
+os.environ.pop("PIP_CONSTRAINT", None)
 QUICK_SPARK = {
     "spark.sql.codegen.wholeStage": "false",
     "spark.sql.codegen.factoryMode": "NO_CODEGEN",
