@@ -51,8 +51,8 @@ class Launcher {
 @contextlib.contextmanager
 def run_unity_catalog(folder: Path) -> Iterator[dict[str, str]]:
     """Run a server that has the empty catalog `CATALOG`, and yield the Spark settings for it."""
-    server_jars = fetch_jars(f"io.unitycatalog:unitycatalog-server:{SERVER_VERSION}", pinned=ARMERIA)
     (connector,) = fetch_jars(f"io.unitycatalog:unitycatalog-spark_4.1_2.13:{CONNECTOR_VERSION}", transitive=False)
+    server_jars = fetch_jars(f"io.unitycatalog:unitycatalog-server:{SERVER_VERSION}", pinned=ARMERIA)
     (folder / "etc" / "conf").mkdir(parents=True)
     (folder / "etc" / "conf" / "server.properties").write_text(f"storage-root.tables={folder / 'tables'}\n")
     (folder / "Launcher.java").write_text(LAUNCHER)
