@@ -205,6 +205,15 @@ def _start_connect_session(warehouse: str) -> Iterator[SparkSession]:
     session.stop()
 
 
+@pytest.fixture(autouse=True)
+def shared_session_is_active(request: pytest.FixtureRequest) -> None:
+    """Give the CLI and ``local_session`` the shared session. An earlier ``createDataFrame`` can activate another."""
+    if "spark" in request.fixturenames and not CONNECT:
+        from lakelog.storage.session import set_active_session
+
+        set_active_session(request.getfixturevalue("spark"))
+
+
 @pytest.fixture(scope="session", autouse=True)
 def no_backoff() -> Iterator[None]:
     """Skip retry delays in this process. Writers started as subprocesses still back off."""
