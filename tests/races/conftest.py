@@ -37,6 +37,7 @@ def kill_and_recover(request, spark, tmp_path_factory):
     """Return a function that kills a group of operations, and lists the failures of their recovery.
 
     The sampled steps are among all steps, so a group whose long and soak tests are both selected is killed only once.
+    The soak test comes first, because a kill at every step needs its time limit.
     """
     selected = [item.callspec.params for item in request.session.items if "kill_and_recover" in item.fixturenames]
 

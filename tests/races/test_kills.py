@@ -19,7 +19,7 @@ def test_every_operation_is_in_a_group() -> None:
 
 
 @pytest.mark.parametrize(
-    "sample", [pytest.param(True, marks=pytest.mark.long), pytest.param(False, marks=pytest.mark.soak)]
+    "sample", [pytest.param(False, marks=pytest.mark.soak), pytest.param(True, marks=pytest.mark.long)]
 )
 @pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("group", ["appends", "latest", "topics"])

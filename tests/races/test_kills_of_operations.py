@@ -4,7 +4,7 @@ import pytest
 
 
 @pytest.mark.parametrize(
-    "sample", [pytest.param(True, marks=pytest.mark.long), pytest.param(False, marks=pytest.mark.soak)]
+    "sample", [pytest.param(False, marks=pytest.mark.soak), pytest.param(True, marks=pytest.mark.long)]
 )
 @pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("group", ["snapshots", "reverts", "readers", "cleaning", "publishing"])
