@@ -92,10 +92,12 @@ def test_read_s3_without_jvm(
         return answer.code, AGO.sub("…", answer.out).replace(root, "ROOT"), answer.err
 
     for command in ASKED:
-        here = asked(command, lake.root)
-        assert here[0] == 0 and here[2] == ""
-        assert asked(command, store.root) == here
-        assert asked(command, f"s3://{BUCKET}/lake") == here
+        code, output, errors = asked(command, lake.root)
+        assert code == 0 and errors == ""
+        # Retained bytes are measured only on a disk.
+        expected = (0, re.sub(r'"retained_bytes": \d+', '"retained_bytes": null', output), "")
+        assert asked(command, store.root) == expected
+        assert asked(command, f"s3://{BUCKET}/lake") == expected
     latest = cli("latest orders --engine native --format csv")
     assert [line.split(",")[:2] for line in latest.out.splitlines()[1:]] == [["a", "1"]], latest.err
     query = "SELECT count(*) AS n FROM orders_log"
