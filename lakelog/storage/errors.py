@@ -47,7 +47,9 @@ CORRUPT_FILE = re.compile(r"\[FAILED_READ_FILE|ChecksumException|JsonParseExcept
 WRAPPER_CONDITIONS = ("STAGE_MATERIALIZATION_MULTIPLE_FAILURES", "FAILED_READ_FILE")
 MISSING_FILE = re.compile(r"Encountered error while reading file (\S+?)\. File does not exist")
 # Python's errors for out-of-range dates and timestamps.
-DATE_OUT_OF_RANGE = re.compile(r"(date|timestamp|year -?\d*) ?(value |is )?out of range|must have magnitude")
+DATE_OUT_OF_RANGE = re.compile(
+    r"(date|timestamp|year -?\d*) ?(value |is )?out of range|year must be in|must have magnitude"
+)
 UNKNOWN_VERSION = re.compile(r"time travel Delta table to version (\d+)\. Available versions: \[(\d+), (\d+)\]")
 
 # Error marker raised from SQL when a source returns different records than it did during staging.

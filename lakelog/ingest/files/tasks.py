@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 CODECS = {"gz": "gzip", "bz2": "bz2", "zst": "zstd", "zstd": "zstd", "lz4": "lz4", "zip": "zip"}
 # The number of decompressed bytes from which a file's layout is detected.
 SAMPLE_BYTES = 1 << 20
+# A read that fails returns nothing, so small reads keep the records before the damage.
+READ_BYTES = 8192
 # The maximum characters and records in one Arrow batch.
 MAX_BATCH_CHARACTERS, MAX_BATCH_RECORDS = 1 << 22, 20_000
 # From this many bytes of input on, Arrow converts the values that have their usual spelling.
@@ -179,7 +181,7 @@ class SampledStream(io.RawIOBase):
         self._data, self._unread = data, io.BytesIO()
         self.error: Exception | None = None
         try:
-            while self._unread.tell() < SAMPLE_BYTES and (chunk := data.read(io.DEFAULT_BUFFER_SIZE)):
+            while self._unread.tell() < SAMPLE_BYTES and (chunk := data.read(READ_BYTES)):
                 self._unread.write(chunk)
         except (OSError, ValueError) as error:
             self.error = error
