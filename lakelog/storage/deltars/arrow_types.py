@@ -71,7 +71,9 @@ def evolve_array(column: pyarrow.Array, source_type: DeltaType, target_type: Del
         else pyarrow.nulls(len(column), to_arrow_type(field.dataType))
         for field in target_type.fields
     ]
-    return pyarrow.StructArray.from_arrays(fields, names=target_type.names, mask=column.is_null())
+    # pyarrow 25 aborts the process if a map's entries have a mask, even one that marks no NULL.
+    mask = column.is_null() if column.null_count else None
+    return pyarrow.StructArray.from_arrays(fields, names=target_type.names, mask=mask)
 
 
 def _get_element_type(collection: DeltaType) -> DeltaType:
