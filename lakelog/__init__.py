@@ -104,7 +104,7 @@ _HOMES = {
     "local_session": "storage.session",
     "types_like": "ingest.inputs.inference",
 }
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 __all__ = [
     "Adopted",
     "Appended",
