@@ -65,7 +65,9 @@ class MergeTable:
     """An Iceberg or Delta table, updated by a MERGE from a deduplicated batch."""
 
     def __init__(self, spark, contender: str, folder: Path) -> None:
-        self.spark, self.contender, self.folder = spark, contender, folder
+        self.spark = spark
+        self.contender = contender
+        self.folder = folder
         self.format = contender.partition("-")[0]
         if self.format == "iceberg":
             self.name = ".".join(f"`{part}`" for part in ("iceberg", *folder.parts[-2:]))
@@ -99,7 +101,8 @@ class LakelogTable:
     """A topic, updated by an append and a merge."""
 
     def __init__(self, spark, folder: Path) -> None:
-        self.spark, self.folder = spark, folder
+        self.spark = spark
+        self.folder = folder
 
     @cached_property
     def topic(self) -> Topic:

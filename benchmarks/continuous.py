@@ -38,12 +38,16 @@ from lakelog.model.names import TableRef
 from lakelog.storage.deltars.table import Table
 
 PARTS = ("latency", "cycle", "age", "idle")
-RATE, PARTITIONS, SMALL_CHANGES, BURSTS = 200, 3, 100, 5
+RATE = 200
+PARTITIONS = 3
+SMALL_CHANGES = 100
+BURSTS = 5
 # Small files are combined every 40 cycles, so each figure of the measure age is the mean of as many.
 WINDOW = 40
 # No figure should grow beyond this ratio to its value at a tenth of the way: at cycle 200 of 2,000.
 MAX_GROWTH = 1.2
-IDLE_SECONDS, TIMEOUT_SECONDS = 60, 600
+IDLE_SECONDS = 60
+TIMEOUT_SECONDS = 600
 # A smaller table keeps the default, and has its file rewritten.
 MIN_ROWS_FOR_DELETION_VECTORS = 100_000
 
@@ -186,7 +190,8 @@ class Contender:
 @contextlib.contextmanager
 def start(folder: Path, *arguments: object) -> Iterator[Contender]:
     """Run a Python module for the length of a block."""
-    log, temporary = folder / "output.log", folder / "tmp"
+    log = folder / "output.log"
+    temporary = folder / "tmp"
     shutil.rmtree(temporary, ignore_errors=True)
     temporary.mkdir()
     java_options = f"{os.environ.get('JDK_JAVA_OPTIONS', '')} -Djava.io.tmpdir={temporary}"
@@ -267,8 +272,10 @@ def sample_cycles(contender: Contender, feed: Feed, folder: Path) -> Iterator[Sa
     while True:
         contender.wait_for(feed.has_arrived)
         contender.send(feed, SMALL_CHANGES)
-        earlier_cpu, cpu = cpu, contender.read_cpu_seconds()
-        earlier, now = now, time.monotonic()
+        earlier_cpu = cpu
+        cpu = contender.read_cpu_seconds()
+        earlier = now
+        now = time.monotonic()
         temporary_files = sum(len(names) for _, _, names in os.walk(folder / "tmp"))
         yield Sample(cpu - earlier_cpu, now - earlier, *contender.read_resources(), temporary_files, time_reference())
 

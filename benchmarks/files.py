@@ -56,7 +56,8 @@ def measure_file(path: str, kinds: Collection[str], cores: int, checkout: Path |
 
     if hasattr(os, "sched_setaffinity"):
         os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:cores])
-    spark, sample = local_session(master=f"local[{cores}]"), Sample()
+    spark = local_session(master=f"local[{cores}]")
+    sample = Sample()
     with tempfile.TemporaryDirectory(dir=Path(path).parent) as work:
 
         def measure(step: str, action: Callable[[], object]) -> None:

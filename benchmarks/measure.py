@@ -80,8 +80,10 @@ class PeakMemory:
 @contextlib.contextmanager
 def measure_block(table: Path, metrics: dict[str, float]) -> Iterator[None]:
     """Measure the block's work on a table and store the results in ``metrics``."""
-    before, logs = list_file_sizes(table), {log.name for log in table.glob("_delta_log/*.json")}
-    cpu, wall = read_cpu_seconds(), time.perf_counter()
+    before = list_file_sizes(table)
+    logs = {log.name for log in table.glob("_delta_log/*.json")}
+    cpu = read_cpu_seconds()
+    wall = time.perf_counter()
     yield
     metrics["wall_s"] = round(time.perf_counter() - wall, 2)
     metrics["cpu_s"] = round(read_cpu_seconds() - cpu, 2)

@@ -49,7 +49,11 @@ class Run:
     """One part of the benchmark in a running session."""
 
     def __init__(self, spark, part: str, work: Path, sizes: Sequence[int], batches: int) -> None:
-        self.spark, self.part, self.work, self.sizes, self.batches = spark, part, work, sorted(sizes), batches
+        self.spark = spark
+        self.part = part
+        self.work = work
+        self.sizes = sorted(sizes)
+        self.batches = batches
 
     def execute(self) -> None:
         """Measure everything that belongs to this part."""
@@ -103,7 +107,8 @@ class Run:
     def measure_narrow_batches(self) -> None:
         """Apply batches within 1% of the key range, alternating between the sizes so that all are equally warm."""
         tables = {keys: self.copy_lake(keys, "lakelog", "narrow") for keys in self.sizes}
-        batches, samples = {keys: [] for keys in tables}, {keys: [] for keys in tables}
+        batches = {keys: [] for keys in tables}
+        samples = {keys: [] for keys in tables}
         for number in range(2 * self.batches):
             for keys in sorted(tables, reverse=number % 2 == 0):
                 batches[keys].append(write_batch(self.locate(keys, "data"), keys, number, narrow=True))
@@ -123,14 +128,16 @@ class Run:
             candidates = rows.join(changes, "key", "left_semi").union(changes).selectExpr("*", rank)
             rows = rows.join(changes, "key", "left_anti").union(candidates.filter("rank = 1").drop("rank"))
             saved.write_text(json.dumps(rows.selectExpr(*DIGEST).first()))
-        actual, expected = list(table.read().selectExpr(*DIGEST).first()), json.loads(saved.read_text())
+        actual = list(table.read().selectExpr(*DIGEST).first())
+        expected = json.loads(saved.read_text())
         if actual != expected:
             raise SystemExit(f"{table.folder} has the row count and checksum {actual}, expected {expected}.")
         shutil.rmtree(table.folder)
 
     def report(self, contender: str, keys: int, workload: str, samples: Sequence[dict]) -> None:
         """Save and print the medians of each step. The ratio is to Iceberg, or else to the smallest table."""
-        lines, known = [], read_results(self.work)
+        lines = []
+        known = read_results(self.work)
         for step, metrics in samples[0].items():
             result = {name: statistics.median(sample[step][name] for sample in samples) for name in metrics}
             with (self.work / "results.jsonl").open("a") as file:

@@ -34,7 +34,9 @@ from lakelog.sources.databases.slot_feed import SlotReader
 from lakelog.sources.jdbc.settings import JdbcSettings
 from tests.databases.servers import PostgreSQL
 
-SMALL_TABLE, SMALL_RUN, LARGE_TRANSACTION = 100_000, 1_000, 1_000_000
+SMALL_TABLE = 100_000
+SMALL_RUN = 1_000
+LARGE_TRANSACTION = 1_000_000
 PERIOD_MS = 3_600_000
 DELETION_VECTORS = "delta.enableDeletionVectors = true"
 ORDERS = """
@@ -57,7 +59,9 @@ def summarize(title: str, samples: list[tuple[float, float]], base: Line | None 
 
 def measure_first_load(work: Path, rows: int, repeats: int) -> None:
     """Load one table both ways, and check that the results are equal."""
-    plain, ours, folder = [], [], work / "first"
+    plain = []
+    ours = []
+    folder = work / "first"
     with PostgreSQL() as server:
         server.execute(ORDERS.format(rows=rows))
         for _ in range(repeats):
@@ -125,7 +129,9 @@ class BothSides:
 
     @contextlib.contextmanager
     def measure(self) -> Iterator[None]:
-        server_cpu, own_cpu, wall = self._read_server_cpu(), read_cpu_seconds(), time.perf_counter()
+        server_cpu = self._read_server_cpu()
+        own_cpu = read_cpu_seconds()
+        wall = time.perf_counter()
         yield
         self.wall += time.perf_counter() - wall
         self.own_cpu += read_cpu_seconds() - own_cpu
@@ -150,7 +156,8 @@ def measure_safety_net(replica: SlotReplica, first_load: BothSides, repeats: int
 
     A short period stands for the day, so that no maintenance falls due.
     """
-    now, days = replica.lake.clock(), []
+    now = replica.lake.clock()
+    days = []
     lake = Lake(replica.lake.spark, replica.lake.root, clock=lambda: now)
     ranges = max(1, replica.rows // safety_net.RANGE_ROWS)
 

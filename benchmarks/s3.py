@@ -23,7 +23,9 @@ from lakelog.storage.store_settings import build_storage_options
 from tests.cluster.proxy import Proxy, run_proxy
 from tests.cluster.servers import BUCKET, Store, run_moto
 
-KEYS, CHANGES, DELAY_SECONDS = 100_000, 1_000, 0.015
+KEYS = 100_000
+CHANGES = 1_000
+DELAY_SECONDS = 0.015
 INPUT, PUBLISHED, SCRIPT_TABLE = (f"s3a://{BUCKET}/{name}" for name in ("in", "published", "script"))
 
 
@@ -39,7 +41,9 @@ class Bucket:
     """A store with a topic and the script's table, which receive the same files."""
 
     def __init__(self, folder: Path, store: Store, proxy: Proxy) -> None:
-        self.folder, self.store, self.proxy = folder, store, proxy
+        self.folder = folder
+        self.store = store
+        self.proxy = proxy
         self.files: list[Path] = []
         self.config = folder / "lakelog.toml"
         key, value = SCHEMA.split(", ", 1)
@@ -101,7 +105,8 @@ def main(repeats: int) -> None:
         bucket.add_file()
         bucket.run_script()
         bucket.run_lakelog()
-        proxy.delay_seconds, rounds = DELAY_SECONDS, []
+        proxy.delay_seconds = DELAY_SECONDS
+        rounds = []
         for _ in range(repeats):
             bucket.add_file()
             rounds.append((bucket.run_script(), bucket.run_lakelog(), bucket.run_lakelog()))

@@ -32,7 +32,9 @@ CONTENDERS = {
     "brief": "script on local_session(brief=True)",
     "delta-rs": "DuckDB and delta-rs",
 }
-SMALL_TOPICS, SMALL_KEYS, SMALL_CHANGES = 10, 1_000, 100
+SMALL_TOPICS = 10
+SMALL_KEYS = 1_000
+SMALL_CHANGES = 100
 # What ``lakelog init --key-columns id --order-by updated_at`` adds to the types and the source.
 INIT_SETUP = (
     'order_by = "updated_at"\nsettings = {"publish.table" = true, "deletion.vectors.auto" = true,'
@@ -118,7 +120,8 @@ def write_configuration(folder: Path, names: Sequence[str], setup: str = INIT_SE
 
 def run_job(kind: str, arguments: Sequence[object]) -> tuple[float, float]:
     """Run a job in a new process, and return its CPU and wall seconds."""
-    command, started = [sys.executable, "-m", "benchmarks.script", kind, *map(str, arguments)], time.perf_counter()
+    command = [sys.executable, "-m", "benchmarks.script", kind, *map(str, arguments)]
+    started = time.perf_counter()
     # An installed package has its bytecode.
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     process = subprocess.run(command, capture_output=True, text=True, cwd=REPOSITORY, env=environment, check=False)
@@ -144,7 +147,9 @@ class Comparison:
     """The inputs, saved states and results for one table size."""
 
     def __init__(self, work: Path, rows: int) -> None:
-        self.work, self.rows, self.changes = work, rows, max(rows // 100, 10)
+        self.work = work
+        self.rows = rows
+        self.changes = max(rows // 100, 10)
         self.saved = work / "results.json"
         self.results: dict[str, float] = json.loads(self.saved.read_text()) if self.saved.exists() else {}
 
@@ -163,7 +168,8 @@ class Comparison:
 
     def run_lakelog(self, name: str, *options: str) -> tuple[float, float]:
         """Run a case with lakelog, and keep the lake for the cases that follow."""
-        case, folder = CASES[name], self.work / "running"
+        case = CASES[name]
+        folder = self.work / "running"
         names = [f"t{index}" for index in range(SMALL_TOPICS if case.small else 1)]
         if case.start is not None and not (self.work / case.start).exists():
             self.run_lakelog(case.start)
@@ -184,7 +190,9 @@ class Comparison:
 
     def run_script(self, name: str, kind: str) -> tuple[float, float]:
         """Run a case with a script. Its table starts as the script's first load left it; delta-rs writes small ones."""
-        case, folder, files = CASES[name], self.work / "running", self.list_inputs(name)
+        case = CASES[name]
+        folder = self.work / "running"
+        files = self.list_inputs(name)
         tables = [folder / f"t{index}" for index in range(SMALL_TOPICS if case.small else 1)]
         loaded = self.work / "script-parquet"
         if len(files) > 1 and not case.small and not loaded.exists():

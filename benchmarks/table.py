@@ -29,7 +29,8 @@ def describe_machine() -> str:
     """Describe the hardware and software."""
     import pyspark
 
-    cores, memory = os.cpu_count(), psutil.virtual_memory().total / 2**30
+    cores = os.cpu_count()
+    memory = psutil.virtual_memory().total / 2**30
     return f"{cores} cores, {memory:.0f} GiB memory, Python {platform.python_version()}, Spark {pyspark.__version__}"
 
 

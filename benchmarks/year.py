@@ -34,7 +34,9 @@ from lakelog.sources.files.listing import File, fingerprint_file
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.deltars.writing import commit_files
 
-RUN_MS, RUNS_PER_DAY, RETAINED_DAYS = 900_000, 96, 30
+RUN_MS = 900_000
+RUNS_PER_DAY = 96
+RETAINED_DAYS = 30
 
 
 class NewToken(SourceToken):
@@ -49,19 +51,24 @@ class History:
     """Writes the past of the topic ``t0``."""
 
     def __init__(self, folder: Path, changes: Path, days: int) -> None:
-        self.folder, self.changes, self.rows = folder, changes, parquet.read_table(changes)
-        self.now, self.loads = system_clock() - days * RUNS_PER_DAY * RUN_MS, 0
+        self.folder = folder
+        self.changes = changes
+        self.rows = parquet.read_table(changes)
+        self.now = system_clock() - days * RUNS_PER_DAY * RUN_MS
+        self.loads = 0
         self.lake = Lake(folder / "lake", clock=lambda: self.now)
 
     def load(self, appends: int, files: int = 1) -> None:
         """Append the same changes several times, each time in the name of some new files."""
-        topic, status = self.lake.topic("t0"), self.changes.stat()
+        topic = self.lake.topic("t0")
+        status = self.changes.stat()
         digest = fingerprint_file(File("", str(self.changes), 0, 0)).digest
         for _ in range(appends):
             names = [f"changes-{number:06}.parquet" for number in range(self.loads, self.loads + files)]
             for name in names:
                 os.link(self.changes, self.folder / "in" / "t0" / name)
-            self.loads, self.now = self.loads + files, self.now + files * RUN_MS
+            self.loads = self.loads + files
+            self.now = self.now + files * RUN_MS
             entries = [LedgerEntry(name, status.st_size, digest, status.st_mtime_ns) for name in names]
             topic.append(self.rows, token=NewToken.of("directory t0", entries))
 
@@ -92,13 +99,15 @@ def build(spark, folder: Path, base: Path, changes: Path, days: int) -> None:
     """Create a topic that was loaded ``days`` ago, and has had a run every 15 minutes since."""
     write_configuration(folder, ["t0"], setup="")
     shutil.copy2(base, folder / "in" / "t0")
-    history, toml = History(folder, changes, days), folder / "lakelog.toml"
+    history = History(folder, changes, days)
+    toml = folder / "lakelog.toml"
     lake = Lake(spark, folder / "lake", clock=history.lake.clock)
     lake.apply(toml)
     (report,) = lake.run(toml)
     if not days:
         return
-    weeks, retained = (days - 1) // 7, min(days, RETAINED_DAYS)
+    weeks = (days - 1) // 7
+    retained = min(days, RETAINED_DAYS)
     # The last loads follow the maintenance, so that nearly as many files as possible are waiting for compaction.
     waiting = COMPACTION_COMMITS - 10
     history.load(weeks, 7 * RUNS_PER_DAY)
@@ -142,5 +151,6 @@ def main(days: int, repeats: int) -> None:
         medians = {key: tuple(map(statistics.median, zip(*times, strict=True))) for key, times in samples.items()}
         remark = f"{count_bookkeeping_files(work / str(days) / 'lake')} bookkeeping files"
         for kind in ("100 changes", "Nothing new"):
-            new, old = medians[kind, 0], medians[kind, days]
+            new = medians[kind, 0]
+            old = medians[kind, days]
             show(kind, [Line("new topic", *new), Line(f"after {days} days", *old, new[0], more=remark)])

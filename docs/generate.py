@@ -262,7 +262,8 @@ def render_main_object(name: str) -> Iterator[str]:
     yield from render_docstring(value)
     if not inspect.isclass(value):
         return
-    members, tasks = list_members(value), list_tasks(value)
+    members = list_members(value)
+    tasks = list_tasks(value)
     others = [attribute for attribute in members if not any(attribute in names for names in tasks.values())]
     tasks |= {"Other" if tasks else "Members": others} if others else {}
     links = {task: ", ".join(format_link(item, f"{name}.{item}") for item in names) for task, names in tasks.items()}

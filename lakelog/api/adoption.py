@@ -44,7 +44,8 @@ def adopt(
     """Adopt a table. See `Lake.adopt`."""
     check_topic_name(name)
     lifecycle.validate_partitions(partitions)
-    keys, given = _split_names(key_columns, "key_columns"), settings.parse(validate_settings(config or {}))
+    keys = _split_names(key_columns, "key_columns")
+    given = settings.parse(validate_settings(config or {}))
     if not keys:
         raise InvalidRequest(f"Name the columns that identify a row in {choose_hint('key_columns=', '--key-columns')}.")
     if SETTING in given:
@@ -98,7 +99,8 @@ def _qualify(context: LakeContext, table: str | os.PathLike[str]) -> str:
     """Return the table as a value of ``publish.table``, which must mean the same in every session."""
     if not isinstance(table, (str, os.PathLike)) or not os.fspath(table):
         raise InvalidRequest(f"table={table!r}: pass the path or the catalog name of a Delta table.")
-    text, catalog = os.fspath(table), context.spark.catalog
+    text = os.fspath(table)
+    catalog = context.spark.catalog
     if not isinstance(table, str):
         text = os.path.abspath(text)
     if "/" not in text:
@@ -156,7 +158,8 @@ def _open_resumable(context: LakeContext, name: str, table: TableRef, types: Typ
 def _create(
     context: LakeContext, name: str, existing: ExistingTable, partitions: int, stored: Mapping[str, str]
 ) -> Topic:
-    key, value = existing.format_type(existing.keys), existing.format_type(existing.values)
+    key = existing.format_type(existing.keys)
+    value = existing.format_type(existing.values)
     try:
         return lifecycle.create_topic(context, name, key=key, value=value, partitions=partitions, config=stored)
     except InvalidRequest as error:

@@ -322,7 +322,8 @@ def parse_input(
 
     With ``fit``, that includes wider types for the inferred columns.
     """
-    raw, inferred = gate is not None and gate.rules.quarantine, log.config.names(INFERRED)
+    raw = gate is not None and gate.rules.quarantine
+    inferred = log.config.names(INFERRED)
     if (
         policy == "add"
         and ALL_COLUMNS in inferred
@@ -334,7 +335,8 @@ def parse_input(
 
     def parse(value: DataType) -> tuple[Request, DataType]:
         awaited = list_awaited(value, inferred)
-        types, mapped = Types(log.types.key, fitting.accept_zones(value, fitting.list_present(value, inferred))), source
+        types = Types(log.types.key, fitting.accept_zones(value, fitting.list_present(value, inferred)))
+        mapped = source
         ignore_unknown = policy == "ignore" and not awaited
         try:
             if mapping.transforms:
@@ -355,7 +357,8 @@ def parse_input(
 
     with tables.translate_errors(log.name), tables.translate_input_errors():
         request, value = parse(log.types.value)
-        fitted, present = value, fitting.list_present(value, inferred)
+        fitted = value
+        present = fitting.list_present(value, inferred)
         if not isinstance(source, TabularInput) or source.text:
             for name in list_awaited(log.types.value, present):
                 fitted = fitting.refine_new_column(fitted, name, request.rows)
@@ -415,7 +418,8 @@ def _add_columns(
     context: TopicContext, wider: TopicLog, request: Request, options: AppendOptions, captured: CapturedEnd, now: int
 ) -> str:
     """Validate a request against wider types, then widen the topic. Return the changed columns as text."""
-    log, value = context.log, wider.types.value
+    log = context.log
+    value = wider.types.value
     added = ", ".join(
         f"{'.'.join(change.path[1:])} {change.kind}" for change in plan_type_changes(log.types.value, value)
     )

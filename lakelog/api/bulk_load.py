@@ -39,7 +39,8 @@ def load_files(
     problems: int,
 ) -> Loaded:
     """Write large ordered files in chunks. An interrupted load resumes and writes each record exactly once."""
-    captured, now = CapturedEnd(context.prepare_write(), cached=False), context.clock()
+    captured = CapturedEnd(context.prepare_write(), cached=False)
+    now = context.clock()
     if isinstance(identity, InputIdentity):
         identity, files = _choose_order(context, identity, files)
     _reject_correction(context, source, captured.end)

@@ -26,7 +26,8 @@ LOGGER = logging.getLogger("lakelog")
 def plan_cleaning(context: TopicContext, *, force: bool, max_bytes: int | None, roll_idle: bool) -> Cleaned:
     """Return what `clean_log` would do now, without writing anything."""
     context.refresh()
-    log, now = context.log, context.clock()
+    log = context.log
+    now = context.clock()
     state = read_progress(log)
     end = read_log_end(log, pin=True)
     if roll_idle:
@@ -50,7 +51,8 @@ def clean_log(context: TopicContext, *, force: bool, max_bytes: int | None, roll
     """Compact the log: remove superseded records, expired tombstones and unkeyed records from closed segments."""
     known = context.prepare_write(pin=True)
     merge_all(context)
-    log, now = context.log, context.clock()
+    log = context.log
+    now = context.clock()
     if roll_idle:
         roll(log, lambda tail: is_old(tail, log.config.roll_ms(), now), now=now)
         known = context.prepare_write(pin=True)

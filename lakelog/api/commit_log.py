@@ -70,12 +70,17 @@ class CommitLog:
             with self._writer.current_view() as view:
                 tail = view.end.tails[self.partition]
                 rows = view.read_range(self.partition, tail.state.start, tail.end)
-                self.position, self.epoch, self._uuid = tail.end, view.end.epoch, view.log.uuid
+                self.position = tail.end
+                self.epoch = view.end.epoch
+                self._uuid = view.log.uuid
             return cast("DataFrame", rows)
-        current, start = self.topic.position(), self.topic.start()
+        current = self.topic.position()
+        start = self.topic.start()
         end = current.offsets[self.partition]
         records = self.topic.read(self.partition, start.offsets[self.partition]).filter(f"`offset` < {end}")
-        self.position, self.epoch, self._uuid = end, current.epoch, current.uuid
+        self.position = end
+        self.epoch = current.epoch
+        self._uuid = current.uuid
         return records
 
     def append(self, records: Sequence[Mapping[str, Any]]) -> Appended:

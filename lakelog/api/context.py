@@ -147,7 +147,8 @@ class TopicContext:
         for _ in range(MAX_ATTEMPTS):
             self.refresh()
             table_properties.require_writable(self.name, self.properties)
-            before, self.cached_end = self.cached_end, read_log_end(self.log, known=self.cached_end, pin=pin)
+            before = self.cached_end
+            self.cached_end = read_log_end(self.log, known=self.cached_end, pin=pin)
             if self.cached_end is not before and self.cached_end.file is not None:
                 # The settings may have changed between the two reads. This is free if the table has no newer commit.
                 self.refresh()

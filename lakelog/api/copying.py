@@ -68,7 +68,8 @@ def copy_topic(
     check_topic_name(name)
     if partitions is not None:
         validate_partitions(partitions)
-    reshaping, changes = Reshaping(RowMapping.of(select), key, value), parse(validate_settings(config or {}))
+    reshaping = Reshaping(RowMapping.of(select), key, value)
+    changes = parse(validate_settings(config or {}))
     old = context.open_registered(old_name)._context
     old.prepare_write()
     request = _compute_digest([old.uuid, reshaping.mapping.select, key, value, partitions, changes])
@@ -207,7 +208,8 @@ def _create_log(
 
 def _carry_comments(old: TopicContext, reshaping: Reshaping) -> dict[str, str]:
     """Return the old topic's comments under their new names, and those that the copy declares."""
-    renames, comments = reshaping.trace_renames(old.log), {}
+    renames = reshaping.trace_renames(old.log)
+    comments = {}
     for path, comment in old.comments.items():
         column, dot, inner = path.partition(".")
         comments[renames.get(column, column) + dot + inner] = comment

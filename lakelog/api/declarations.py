@@ -46,8 +46,10 @@ def apply_declarations(lake: BaseLake, declarations: Mapping[str, TopicDeclarati
         InvalidConfig: Some declarations cannot be applied. The error lists all of them, and nothing was written.
     """
     table = LakeTable(lake.spark, lake.root)
-    existing, defaults = ([] if table.properties() is None else lake.topics()), table.defaults()
-    plans, errors = [], {}
+    existing = [] if table.properties() is None else lake.topics()
+    defaults = table.defaults()
+    plans = []
+    errors = {}
     for name, declared in declarations.items():
         try:
             plans.append((_plan_update if name in existing else _plan_creation)(lake, name, declared, defaults))
@@ -79,7 +81,9 @@ def _plan_creation(lake: BaseLake, name: str, declared: TopicDeclaration, defaul
 
 def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults: Mapping[str, str]) -> _Plan:
     context = TopicContext(lake.spark, lake.root, name, lake.clock, lambda: defaults)
-    log, stored, settings = context.log, context.settings, config.parse(declared.settings)
+    log = context.log
+    stored = context.settings
+    settings = config.parse(declared.settings)
     if declared.key is not None:
         key = frames.parse_type(lake.spark, declared.key, what="key")
         _require_unchanged(name, "key", log.types.key.simpleString(), key.simpleString())
@@ -111,7 +115,8 @@ def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults
     if {"value", target.SETTING, target.TIME_SETTING}.intersection(changes):
         require_publishable(log, after, value)
 
-    rule, notes = OrderingRule.from_config(after), list(after.warnings().values())
+    rule = OrderingRule.from_config(after)
+    notes = list(after.warnings().values())
     rule.version_type(value)
     if kept_table is not None:
         kept.append(f"{target.SETTING}={stored[target.SETTING]}")
@@ -153,7 +158,8 @@ def _require_unchanged(topic: str, item: str, actual: object, declared: object) 
 def _execute(lake: BaseLake, plans: list[_Plan]) -> None:
     applied: list[str] = []
     for plan in plans:
-        name, pending = plan.change.topic, plan.pending
+        name = plan.change.topic
+        pending = plan.pending
         try:
             if plan.change.action == UPDATE:
                 topic = lake.topic(name)

@@ -152,7 +152,8 @@ def _validate_read_only(db: duckdb.DuckDBPyConnection, query: str) -> str:
     if keyword == "EXPLAIN":
         text = strip_leading_comments(text[len(keyword) :])
         if match := EXPLAIN_OPTIONS.match(text):
-            explain_options, text = match[0], text[match.end() :]
+            explain_options = match[0]
+            text = text[match.end() :]
     statements = duckdb.extract_statements(text)
     if len(statements) != 1:
         raise build_not_a_query_error(

@@ -125,7 +125,8 @@ def _find_versions(
 def _report_unchanged(topic: Topic, target: plan.RestoreTarget, *, log: str, dry_run: bool) -> Restored | None:
     """Return the result for a topic that is still at the target, or None. A restore would only fence its readers."""
     try:
-        end, state = topic._context.read_end(), read_progress(topic.log)
+        end = topic._context.read_end()
+        state = read_progress(topic.log)
     except Damaged:
         return None
     if end.intent is not None or end.epoch != target.id.epoch or not state.next == target.state.next == end.ends():

@@ -51,12 +51,14 @@ def create_topic(
     """
     check_topic_name(name)
     validate_partitions(partitions)
-    stored, is_lake = parse(validate_settings(config or {})), context.is_lake()
+    stored = parse(validate_settings(config or {}))
+    is_lake = context.is_lake()
     settings = TopicConfig(stored, context.table.defaults())
     settings.check()
     if like is not None:
         inferred = infer_topic(context.spark, like, key_columns, decode)
-        key, value = key or inferred.key, value or inferred.value
+        key = key or inferred.key
+        value = value or inferred.value
         stored = combine_settings(inferred, stored)
         settings = TopicConfig(stored, context.table.defaults())
         for warning in inferred.warnings:
@@ -67,7 +69,8 @@ def create_topic(
         raise InvalidRequest(
             "key_columns requires like=. Pass sample data as like=, or declare the key: key='order_id BIGINT'."
         )
-    key, value = key or "BINARY", value or "BINARY"
+    key = key or "BINARY"
+    value = value or "BINARY"
     types = Types(
         frames.parse_type(context.spark, key, what="key"), frames.parse_type(context.spark, value, what="value")
     )

@@ -112,7 +112,8 @@ def _defer_merge(context: TopicContext) -> Merged | None:
 
 def confirm_merged(log: TopicLog) -> Merged | None:
     """Return the result of a merge that has nothing to do or to report, and otherwise None. This needs no Spark."""
-    state, end = read_progress(log), read_log_end(log, pin=True)
+    state = read_progress(log)
+    end = read_log_end(log, pin=True)
     if state.next != end.ends() or state.rule != log.rule or end.intent is not None or end.format < FORMAT_VERSION:
         return None
     require_same_log(log, state, end)

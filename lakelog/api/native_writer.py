@@ -50,7 +50,8 @@ class NativeWriter:
     def current_view(self) -> Iterator[LogView]:
         """Yield a view of the log's latest version, under the current configuration."""
         with self._mutex:
-            view, self._view = self._view, None
+            view = self._view
+            self._view = None
             if view is not None and not view.advance():
                 view = None
             if view is None or not commit_file.is_current(None, self._lake_table, self._lake_commit):
@@ -74,7 +75,8 @@ class NativeWriter:
 
         ``check`` can reject the configuration that they would be committed under. ``file`` is where they came from.
         """
-        context, now = self._context, self._context.clock()
+        context = self._context
+        now = self._context.clock()
         is_local = get_lock_path(None, context.bronze) is not None
         if not is_local and explain_uncoordinated(context.root):
             raise build_needs_spark_error(
@@ -83,7 +85,8 @@ class NativeWriter:
         with self.current_view() as view:
             if original := _admit(view, options, check, now):
                 return original
-            log, options = view.log, replace(options, epoch=view.end.epoch)
+            log = view.log
+            options = replace(options, epoch=view.end.epoch)
         logging.getLogger("lakelog").debug("%s: appending with the native writer, without Spark", log.name)
         # Stage outside the table lock, so that other writers get their turn.
         records = collect_input(log, source)
@@ -117,7 +120,8 @@ def _admit(
     view: LogView, options: AppendOptions, check: Callable[[TopicLog], None] | None, now: int
 ) -> Appended | None:
     """Check everything that does not depend on the records. Return the original result of a committed token."""
-    log, token = view.log, options.parsed_token
+    log = view.log
+    token = options.parsed_token
     table_properties.require_writable(log.name, view.table.properties)
     if view.end.intent is not None:
         raise Conflict(
@@ -141,7 +145,8 @@ def _admit(
 
 def _explain_unsupported(view: LogView, options: AppendOptions) -> str | None:
     """Return why only Spark can make this append, or None."""
-    log, token = view.log, options.parsed_token
+    log = view.log
+    token = options.parsed_token
     if log.config.text(adopted_keys.SETTING) == "reject":
         return f"which has {adopted_keys.SETTING}=reject"
     if log.config.text("unknown.columns") == "ignore" and list_awaited(log.types.value, log.config.names(INFERRED)):
@@ -160,7 +165,8 @@ def _explain_unsupported(view: LogView, options: AppendOptions) -> str | None:
 
 def _commit(view: LogView, batch: NativeBatch, options: AppendOptions, attempt: int, now: int) -> Appended | None:
     """Check the expected offsets and commit. Return None after a conflict with a writer that takes no lock."""
-    log, batch_id = view.log, uuid.uuid4().hex
+    log = view.log
+    batch_id = uuid.uuid4().hex
     conditions = append.build_conditions(log, options, lambda: native_append.compute_expected_ends(batch))
     native_append.check_expected_offsets(view, batch, conditions)
     checked = log.config.flag("check.expected.offsets") if options.expected_offset or batch.conditional else None

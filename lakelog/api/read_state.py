@@ -17,7 +17,8 @@ def read_fresh_state(context: TopicContext, at: Point = None) -> TopicState:
         InvalidRequest: ``at`` is in the past.
         Refused: The topic's merge suite has yet to validate some records (NOT_VALIDATED).
     """
-    log, state = context.log, _read_state(context, at, "a fresh read")
+    log = context.log
+    state = _read_state(context, at, "a fresh read")
     if state.tail_size and suite_loader.load_gate_suite(log, "merge") is not None:
         raise Refused(
             f"{log.name}: a fresh read would include records that the topic's merge suite has not validated. Run"

@@ -52,7 +52,8 @@ def restore_topic(context: TopicContext, to: Point, *, log: str, dry_run: bool, 
 
 def _snapshot_restored_state(context: TopicContext) -> None:
     """Take a snapshot in place of a log that restarted. Verification, repair and new consumers start from it."""
-    end, state = context.prepare_write(), read_progress(context.log)
+    end = context.prepare_write()
+    state = read_progress(context.log)
     if state.version is not None:
         take.take_snapshot(
             context.log, state, state.version, end, name=None, keep=None, note=None, now=context.clock(), automatic=True

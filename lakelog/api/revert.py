@@ -86,7 +86,8 @@ def _parse_names(loads: Sequence[Any]) -> list[str]:
 
 def _describe(context: TopicContext, state: TopicState, target: Target) -> Reverted:
     """Describe what the revert removes, and the consumer groups and snapshots that have it."""
-    log, firsts = context.log, target.firsts
+    log = context.log
+    firsts = target.firsts
     loads = {load.id: load for load in target.appends.list_loads()}
     files = [path for batch, paths in target.choice.items() if batch in loads for path in paths or loads[batch].files]
     readers = [

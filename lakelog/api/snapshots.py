@@ -126,7 +126,8 @@ def expire_snapshots(context: TopicContext, *, dry_run: bool) -> list[SnapshotDe
     entries = read_snapshot_entries(context.log)
     if not entries:
         return []
-    config, newest = context.log.config, take.find_newest(entries, read_log_end(context.log))
+    config = context.log.config
+    newest = take.find_newest(entries, read_log_end(context.log))
     keys = find_expired(
         [entry.kept for entry in entries],
         newest.key if newest else None,

@@ -225,7 +225,8 @@ def _advise_on_source_file(topic: str, paths: list[str], files: FileOptions, map
 
 
 def _describe_risk(log: TopicLog, difference: Difference) -> str | None:
-    deleted, limit = difference.counts["deleted"], log.config.share(MAX_DELETE_RATIO)
+    deleted = difference.counts["deleted"]
+    limit = log.config.share(MAX_DELETE_RATIO)
     effect = f"would delete {deleted:,} of {format_count(difference.live, 'row')}"
     if deleted and deleted == sum(difference.counts.values()):
         return None if EMPTY_DUMP in log.config.names(ALLOWED_HAZARDS) else f"the dump is empty and {effect}."

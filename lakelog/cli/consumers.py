@@ -26,7 +26,8 @@ if TYPE_CHECKING:
     from lakelog.api.topic import Topic
 
 commands = typer.Typer()
-FOLLOW_BATCH_SIZE, POLL_SECONDS = 10_000, 1.0
+FOLLOW_BATCH_SIZE = 10_000
+POLL_SECONDS = 1.0
 
 
 @register_command(commands, example="lakelog read orders --offset 0 --limit 10")
@@ -142,7 +143,8 @@ def changes(
     """Show the change feed of the latest table."""
     source = call.lake([topic]).topic(topic)
     with source.reading(since, until):
-        feed, key = source.changes(since, until), map(quote_identifier, list_names("key", source.types.key))
+        feed = source.changes(since, until)
+        key = map(quote_identifier, list_names("key", source.types.key))
         ordered = feed.orderBy("_commit_version", "_partition", *key, feed["_change_type"].desc())
         rows.print_frame(ordered, format, limit=limit, whole=call.json)
 

@@ -238,7 +238,8 @@ def check_s3_writers(settings: Settings) -> Iterator[Check]:
     """Check that several processes may write to a lake on S3, and show how other sessions get the same LogStore."""
     root = settings.lake_root()
     conf = _read_launcher_conf() if has_launcher() else settings.build_store_settings()
-    scheme, store = get_scheme(root), object_store.get_log_store(root, conf.get)
+    scheme = get_scheme(root)
+    store = object_store.get_log_store(root, conf.get)
     risk = object_store.describe_concurrency_risk(root, conf.get)
     if store == log_store.LOG_STORE:
         problem = object_store.explain_unconditional_spark(root, conf) or _probe_store(settings)
@@ -258,7 +259,8 @@ def _read_launcher_conf() -> dict[str, str]:
 
 def _probe_store(settings: Settings) -> str:
     """Return the store's problem with conditional puts, if delta-rs can reach it. Otherwise the first commit warns."""
-    root, name = settings.lake_root(), f"_doctor-{uuid.uuid4().hex}"
+    root = settings.lake_root()
+    name = f"_doctor-{uuid.uuid4().hex}"
     if has_launcher() or not settings.connect_store():
         return ""
     problem = stores.explain_unconditional(root, name)

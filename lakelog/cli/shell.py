@@ -37,7 +37,8 @@ if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
 
 Main = Callable[[Sequence[str], Signals], int]
-PROMPT, CONTINUATION_PROMPT = "lakelog> ", "      -> "
+PROMPT = "lakelog> "
+CONTINUATION_PROMPT = "      -> "
 ENGINES = ("duckdb", "spark")
 SQL_KEYWORDS = (
     "SELECT",

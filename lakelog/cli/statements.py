@@ -101,7 +101,8 @@ def split_statements(lines: Iterable[str], verbs: Commands, engine: Callable[[],
         verbs: The CLI commands.
         engine: Returns the current SQL engine. It is called before each statement, because a script can change it.
     """
-    text, number = "", 1
+    text = ""
+    number = 1
     for index, line in enumerate(lines):
         # Windows editors write a byte order mark.
         line = line.removeprefix("\ufeff") if index == 0 else line

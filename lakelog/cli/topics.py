@@ -86,7 +86,8 @@ def create(
 
     check_topic_name(topic)
     settings = parse(add_order_by(parse_settings(setting), order_by))
-    decode, format = inputs.pop("decode", None), inputs.get("format")
+    decode = inputs.pop("decode", None)
+    format = inputs.get("format")
     if like is None:
         if decode or key_columns or dry_run:
             raise InvalidRequest("--decode, --key-columns and --dry-run require --like FILE.")
@@ -98,7 +99,8 @@ def create(
         names = [name.strip() for name in (key_columns or "").split(",") if name.strip()]
         with resolve_files([like], format) as paths:
             inferred = infer_topic(lake.spark, paths, names, decode, **inputs)
-        key, value = key or inferred.key, value or inferred.value
+        key = key or inferred.key
+        value = value or inferred.value
         settings = combine_settings(inferred, settings)
         derived = {name: settings[name] for name in inferred.config if name in settings}
         arguments = [f"--key {_quote(key)} --value {_quote(value)}"]

@@ -44,7 +44,9 @@ def match_names(names: Collection[str], known: Collection[str]) -> dict[str, str
     Raises:
         InvalidRequest: Two names are spellings of the same known name.
     """
-    spellings, present, exact = {fold_name(name): name for name in known}, set(names), set(known)
+    spellings = {fold_name(name): name for name in known}
+    present = set(names)
+    exact = set(known)
     sources: dict[str, str] = {}
     for name in names:
         target = spellings.get(fold_name(name))
@@ -132,7 +134,8 @@ def list_known_names(types: Types, *, flat: bool) -> list[str]:
 
 def is_flat(names: Collection[str], structs: Collection[str], types: Types) -> bool:
     """Return whether columns are a topic's flat columns and not record fields. ``structs`` are the struct columns."""
-    present, nested = set(map(fold_name, names)), set(map(fold_name, structs))
+    present = set(map(fold_name, names))
+    nested = set(map(fold_name, structs))
     if "key" not in present:
         return True
     if is_struct(types.key):

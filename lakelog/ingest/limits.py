@@ -30,12 +30,15 @@ def compute_record_limit(max_message_bytes: int) -> int:
 
 def check_schema(schema: Any) -> None:
     """Reject a Spark schema with too many columns or levels. Nested fields count as columns."""
-    level, columns, depth = [schema], 0, -1
+    level = [schema]
+    columns = 0
+    depth = -1
     while level:
         fields = [field.dataType for parent in level for field in getattr(parent, "fields", ())]
         parts = ("elementType", "keyType", "valueType")
         level = fields + [getattr(parent, part) for parent in level for part in parts if hasattr(parent, part)]
-        columns, depth = columns + len(fields), depth + 1
+        columns = columns + len(fields)
+        depth = depth + 1
     _check_shape(columns, depth)
 
 

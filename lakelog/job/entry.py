@@ -21,7 +21,9 @@ class JobFailed(Exception):
 
     def __init__(self, error: str, exit_code: int, message: str) -> None:
         super().__init__(error, exit_code, message)
-        self.error, self.exit_code, self.message = error, exit_code, message
+        self.error = error
+        self.exit_code = exit_code
+        self.message = message
 
     def __str__(self) -> str:
         return f"{self.error} (exit code {self.exit_code}): {self.message}"
@@ -40,7 +42,8 @@ def run(verb: str, arguments: Sequence[str] | None = None) -> int:
     command = [verb, *(sys.argv[1:] if arguments is None else arguments)]
     if verb != "run":
         return _run_and_report(command).exit_code
-    signals, outcomes = Signals(), list[Outcome]()
+    signals = Signals()
+    outcomes = list[Outcome]()
     with signals.handle_signals():
         outcomes.append(_run_and_report(command, signals))
     if not outcomes:

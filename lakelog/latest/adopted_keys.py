@@ -89,7 +89,8 @@ def flag_late_keys(log: TopicLog, request: Request, end: LogEnd, newest: Sequenc
     Cost: one job over the request. Only if it has old versions, also a scan of the latest table's keys.
     """
     rows = request.rows if request.repeatable else frames.checkpoint_lazily(request.rows)
-    version, request = log.rule.version(), replace(request, rows=rows)
+    version = log.rule.version()
+    request = replace(request, rows=rows)
     is_old = version < _build_version(log, newest)
     records = rows.filter("problem IS NULL AND key IS NOT NULL AND value IS NOT NULL")
     with contextlib.suppress(*UNREADABLE), tables.translate_errors(log.name), tables.translate_input_errors():
@@ -125,7 +126,8 @@ def check_native_records(log: TopicLog, records: Sequence[Record], newest: Seque
     from lakelog.latest.native_ranking import NativeReader
     from lakelog.storage.deltars.arrow_types import to_arrow_type
 
-    key_type, value_type = cast("DeltaType", log.types.key), cast("DeltaType", log.types.value)
+    key_type = cast("DeltaType", log.types.key)
+    value_type = cast("DeltaType", log.types.value)
     valued = [record for record in records if record.key is not None and record.value is not None]
     values = pyarrow.array([record.value for record in valued], to_arrow_type(value_type))
     columns = [values.field(name) for name in log.rule.columns]

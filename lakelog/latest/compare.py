@@ -182,17 +182,23 @@ def collect_metrics(log: TopicLog, ranked: RankedRange, rows: DataFrame, change:
     ``more`` are further aggregates.
     """
     zero = F.lit(0).cast("bigint")
-    late, after_delete, ties, ignored = zero, zero, zero, zero
+    late = zero
+    after_delete = zero
+    ties = zero
+    ignored = zero
     keyed = F.col("key").isNotNull()
     if log.rule.versioned:
         best, lost, no_version, lost_to_deleted = _classify_losers(log)
         tie = keyed & F.col("version").isNotNull() & best.isNotNull() & (best["version"] == F.col("version")) & ~lost
         late = F.count_if(lost & ~no_version & ~lost_to_deleted)
         after_delete = F.count_if(lost & ~no_version & lost_to_deleted)
-        ties, ignored = F.count_if(tie), F.count_if(lost & no_version)
-    live, was_live = ~F.col("tombstone"), F.col("old_offset").isNotNull() & ~F.col("old_tombstone")
+        ties = F.count_if(tie)
+        ignored = F.count_if(lost & no_version)
+    live = ~F.col("tombstone")
+    was_live = F.col("old_offset").isNotNull() & ~F.col("old_tombstone")
     totals = [F.count(F.lit(1)).alias("records"), F.count_if(~keyed).alias("unkeyed")]
-    list_offsets, matched = ranked.size <= MAX_LISTED_OFFSETS, ranked.is_winner() & F.col("old_offset").isNotNull()
+    list_offsets = ranked.size <= MAX_LISTED_OFFSETS
+    matched = ranked.is_winner() & F.col("old_offset").isNotNull()
     replaced = (
         F.collect_list(F.when(change, F.col("old_offset"))) if list_offsets else F.lit(None).cast("array<bigint>")
     )

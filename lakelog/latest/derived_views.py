@@ -88,7 +88,8 @@ def _build_queries(log: TopicLog) -> tuple[str, str]:
     progress = f"{log.silver.sql()} WHERE bucket = {CONTROL_BUCKET}"
     by_partition = f"SELECT map_from_entries(collect_list(struct(`partition`, `offset`))) FROM {progress}"
     merged = f"try_element_at(({by_partition}), `partition`)"
-    records, stored = fresh.build_records_sql(log, None), fresh.build_stored_sql(log, None)
+    records = fresh.build_records_sql(log, None)
+    stored = fresh.build_stored_sql(log, None)
     tail = f"{records} AND `offset` > (SELECT min(`offset`) FROM {progress}) AND `offset` > {merged}"
     problems = {
         "a restore or another operation is unfinished. Retry, or complete it with a merge.": f"""

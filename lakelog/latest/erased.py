@@ -32,7 +32,8 @@ if TYPE_CHECKING:
 
 COLUMNS = "uuid STRING, id STRING, digest STRING, epoch INT, ends STRING, erased_at TIMESTAMP"
 # Rows with this suffix on their IDs hold the time of a purge, for one digest or for `ANY_KEY`.
-PURGE_SUFFIX, ANY_KEY = ":purge", "*"
+PURGE_SUFFIX = ":purge"
+ANY_KEY = "*"
 CUTOFF_COLUMNS = "e_digest STRING, e_partition INT, e_epoch INT, e_end BIGINT"
 # to_json options for hashing: full microsecond precision, independent of the session time zone.
 HASH_JSON_OPTIONS = {

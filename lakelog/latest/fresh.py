@@ -82,7 +82,8 @@ def read_topic_state(log: TopicLog, known: LogEnd | None = None) -> TopicState:
             require_no_gap(log, progress, end)
         except Damaged:
             # A restore may have run between the two reads.
-            checked, progress = progress, read_progress(log)
+            checked = progress
+            progress = read_progress(log)
             if progress.version == checked.version:
                 raise
         else:

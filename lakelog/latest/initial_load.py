@@ -24,7 +24,8 @@ from lakelog.storage.statement import override_conf
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
-UNIQUE_KEY, REPEATED_KEY = "hash IS NOT NULL AND records = 1", "hash IS NOT NULL AND records > 1"
+UNIQUE_KEY = "hash IS NOT NULL AND records = 1"
+REPEATED_KEY = "hash IS NOT NULL AND records > 1"
 # Counts that need ranking for repeated keys. For all other keys, the tombstone flag determines them.
 RANKED_COUNTS = ("inserted", "deleted", "late", "duplicates", "ignored_deletes")
 # Spark's first-level hash map holds 65,536 groups. Once it is full, probing it is wasted work.

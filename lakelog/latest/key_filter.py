@@ -78,7 +78,8 @@ class KeyFilter:
 
         conditions = [compute.field("key").is_valid()]
         for path, data_type, values in _list_fields(("key",), self.key_type, self.keys):
-            field, arrow_type = compute.field(*path), to_arrow_type(data_type)
+            field = compute.field(*path)
+            arrow_type = to_arrow_type(data_type)
             # Use OR, because pyarrow may not skip row groups for a long IN list.
             alternatives = [
                 field.is_null() if value is None else field == pyarrow.scalar(value, arrow_type)

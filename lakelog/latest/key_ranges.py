@@ -21,7 +21,8 @@ from lakelog.model.names import quote_identifier
 # Delta's statistics keep this many characters of a string.
 PREFIX_LENGTH = 32
 # A field's values are split into at most this many ranges, at gaps of more than 1/GAP_DIVISOR of their span.
-MAX_RANGES, GAP_DIVISOR = 8, 20
+MAX_RANGES = 8
+GAP_DIVISOR = 20
 # Integer bounds are rounded to the next power of two above 1/ROUNDING_DIVISOR of their range.
 ROUNDING_DIVISOR = 32
 # A string bound ends before any other character. Quotes, backslashes and dollar signs are parsed according to session
@@ -119,7 +120,8 @@ def find_ranges(values: Iterable[Any], limit: int = MAX_RANGES) -> list[tuple[An
 
 def _locate_bytes(ordered: Sequence[Any]) -> list[int]:
     """Read sorted byte strings as numbers whose digits are the bytes in use, so that "19" is next to "20"."""
-    common, width = len(os.path.commonprefix([bytes(ordered[0]), bytes(ordered[-1])])), 4
+    common = len(os.path.commonprefix([bytes(ordered[0]), bytes(ordered[-1])]))
+    width = 4
     heads = [bytes(value[common : common + width]) for value in ordered]
     digits = {byte: digit for digit, byte in enumerate(sorted(set(b"".join(heads))))}
     positions = {

@@ -207,7 +207,8 @@ def _require_span(log: TopicLog, options: MergeOptions, actual: MergeRange) -> N
 
 def _resolve_positions(log: TopicLog, state: Progress, end: LogEnd, ends: Mapping[int, int]) -> dict[int, LogPosition]:
     """Resolve end offsets to log positions. An offset that is not a batch boundary resolves to the log end."""
-    last, start = get_end_positions(end), state.next
+    last = get_end_positions(end)
+    start = state.next
     inside = {index: stop for index, stop in ends.items() if index in last and start[index] < stop < last[index].end}
     batch_ids = bronze.find_batches_ending_at(log, {index: stop - 1 for index, stop in inside.items()}, end.version)
     advanced = {
@@ -281,7 +282,8 @@ def find_diverged_partitions(state: Progress, end: LogEnd) -> dict[int, int]:
     """Return the offset where the epochs diverge, for partitions whose log starts at the merged offset."""
     diverged = {}
     for index, mark in sorted(state.marks.items()):
-        log_state, stop = end.tails[index].state, state.next[index]
+        log_state = end.tails[index].state
+        stop = state.next[index]
         shared = find_common_end(log_state.epochs, mark.epoch, stop)
         if log_state.origin < stop == log_state.start and shared < stop:
             diverged[index] = shared
@@ -339,7 +341,8 @@ def _choose_end_positions(
     log: TopicLog, state: Progress, end: LogEnd, max_records: int | None
 ) -> dict[int, LogPosition]:
     """Choose where the merge stops: at the log end, or on a batch boundary after about ``max_records``."""
-    start, all_ends = state.next, end.ends()
+    start = state.next
+    all_ends = end.ends()
     last = get_end_positions(end)
     if max_records is None or sum(all_ends[index] - start[index] for index in all_ends) <= max_records:
         return last

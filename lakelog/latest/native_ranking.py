@@ -122,7 +122,8 @@ class NativeReader:
         import pyarrow
         from pyarrow import compute
 
-        rule, starts = self.log.rule, state.tail_starts
+        rule = self.log.rule
+        starts = state.tail_starts
         batches = list(self._scan_records(state, ordering_sql.build_from_offsets_sql(starts))) if starts else []
         if not batches:
             yield from self._scan_current(state)
@@ -175,7 +176,8 @@ class NativeReader:
             yield _build_batch(columns, schema)
 
     def _scan_records(self, state: TopicState, condition: str) -> Iterator[pyarrow.RecordBatch]:
-        rule, bronze = self.log.rule, _open_version(self.log.table, state.end.version)
+        rule = self.log.rule
+        bronze = _open_version(self.log.table, state.end.version)
         names = [name for name in self._schema.names if name != "version"]
         if rule.strategy == "header" and not self.with_headers:
             names.append("headers")
@@ -202,7 +204,8 @@ class NativeReader:
     @cached_property
     def _schema(self) -> DeltaType:
         """The columns that records and stored rows have in common under the topic's rule."""
-        rule, value = self.log.rule, cast("DeltaType", self.log.types.value)
+        rule = self.log.rule
+        value = cast("DeltaType", self.log.types.value)
         if rule.strategy != "column":
             return self._build_schema(DeltaType("timestamp" if rule.strategy == "timestamp" else "long"))
         fields = [(f"v{index}", value[name].dataType) for index, name in enumerate(rule.columns)]
@@ -230,7 +233,8 @@ class NativeReader:
         extra_fields: Sequence[tuple[str, DeltaType]] = (),
     ) -> Rows:
         """Return batches of ``schema`` and ``extra_fields`` as rows with flattened keys and values."""
-        key, value = schema["key"].dataType, schema["value"].dataType
+        key = schema["key"].dataType
+        value = schema["value"].dataType
         flat = build_struct([*build_flat_fields(key, value, schema), *extra_fields])
 
         def flatten() -> Iterator[pyarrow.RecordBatch]:
@@ -247,7 +251,8 @@ def count_tied_deletes(log: TopicLog, state: TopicState, records: Sequence[Recor
     """Count the deleted keys for which one of the records has the version of the delete."""
     import pyarrow
 
-    key, value = cast("DeltaType", log.types.key), cast("DeltaType", log.types.value)
+    key = cast("DeltaType", log.types.key)
+    value = cast("DeltaType", log.types.value)
     keys = KeyFilter(key, [record.key for record in records]) if len(records) <= MAX_KEYS else None
     reader = NativeReader(log, keys)
     deletes = [batch.filter(batch.column("tombstone")) for batch in reader._overlay(state)]
@@ -338,13 +343,15 @@ def _build_comparable_sql(value: str, data_type: DeltaType) -> str:
 
 
 def _group_batches(batches: Iterable[pyarrow.RecordBatch]) -> Iterator[list[pyarrow.RecordBatch]]:
-    chunk, size = [], 0
+    chunk = []
+    size = 0
     for batch in batches:
         chunk.append(batch)
         size += batch.nbytes
         if size >= CHUNK_BYTES:
             yield chunk
-            chunk, size = [], 0
+            chunk = []
+            size = 0
     if chunk:
         yield chunk
 

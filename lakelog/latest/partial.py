@@ -50,7 +50,8 @@ def complete_records(
     Raises:
         InvalidRequest: The topic's value has no fields.
     """
-    names, rows = _list_fields(log), request.rows
+    names = _list_fields(log)
+    rows = request.rows
     absent = F.coalesce(get_column(rows, "absent", "array<string>"), F.array().cast("array<string>"))
     if not request.partial:
         absent = F.when(F.col("unavailable").isNotNull(), absent).otherwise(F.array())
@@ -123,7 +124,8 @@ def _fill_around_rejected(log: TopicLog, request: Request, records: DataFrame, n
     """
     from pyspark.errors import PySparkException
 
-    completed, hidden = _fill_request(log, request, records), records.select("row_order").limit(0)
+    completed = _fill_request(log, request, records)
+    hidden = records.select("row_order").limit(0)
     for _ in range(MAX_ROUNDS):
         completed = replace(completed, rows=frames.checkpoint_lazily(completed.rows))
         try:
@@ -159,7 +161,9 @@ def _hide_records(records: DataFrame, hidden: DataFrame) -> DataFrame:
 def _fill_request(log: TopicLog, request: Request, records: DataFrame) -> Request:
     """Complete a request from ``records``, the result of `_join_current_rows`."""
     completed = _fill_fields(log, _inherit_versions(log, records), _list_fields(log), _explain_missing_row(request))
-    problem, inherited, headers = F.coalesce("problem", "incomplete"), F.col("inherited"), F.col("headers")
+    problem = F.coalesce("problem", "incomplete")
+    inherited = F.col("inherited")
+    headers = F.col("headers")
     if log.rule.strategy == "header":
         headers = derived.add_header(
             headers, log.rule.header, F.when(inherited.isNotNull(), encode_version(log.rule, inherited))
@@ -281,9 +285,11 @@ def _explain_missing_row(request: Request) -> str | None:
         return None
     form = request.changes.settings["value"] if request.changes else "debezium"
     if form.startswith("debezium"):
-        cause, remedy = "holds Debezium's placeholder for an unchanged large value", UNAVAILABLE_REMEDY
+        cause = "holds Debezium's placeholder for an unchanged large value"
+        remedy = UNAVAILABLE_REMEDY
     else:
-        cause, remedy = "is not in the update", "load the table's existing rows first"
+        cause = "is not in the update"
+        remedy = "load the table's existing rows first"
         remedy += "" if form == "mongodb" else f", {ABSENT_REMEDY}"
     return f" {cause}, and the key has no earlier row; {remedy}"
 
@@ -294,7 +300,8 @@ def _fill_fields(log: TopicLog, records: DataFrame, names: list[str], no_row: st
     A winning change event whose ``unavailable`` column names an unchanged field needs a live row before it. Otherwise
     its problem ends in ``no_row``.
     """
-    earlier, live = _select_earlier_records(), ~F.col("tombstone")
+    earlier = _select_earlier_records()
+    live = ~F.col("tombstone")
     wins = F.col("problem").isNull() & F.expr("before IS NULL OR rank > before" if log.rule.versioned else "true")
     fields = []
     for name in names:

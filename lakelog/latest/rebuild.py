@@ -75,7 +75,8 @@ def prepare_rebuild(log: TopicLog, end: LogEnd, known: Baseline, *, now: int, re
     positions = get_end_positions(end)
     ends = {index: position.end for index, position in positions.items()}
     counts: dict[int, dict[str, int]] = {}
-    data, winners = None, None
+    data = None
+    winners = None
     readable = known if isinstance(known, list) else []
     generation, ours = _compute_next_generation(log, readable, now)
     # Versions stored under a different rule are not comparable, and may even have a different type.
@@ -92,7 +93,8 @@ def prepare_rebuild(log: TopicLog, end: LogEnd, known: Baseline, *, now: int, re
         changes = compared.changes
         if remembered is not None:
             changes, retained = silver.carry_over_deletes(log, remembered, ends, changes)
-        counts, data = compared.counts, silver.to_stored_rows(log, changes, now)
+        counts = compared.counts
+        data = silver.to_stored_rows(log, changes, now)
         data = data if remembered is None else data.unionAll(retained)
         data = layout.sort_into_files(log.config, data, count_initial_files(log, compared))
         winners = PendingChanges(changes, MergeStep(start, ends, counts), None, positions, rebuild=True)

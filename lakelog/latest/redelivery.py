@@ -66,7 +66,8 @@ def check_native_records(log: TopicLog, records: Sequence[Record]) -> dict[str, 
     """Return the warnings of `flag_redeliveries` for records in memory, or raise if the topic rejects hazards."""
     from lakelog.latest.native_ranking import count_tied_deletes
 
-    count, live = 0, [record for record in records if not record.tombstone and record.key is not None]
+    count = 0
+    live = [record for record in records if not record.tombstone and record.key is not None]
     with contextlib.suppress(*UNREADABLE):
         count = count_tied_deletes(log, read_topic_state(log), live) if live else 0
     return hazards.apply_policy(log.config, dict.fromkeys(_describe(count), 0))

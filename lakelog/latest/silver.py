@@ -162,7 +162,8 @@ def find_retention_at(commits: Sequence[Row], version: int, stored: Mapping[str,
 
 def _may_change_retention(commit: Row) -> bool:
     """Return whether a commit may have changed `RETENTION_PROPERTIES`."""
-    operation, text = str(commit["operation"]).upper(), str((commit["operationParameters"] or {}).get("properties"))
+    operation = str(commit["operation"]).upper()
+    text = str((commit["operationParameters"] or {}).get("properties"))
     if operation in ("SET TBLPROPERTIES", "UNSET TBLPROPERTIES"):
         return any(name in text for name in RETENTION_PROPERTIES)
     return not operation.startswith(RETENTION_NEUTRAL_OPERATIONS)

@@ -118,7 +118,9 @@ def _classify_rows(log: TopicLog, dump: Request, current: DataFrame, now: int) -
     )
     rows = new.withColumn("invalid", F.col("invalid") | repeated).join(old, ["partition", "key"], "full_outer")
 
-    is_live, was_live, old_version = F.expr("tombstone <=> false"), F.expr("was_live <=> true"), F.col("old_version")
+    is_live = F.expr("tombstone <=> false")
+    was_live = F.expr("was_live <=> true")
+    old_version = F.col("old_version")
     same = F.expr(" <=> ".join(build_comparable_sql(side, log.types.value) for side in ("value", "old")))
     own = _select_own_version(log)
     is_newer = own.isNotNull() & F.coalesce(own > old_version, F.lit(True)) if own is not None else F.lit(False)
@@ -147,7 +149,9 @@ def _select_own_version(log: TopicLog) -> Column | None:
 
 def _assign_versions(log: TopicLog, is_live: Column, now: int) -> dict[str, Column]:
     """Give deletes, and rows without a version of their own, the key's current version. They then win by offset."""
-    rule, old_version, own = log.rule, F.col("old_version"), _select_own_version(log)
+    rule = log.rule
+    old_version = F.col("old_version")
+    own = _select_own_version(log)
     headers = derived.remove_headers(F.col("headers"), derived.PARTIAL, derived.VERSION)
     origin = F.when(F.col(CONFIRMED), derived.CONFIRMED)
     columns = {

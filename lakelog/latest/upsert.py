@@ -225,7 +225,8 @@ class Upsert:
 
     def suggest_deletion_vectors(self) -> str | None:
         """Return advice if the commit rewrites far more rows than it changes, unless that is cheap anyway."""
-        rewritten, changes = sum(self.compared.touched), self.compared.size
+        rewritten = sum(self.compared.touched)
+        changes = self.compared.size
         if rewritten <= limits.REWRITTEN_TABLE_BYTES or self._touched_rows <= ADVICE_ROWS_PER_CHANGE * changes:
             return None
         return (
@@ -294,7 +295,9 @@ class Upsert:
         order. The predicate also has to match the new rows, which have unmerged offsets and this merge's time.
         """
         LOGGER.debug("%s: committing by replacing the changed rows", self.log.name)
-        log, compared, where = self.log, self.compared, self._bucket_filter
+        log = self.log
+        compared = self.compared
+        where = self._bucket_filter
         if compared.buckets:
             # Unlike numbers, array literals do not change the generated code.
             starts = ", ".join(f"{self.before.next[index]}L" for index in range(log.partitions))
@@ -342,7 +345,8 @@ class Upsert:
         The surviving rows are read in the same transaction.
         """
         LOGGER.debug("%s: committing by overwriting buckets or a key range", self.log.name)
-        log, compared = self.log, self.compared
+        log = self.log
+        compared = self.compared
         names = silver.build_latest_schema(log).names
         join_keys = ("bucket", "partition", "offset")
         surviving = self._current.filter(F.col("bucket").isin(compared.buckets)).filter(key_filter)

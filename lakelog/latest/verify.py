@@ -89,7 +89,8 @@ class Snapshots:
 
     def base(self, log: TopicLog, view: TopicView) -> BaseSnapshot:
         """Choose the oldest snapshot after which the log is complete, and remove the keys erased since."""
-        end, progress = view.end, view.held
+        end = view.end
+        progress = view.held
         if not end.needs_snapshot:
             return BaseSnapshot()
         states = end.states()
@@ -194,7 +195,8 @@ def _check_state(log: TopicLog) -> tuple[list[str], TopicView | None]:
         view = TopicView.of(log)
     except (Damaged, NotFound) as error:
         return [str(error)], None
-    end, progress = view.end, view.held
+    end = view.end
+    progress = view.held
     intent = end.intent
     pending = [f"the operation {intent.operation} is unfinished; the next write will complete it"] if intent else []
     if intent is not None and intent.operation not in (CONFIGURE, TRUNCATE):
@@ -228,7 +230,8 @@ def _check_state(log: TopicLog) -> tuple[list[str], TopicView | None]:
 
 def _check_partition(tail: Tail, merged: int | None) -> list[str]:
     """List the inconsistencies in a partition's state and merge progress."""
-    state, problems = tail.state, []
+    state = tail.state
+    problems = []
     firsts = [first for _, first in state.epochs]
     numbers = [number for number, _ in state.epochs]
     if (

@@ -83,7 +83,8 @@ def build_view_queries(
 
     Pass the stored value type as ``have`` if it may be outdated. Values are then cast to the topic's current type.
     """
-    columns, log = ", ".join(build_select_list(types)), ", ".join(quote_identifier(name) for name in RECORD_COLUMNS)
+    columns = ", ".join(build_select_list(types))
+    log = ", ".join(quote_identifier(name) for name in RECORD_COLUMNS)
     table = f"{silver.sql()}{'' if version is None else f' VERSION AS OF {version}'}"
     if have is not None:
         table = f"(SELECT * EXCEPT (value), {build_widening_sql('value', have, types.value)} AS value FROM {table})"  # noqa: S608
@@ -126,7 +127,8 @@ def prepend_views(definitions: Mapping[str, str], query: str) -> str:
     match = QUERY.match(query)
     if match is None or not definitions:
         return query
-    head, rest = query[: match.end("head")], query[match.end("head") :]
+    head = query[: match.end("head")]
+    rest = query[match.end("head") :]
     views = ", ".join(f"{quote_identifier(name)} AS ({select})" for name, select in definitions.items())
     # Nest a query that has its own WITH clause, so that its definitions shadow ours.
     inner = f"(\n{re.sub(TRAILING_SEMICOLON, '', rest)}\n)" if match["first"].upper() == "WITH" else rest

@@ -244,7 +244,8 @@ def _admit_batch(
     """Pass a batch through its gate and return its id and conditions. One with quarantined records gets a marker."""
     if gate is None:
         return uuid.uuid4().hex, conditions
-    token, mirrored = conditions.token, conditions.mirrored
+    token = conditions.token
+    mirrored = conditions.mirrored
     token_text = token.text if token is not None else None if mirrored is None else mirrored.token
     batch_id = gate.admit(
         batch, token=token_text, end=captured, since=None if token is None else token.forgotten(log, now)
@@ -337,7 +338,8 @@ def _lock_log(log: TopicLog, captured: LogEnd) -> Iterator[LogEnd]:
         Conflict: Validation settings have changed since then.
     """
     with table_lock(log.spark, log.table):
-        current, seen = captured, None
+        current = captured
+        seen = None
         # If the table was dropped or replaced, the write statement reports it.
         with contextlib.suppress(Conflict, NotFound):
             if captured.file is not None:

@@ -49,7 +49,8 @@ if TYPE_CHECKING:
 ATTEMPTS = 60
 # The key in the commit cache, and the most entries, of the batch IDs that preceded this process's own appends. They are
 # listed by partition and last offset, because the next merge checks that its last batch still ends there.
-EARLIER_BATCHES, MAX_EARLIER_BATCHES = "earlier batches", 1000
+EARLIER_BATCHES = "earlier batches"
+MAX_EARLIER_BATCHES = 1000
 
 
 def create(
@@ -165,7 +166,8 @@ def append(
     the keys of the affected partitions.
     """
     touched = conditions.list_guarded_partitions(batch.shares)
-    epoch, current = captured.epoch, captured
+    epoch = captured.epoch
+    current = captured
     attempts = Attempts(log.table, "the append failed", "Nothing was written. Retry later.", limit=ATTEMPTS)
     while attempts.start_next():
         if attempts.is_retry:
@@ -189,7 +191,8 @@ def append(
         ends = {index: current.tails[index].end for index in touched}
         check_expected_offsets(log, batch, conditions.expectations, ends, per_key=conditions.per_key)
         plan = plan_append(log, current, batch.shares, conditions, batch_id=batch_id, attempt=attempts.retries)
-        assignments, metadata = plan.assignments, plan.metadata
+        assignments = plan.assignments
+        metadata = plan.metadata
         rows, count = _build_rows(log, batch, plan, epoch, batch_id, now, conditions)
         tails = {index: current.tails[index] for index in touched}
         if conditions.token is not None and direct_insert.is_suitable(log, batch, conditions.token):
@@ -315,7 +318,8 @@ def read_range(log: TopicLog, starts: Mapping[int, int], ends: Mapping[int, int]
     At least one partition must have a non-empty range. Data skipping prunes files outside the ranges.
     """
     spans = {index: (starts[index], end) for index, end in ends.items() if end > starts[index]}
-    low, high = min(low for low, _ in spans.values()), max(high for _, high in spans.values())
+    low = min(low for low, _ in spans.values())
+    high = max(high for _, high in spans.values())
     lower_bounds, upper_bounds = (
         [spans.get(index, (0, 0))[side] for index in range(log.partitions)] for side in (0, 1)
     )
@@ -328,7 +332,8 @@ def read_range(log: TopicLog, starts: Mapping[int, int], ends: Mapping[int, int]
 
     stored = scan_files(log.spark, log.table, at, choose_files)
     records = read_records(log, at=at) if stored is None else _select_records(log, stored)
-    index, offset = F.col("partition"), F.col("offset")
+    index = F.col("partition")
+    offset = F.col("offset")
     # Apply the overall bounds for data skipping, then each partition's own. Rounding the overall bounds would make the
     # scan grow with the log.
     rows = records.filter(index.isin(list(spans)) & (offset >= low) & (offset < high))

@@ -96,10 +96,15 @@ def load(
             f" {choose_hint('use append() instead of load()', 'append without --bulk')}."
         )
     finished = _read_load_progress(log, name, load_id, batch.records, now)
-    done, skipped, count = finished.records, finished.chunks, finished.chunks
-    spans, end, version = finished.spans, None, None
+    done = finished.records
+    skipped = finished.chunks
+    count = finished.chunks
+    spans = finished.spans
+    end = None
+    version = None
     chunks = math.ceil((batch.records - done) / chunk)
-    section, section_end = batch, batch.records if chunks <= MAX_CHUNKS_PER_CACHE else 0
+    section = batch
+    section_end = batch.records if chunks <= MAX_CHUNKS_PER_CACHE else 0
     while done < batch.records:
         chunk_end = min(done + chunk, batch.records)
         if chunk_end > section_end:
@@ -130,12 +135,16 @@ def load(
             chunk_spans = {index: (assignment.start, assignment.end) for index, assignment in assignments.items()}
         except TokenAlreadyCommitted as known:
             # Another process is running the same load, possibly with a different chunk size.
-            written, chunk_spans, end = known.answer["records"], known.answer["offsets"], None
+            written = known.answer["records"]
+            chunk_spans = known.answer["offsets"]
+            end = None
         except Conflict as conflict:
             if not done:
                 raise
             raise _add_progress_to_conflict(conflict, done, batch.records) from conflict
-        done, count, spans = done + written, count + 1, _extend_spans(spans, chunk_spans)
+        done = done + written
+        count = count + 1
+        spans = _extend_spans(spans, chunk_spans)
         on_progress(done, batch.records)
     offsets = dict(sorted(spans.items()))
     return Loaded(name, offsets, batch.records, count, skipped, load_id, version, warnings=dict(batch.warnings))
@@ -156,7 +165,9 @@ def _read_load_progress(log: TopicLog, name: str, identity: str, records: int, n
     Raises:
         Refused: A token has expired or is missing, or the log has more records of the load than the input does.
     """
-    done, spans, rows = 0, dict[int, tuple[int, int]](), read_chunk_tokens(log, identity)
+    done = 0
+    spans = dict[int, tuple[int, int]]()
+    rows = read_chunk_tokens(log, identity)
     committed = sum(row.records for row in rows)
     if committed > records:
         raise Refused(
@@ -176,7 +187,8 @@ def _read_load_progress(log: TopicLog, name: str, identity: str, records: int, n
                 expected=done,
                 actual=committed,
             )
-        done, spans = done + row.records, _extend_spans(spans, row.offsets)
+        done = done + row.records
+        spans = _extend_spans(spans, row.offsets)
     return LoadProgress(done, len(rows), spans)
 
 

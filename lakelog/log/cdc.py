@@ -81,7 +81,9 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
     scanned for a batch with snapshot rows, unpaired tombstones, `REKEYED` or `INSERTED` changes, and for a TRUNCATE or
     a change that precedes one.
     """
-    rule, events, summary = log.rule, request.events, request.changes
+    rule = log.rule
+    events = request.events
+    summary = request.changes
     if summary is None:
         return request
     by_position = rule.header == POSITION_HEADER
@@ -93,7 +95,8 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
         )
     with tables.translate_errors(log.name):
         request = follow_origins(log, request, summary, _find_lost_change)
-        rows, hazards = request.rows, request.hazards
+        rows = request.rows
+        hazards = request.hazards
         # Among combined tables, a TRUNCATE or a snapshot concerns only the keys that were last changed in its table.
         scope = TABLE_SQL if combines_tables(summary) else "''"
         if SNAPSHOT_END in events:

@@ -74,7 +74,9 @@ def _build_mismatch_error(
     else:
         partition = failed[0].partition
         first_record = rows.filter(F.col("partition") == partition).agg(F.min("record")).collect()[0][0]
-        record, expected, actual = 0 if first_record is None else first_record, failed[0].least, ends[partition]
+        record = 0 if first_record is None else first_record
+        expected = failed[0].least
+        actual = ends[partition]
         if expected == actual:
             expected = failed[0].most
     start = next(expectation.least for expectation in failed if expectation.partition == partition)

@@ -145,7 +145,8 @@ def insert(
 
     Cost: Delta refreshes its transaction log once for a path table and three times for a catalog table.
     """
-    spark, table = log.spark, log.table
+    spark = log.spark
+    table = log.table
     view = f"lakelog_{uuid.uuid4().hex}"
     rows.createOrReplaceTempView(view)
     try:
@@ -183,7 +184,8 @@ def insert(
     finally:
         spark.catalog.dropTempView(view)
         spark.catalog.dropTempView(f"{view}_log")
-    version, written = commit.version, commit.rows
+    version = commit.version
+    written = commit.rows
     if written is not None and written != count:
         raise Damaged(
             f"{table}: version {version} has {format_count(written, 'row')} instead of {count:,}: the source lost"
@@ -217,7 +219,8 @@ def find_committed_version(
         NotFound: The log no longer exists.
         Damaged: The log cannot be read, so the outcome is unknown (OUTCOME_UNKNOWN).
     """
-    partition, segment = F.col("partition"), F.col("segment")
+    partition = F.col("partition")
+    segment = F.col("segment")
     locations = [
         (partition == index) & (segment == assignment.segment) & (F.col("offset") == assignment.end - 1)
         for index, assignment in pieces.items()

@@ -26,7 +26,8 @@ from lakelog.storage import commit_cache
 
 ROW_TYPE = "source"
 # The kinds of input whose records are chosen by comparing it with the topic's rows.
-DUMP, CORRECTION = "dump", "correction"
+DUMP = "dump"
+CORRECTION = "correction"
 # The fields of an entry that are stored only if they are set.
 OPTIONAL_FIELDS = ("revision", "unpacked", "dump", "skipped", "settings")
 

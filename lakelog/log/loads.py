@@ -70,7 +70,8 @@ class Appends:
         return any("dump" in row.content and row.records for row in self.batches[batch])
 
     def _describe(self, batch: str) -> Load:
-        rows, contents = self.batches[batch], [content for _, content in self.tokens.get(batch, ())]
+        rows = self.batches[batch]
+        contents = [content for _, content in self.tokens.get(batch, ())]
         entries = [content for content in contents if content["type"] == ledger.ROW_TYPE]
         reverts = [revert for row in rows for revert in row.reverts]
         remaining = sum(row.records for row in rows)
@@ -141,7 +142,8 @@ def read_loads(log: TopicLog, limit: int | None) -> list[Load]:
             break
         for batch, version in list(oldest.items()):
             if _has_merged(state.progress, appends.batches[batch]):
-                oldest[batch], loads[batch] = state.first, replace(loads[batch], merged=True)
+                oldest[batch] = state.first
+                loads[batch] = replace(loads[batch], merged=True)
             else:
                 loads[batch] = replace(loads[batch], version=version)
                 del oldest[batch]

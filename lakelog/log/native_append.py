@@ -43,14 +43,17 @@ def check_expected_offsets(view: LogView, batch: NativeBatch, conditions: Append
             _check_keys(view, batch)
         return
     for record in () if conditions.per_key else batch.rows:
-        partition, number = record.partition, record.number
-        expected, actual = record.expected_offset, ends[partition] + record.position
+        partition = record.partition
+        number = record.number
+        expected = record.expected_offset
+        actual = ends[partition] + record.position
         if partition in failed and expected not in (UNCONDITIONAL, actual):
             break
     else:
         partition, condition = next(iter(failed.items()))
         number = next((record.number for record in batch.by_partition.get(partition, ())), 0)
-        expected, actual = condition.most if condition.least == ends[partition] else condition.least, ends[partition]
+        expected = condition.most if condition.least == ends[partition] else condition.least
+        actual = ends[partition]
     start = failed[partition].least
     duplicate = start if _is_duplicate(view, batch.by_partition.get(partition, ()), start) else None
     raise build_offset_error(view.log, number, partition, expected, actual, ends[partition], duplicate)
@@ -106,7 +109,8 @@ def commit(view: LogView, batch: NativeBatch, plan: AppendPlan, *, batch_id: str
         build_file(schema, location, {name: [row.get(name) for row in rows] for name in schema.names})
         for location, rows in files.items()
     ]
-    log, version = view.log, view.end.version + 1
+    log = view.log
+    version = view.end.version + 1
     is_cached = commit_cache.find_local_version_in_run(log.table) is not None
     is_committed = writing.commit_files(log.table, version, data, plan.metadata)
     if is_committed and is_cached:

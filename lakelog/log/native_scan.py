@@ -16,7 +16,8 @@ if TYPE_CHECKING:
 
 POSITION_COLUMNS = ("partition", "offset")
 # Target size, in rows and file bytes, of a slice that is sorted in memory. A single file may exceed it.
-SLICE_ROWS, SLICE_BYTES = 200_000, 64 << 20
+SLICE_ROWS = 200_000
+SLICE_BYTES = 64 << 20
 IS_RECORD = '"partition" >= 0 AND "segment" >= 0 AND "control" IS NULL'
 
 
@@ -71,17 +72,25 @@ def plan_slices(
         offset: The first offset to read, if any.
     """
     after: tuple[int, int] | None = None
-    rows, total_bytes, target_rows, last = 0, 0, SLICE_ROWS if most is None else min(2 * most, SLICE_ROWS), None
+    rows = 0
+    total_bytes = 0
+    target_rows = SLICE_ROWS if most is None else min(2 * most, SLICE_ROWS)
+    last = None
     for file_partition, min_offset, count, size in files:
         if partition is not None and file_partition != partition:
             continue
         position = (file_partition, min_offset)
         if (rows >= target_rows or total_bytes >= SLICE_BYTES) and position != last:
             yield _build_range_filter(after, position)
-            after, rows, total_bytes, target_rows = position, 0, 0, min(4 * target_rows, SLICE_ROWS)
+            after = position
+            rows = 0
+            total_bytes = 0
+            target_rows = min(4 * target_rows, SLICE_ROWS)
         # A file that starts below the requested offset may contribute no rows, so do not count it.
         wanted = offset is None or min_offset >= offset
-        rows, total_bytes, last = rows + wanted * count, total_bytes + wanted * size, position
+        rows = rows + wanted * count
+        total_bytes = total_bytes + wanted * size
+        last = position
     yield _build_range_filter(after, None)
 
 

@@ -28,7 +28,8 @@ if TYPE_CHECKING:
     import pyarrow
 
 # Reads of up to this many of the newest files and offsets do not open the table.
-RECENT_FILES, RECENT_OFFSETS = 256, 200_000
+RECENT_FILES = 256
+RECENT_OFFSETS = 200_000
 
 
 class RecentFile(NamedTuple):
@@ -50,7 +51,8 @@ class LogView:
     """
 
     def __init__(self, log: TopicLog, table: Table) -> None:
-        self.log, self.table = log, table
+        self.log = log
+        self.table = table
         end = read_log_end(log, bronze=table)
         self.end = replace(end, file=commit_file.find_commit(log.spark, log.table, end.version))
         self._recent: deque[RecentFile] = deque(maxlen=RECENT_FILES)
@@ -66,7 +68,8 @@ class LogView:
         with translate_deltars_errors(self.log.table):
             for version in range(self.end.version + 1, end.version + 1):
                 for add in writing.read_added_files(self.log.table, version):
-                    partition, statistics = int(add["partitionValues"]["partition"]), json.loads(add.get("stats", "{}"))
+                    partition = int(add["partitionValues"]["partition"])
+                    statistics = json.loads(add.get("stats", "{}"))
                     low, high = (statistics.get(side, {}).get("offset") for side in ("minValues", "maxValues"))
                     if partition == TOKEN_PARTITION:
                         self._index_tokens(add["path"], low, high)
@@ -110,7 +113,8 @@ class LogView:
 
     def read_range(self, partition: int, start: int, end: int) -> Rows:
         """Return a partition's records in the offsets [start, end), in order, as of the last `advance`."""
-        value, end = cast(DeltaType, self.log.types.value), min(end, self.end.tails[partition].end)
+        value = cast(DeltaType, self.log.types.value)
+        end = min(end, self.end.tails[partition].end)
         files = [file for file in self._recent if file.partition == partition and file.end > start and file.start < end]
         if start < end and not (_cover(files, start, end) and self.table.schema["value"].dataType == value):
             table = self.table.at_version(self.end.version)

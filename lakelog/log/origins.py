@@ -52,7 +52,8 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 # About this many of the newest records are enough to know a topic's origins, unless a batch has another one.
-RECENT_RECORDS, MAX_PARTITIONS_PER_QUERY = 1000, 64
+RECENT_RECORDS = 1000
+MAX_PARTITIONS_PER_QUERY = 64
 POSITION_HEADERS = (POSITION_HEADER, SNAPSHOT_HEADER, TRUNCATE_HEADER, LOGGED_HEADER)
 ORIGIN_SQL = f"string(try_element_at(filter(headers, header -> header.key = '{ORIGIN_HEADER}'), -1).value)"
 
@@ -174,7 +175,8 @@ def _follow_restarts(
     restarts = max((change.restarts for change in stored), key=lambda known: [r.shift for r in known[-1:]], default=[])
     batch = [progress for groups in origins.values() for progress in groups]
     unshifted = max((progress.position for progress in batch), default=0)
-    rows, hazards = request.rows, []
+    rows = request.rows
+    hazards = []
     for _ in range(REMEMBERED_RESTARTS):
         if restarts:
             if restarts[-1].shift + unshifted > LONG_MAX:
@@ -184,12 +186,15 @@ def _follow_restarts(
                 )
             rows = _shift_positions(request.rows, restarts, origins, takes_all=takes_all)
             batch = [part for origin, parts in _summarize_batch(rows).items() if origin in origins for part in parts]
-        since, server, moved = None, None, ""
+        since = None
+        server = None
+        moved = ""
         if overtaken := find_overtaken(earlier, batch):
             old, new = overtaken
             since = old.seen_at
             if old.server != new.server:
-                server, moved = old.server, f" from server {old.server} to {new.server}"
+                server = old.server
+                moved = f" from server {old.server} to {new.server}"
         is_suspected = server is None and may_have_restarted(earlier, batch)
         if is_suspected and (lost_at := find_lost(log, rows.filter(F.col("origin").isin(list(origins))))):
             since = lost_at - 1
@@ -211,7 +216,8 @@ def _shift_positions(
     rows: DataFrame, restarts: Sequence[Restart], origins: Collection[str], *, takes_all: bool
 ) -> DataFrame:
     """Raise the positions of the changes that are past a restart, and record the restarts in every change."""
-    time, shift = F.coalesce("committed_at", F.unix_millis("timestamp")), F.when(F.lit(False), 0)
+    time = F.coalesce("committed_at", F.unix_millis("timestamp"))
+    shift = F.when(F.lit(False), 0)
     for since, server, amount in reversed(restarts):
         # A changed server identifies the new changes, so the time has to be conclusive only for the old server's.
         past = [] if since is None else [time > since + (0 if server is None else CLOCK_TOLERANCE_MS)]

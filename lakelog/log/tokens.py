@@ -246,7 +246,8 @@ def find_marked_batches(log: TopicLog, batches: Collection[str]) -> set[str]:
     marks = {mark.digest: mark for mark in map(QuarantineMarker.of, batches)}
     if not marks:
         return set()
-    segments, hashes = {mark.segment for mark in marks.values()}, {mark.hash for mark in marks.values()}
+    segments = {mark.segment for mark in marks.values()}
+    hashes = {mark.hash for mark in marks.values()}
     rows = read_token_rows(log, f"segment IN ({format_sql_list(segments)}) AND `offset` IN ({format_sql_list(hashes)})")
     committed = {content["digest"] for _, content in rows if content["type"] == QUARANTINED}
     return {mark.batch for digest, mark in marks.items() if digest in committed}

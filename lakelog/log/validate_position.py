@@ -177,7 +177,9 @@ def _build_range_error(
 ) -> OffsetOutOfRange:
     """Build the error for an out-of-range read, including how to recover."""
     tail = end.tails[partition]
-    start, log_end, deletes_from = tail.state.start, tail.end, tail.state.deletes_from
+    start = tail.state.start
+    log_end = tail.end
+    deletes_from = tail.state.deletes_from
     reason = f"the log of partition {partition} holds offsets [{start}, {log_end})"
     if start <= offset < tail.state.records_from:
         reason += f", and records below {tail.state.records_from} are missing from it"

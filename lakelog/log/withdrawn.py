@@ -48,7 +48,8 @@ def describe_orphaned_tokens(log: TopicLog, spans: Mapping[int, tuple[int, int]]
     """
     if not spans:
         return []
-    table, in_spans = tables.read(log.spark, log.table), F.lit(False)
+    table = tables.read(log.spark, log.table)
+    in_spans = F.lit(False)
     for index, (first, end) in sorted(spans.items()):
         in_spans |= (F.col("partition") == index) & F.col("offset").between(first, end - 1)
     token_rows = table.filter((F.col("partition") == TOKEN_PARTITION) & (F.col("segment") >= 0))
@@ -96,7 +97,8 @@ def compute_ledger_changes(
         The rows to delete, as (segment, offset, batch ID) because rows can share an offset, and the control rows to
             write for withdrawn and reinstated entries.
     """
-    to_delete, to_write = set(), []
+    to_delete = set()
+    to_write = []
     active = set()
     for row, content in rows:
         if row["segment"] == WITHDRAWN_SEGMENT:

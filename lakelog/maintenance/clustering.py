@@ -23,7 +23,8 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 # A bucket above this size is costly to rewrite, so a key may be in this many of its row groups before it is sorted.
-LARGE_BUCKET_BYTES, LARGE_BUCKET_DEPTH = 1 << 30, 8
+LARGE_BUCKET_BYTES = 1 << 30
+LARGE_BUCKET_DEPTH = 8
 # Rewrite a bucket if deletion vectors hide more than this fraction of its rows.
 MAX_DELETED_FRACTION = 0.2
 
@@ -85,7 +86,8 @@ def cluster_latest_table(log: TopicLog) -> tuple[int, int]:
     chosen = [bucket for bucket in buckets if bucket.needs_sorting(table_rows, has_vectors=has_vectors)]
     if not chosen:
         return 0, 0
-    rows, size = sum(bucket.rows for bucket in chosen), sum(bucket.size for bucket in chosen)
+    rows = sum(bucket.rows for bucket in chosen)
+    size = sum(bucket.size for bucket in chosen)
     files = layout.count_files(rows, size, table_rows=table_rows, has_vectors=has_vectors)
     where = f"bucket IN ({', '.join(str(bucket.bucket) for bucket in chosen)})"
     version = tables.replace(

@@ -39,14 +39,17 @@ from lakelog.storage.table_properties import IDENTITY
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-COPY_PREFIX, COPY_NAME = "snapshot_", re.compile("snapshot_[0-9a-f]{12}")
+COPY_PREFIX = "snapshot_"
+COPY_NAME = re.compile("snapshot_[0-9a-f]{12}")
 # The lake's system tables. Every run, verdict and offset commit adds a small file to one of them.
 SYSTEM_TABLES = ("runs", "snapshots", "verdicts", "positions", "erased", "exports", "streams")
 MIN_FILES_TO_COMPACT = 32
 # Each run commits twice to the runs table. Every commit that Delta keeps makes the table slower to open.
-BUSY_RUNS_VERSION, BUSY_RUNS_RETENTION = 1000, "interval 1 hour"
+BUSY_RUNS_VERSION = 1000
+BUSY_RUNS_RETENTION = "interval 1 hour"
 # From this version on, the log and the published table keep commits no longer than Delta keeps their data files.
-BUSY_LOG_VERSION, DATA_RETENTION_MS = 10_000, 7 * retention.DAY_MS
+BUSY_LOG_VERSION = 10_000
+DATA_RETENTION_MS = 7 * retention.DAY_MS
 # The log's property for the retention that was chosen this way. Any other on those tables is the user's.
 CHOSEN_RETENTION = f"{table_properties.PREFIX}topic.chosen.retention"
 # The path of a file in a segment of records. Some catalogs use random paths, and their files never match.
@@ -72,7 +75,8 @@ def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int) ->
     with skip_if_restricted(skipped), contextlib.suppress(Conflict):
         _shorten_busy_history(log, end, published)
     dropped = drop_unused_copies(log)
-    topic_tables, vacuumed = [log.table, log.silver], []
+    topic_tables = [log.table, log.silver]
+    vacuumed = []
     if (table_properties.read(log.spark, log.quarantine) or {}).get(IDENTITY) == log.uuid:
         topic_tables.append(log.quarantine)
     for table in topic_tables:
@@ -198,7 +202,9 @@ def promote(log: TopicLog, *, now: int) -> list[str]:
     entries = [entry for entry in snapshot_registry.read_entries(log.spark, log.root, log.uuid) if entry.copy is None]
     if not entries:
         return []
-    ages, retention, promoted = read_commit_ages(log.spark, log.silver), silver.compute_retention(log.config), []
+    ages = read_commit_ages(log.spark, log.silver)
+    retention = silver.compute_retention(log.config)
+    promoted = []
     for entry in entries:
         if ages.get(entry.version, 0) <= retention:
             continue

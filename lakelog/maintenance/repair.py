@@ -55,7 +55,8 @@ def start_new_epoch(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaire
             read_log_end(log)
             return None
         except Damaged as error:
-            end, damage = scan_log_end(log, error), str(error)
+            end = scan_log_end(log, error)
+            damage = str(error)
         if end.intent is None or end.intent.operation == RESTORE:
             return None
         records, problems = inspection.classify_problems(log)
@@ -64,7 +65,8 @@ def start_new_epoch(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaire
         base = replay.choose_snapshot(log, end, snapshots.live, spans.all) if end.needs_snapshot else None
         gaps = MissingRecords(spans, base, alone=not end.needs_snapshot)
         epoch, states = _plan_next_epoch(log, end, gaps, uuid.uuid4().hex)
-        rows, notes = gaps.batch_rows(log, end), gaps.describe(log, end, snapshots, now=now)
+        rows = gaps.batch_rows(log, end)
+        notes = gaps.describe(log, end, snapshots, now=now)
         if state.change_state(log, end, states, "repair", now=now, more=rows):
             actions = [
                 *_describe_log_changes(epoch, states, rows),
@@ -114,7 +116,8 @@ def repair(
         else:
             epoch = end.epoch
             states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
-        rows, notes = gaps.batch_rows(log, end), gaps.describe(log, end, snapshots, now=now) if changed else []
+        rows = gaps.batch_rows(log, end)
+        notes = gaps.describe(log, end, snapshots, now=now) if changed else []
         if state.change_state(log, end, states, "repair", now=now, more=rows):
             version = (
                 finish(log, intent, now=now) if base is None else replay.restore_and_replay(log, intent, now=now)[1]

@@ -121,7 +121,8 @@ def estimate_restore_target(row: Row, older: Sequence[Row]) -> tuple[int, int]:
         The bounds, which are equal for a RESTORE by version. If the timestamps are inconclusive, -1 and the version
             before the RESTORE.
     """
-    target, before = get_restore_target(row), int(row["version"]) - 1
+    target = get_restore_target(row)
+    before = int(row["version"]) - 1
     if target is not None:
         return target, target
     rows = list(reversed(older))
@@ -272,7 +273,8 @@ def read_latest_metadata(
         Damaged: An external commit changed records, or a RESTORE reverted lakelog commits.
     """
     newest = history(1)[0]
-    version, metadata = int(newest["version"]), get_metadata(newest)
+    version = int(newest["version"])
+    metadata = get_metadata(newest)
     checked = int(metadata.get("checked", -1)) if metadata else -1
     unseen = version - checked - 1 if metadata else version
     rows: Sequence[Row] = [newest]

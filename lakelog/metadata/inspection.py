@@ -152,7 +152,8 @@ def _compute_partition_stats(log: TopicLog) -> DataFrame:
     shortfall = F.col("claimed") - F.greatest(floor - batch_start, F.lit(0)) - F.col("records")
     gap = batch_start - F.greatest("behind", floor)
     counted = has_batch_row & (F.col("end") >= floor)
-    lacking, between = F.when(counted & (shortfall > 0), shortfall), F.when(counted & (gap > 0), gap)
+    lacking = F.when(counted & (shortfall > 0), shortfall)
+    between = F.when(counted & (gap > 0), gap)
     hole = F.when(between.isNotNull(), F.greatest("behind", floor)).when(
         lacking.isNotNull(), F.greatest(batch_start, floor)
     )

@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 
 RECORD_COLUMNS = ("partition", "offset", "timestamp", "key", "value", "headers", "tombstone", "epoch")
 # Reserved segments of each partition: state rows, which fence appends, and cleaner checkpoints, which do not.
-STATE_SEGMENT, CLEANER_SEGMENT = -1, -2
+STATE_SEGMENT = -1
+CLEANER_SEGMENT = -2
 # Reserved segment of partition -1 for ledger entries that a restore withdrew.
 WITHDRAWN_SEGMENT = -4
 

@@ -94,7 +94,8 @@ def _count_anomalies(batches: Mapping[Any, Mapping[str, Any]], floor: int) -> di
     next_offset = 0
     for batch_end, batch in sorted((pair for pair in ends if pair[0] is not None), key=lambda pair: pair[0]):
         stats = batches[batch]
-        end, claimed = stats["end"], stats["claimed"]
+        end = stats["end"]
+        claimed = stats["claimed"]
         if batch is not None and end is not None:
             counts["outside"] += stats["last"] is not None and stats["last"] > end
             if end >= floor:

@@ -44,7 +44,8 @@ COUNTS = (
 # Number of recent commits to search for a manual rollback.
 ROLLBACK_SEARCH_LIMIT = 50
 # The commit metadata key, and the maximum length in characters. Larger progress is stored only in the control rows.
-METADATA_KEY, MAX_METADATA_LENGTH = "lakelog.progress", 32_768
+METADATA_KEY = "lakelog.progress"
+MAX_METADATA_LENGTH = 32_768
 # `PartitionProgress.digest` of the target row of a MERGE.
 ROW_DIGEST_SQL = "sha2(concat_ws(' ', t.offset, t.epoch, t.control), 256)"
 
@@ -138,7 +139,8 @@ class Progress:
         marks = dict(self.marks)
         for index, position in ends.items():
             if position.end > self.next[index]:
-                before, added = self.controls[index]["counts"], counts.get(index, {})
+                before = self.controls[index]["counts"]
+                added = counts.get(index, {})
                 marks[index] = _build_partition_progress(
                     position, self.controls[index], {n: before.get(n, 0) + added.get(n, 0) for n in COUNTS}
                 )
@@ -256,7 +258,8 @@ def read_progress(
         newest = silver.history(1)[0]
     except NotFound as error:
         raise build_missing_table_error(log.silver) from error
-    recorded, version = parse_commit_progress(newest), int(newest["version"])
+    recorded = parse_commit_progress(newest)
+    version = int(newest["version"])
     if recorded is not None and not from_rows:
         return validate_progress(log, recorded)
     commits = silver.history(ROLLBACK_SEARCH_LIMIT) if recorded is None else []

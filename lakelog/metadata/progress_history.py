@@ -29,7 +29,8 @@ class VersionRange:
 
 def walk_back(log: TopicLog) -> Iterator[VersionRange]:
     """Yield the states of the latest table, newest first, as far back as its history goes."""
-    silver, last = open_silver(log), None
+    silver = open_silver(log)
+    last = None
     for commit in _read_commits(silver):
         version = int(commit["version"])
         last = version if last is None else last

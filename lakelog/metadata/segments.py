@@ -94,7 +94,8 @@ def query_with_fallback(
     except LakelogError as error:
         if len(partitions) == 1:
             return {}, dict.fromkeys(partitions, error)
-    results, errors = dict[Key, Value](), dict[int, LakelogError]()
+    results = dict[Key, Value]()
+    errors = dict[int, LakelogError]()
     for index in sorted(partitions):
         try:
             results |= query([index])
@@ -107,7 +108,8 @@ def assemble(
     appended: Mapping[int, Sequence[Segment]], stored: Mapping[int, tuple[int, Checkpoint]], end: LogEnd
 ) -> SegmentLayout:
     """Combine the segments as appended with the newest (epoch, checkpoint) of each partition."""
-    logs, effective = {}, {}
+    logs = {}
+    effective = {}
     for index, tail in sorted(end.tails.items()):
         epoch, checkpoint = stored.get(index, (tail.epoch, Checkpoint.initial(tail.state.start)))
         # Everything appended after a restore is dirty, regardless of the checkpoint.

@@ -288,7 +288,10 @@ def advance_log_end(log: TopicLog, known: LogEnd) -> LogEnd | None:
         return None
     # Another writer has committed.
     commit_cache.end_trust()
-    version, tails, end_hints, batch_id = known.version, dict(known.tails), dict(known.committed_ends), known.batch
+    version = known.version
+    tails = dict(known.tails)
+    end_hints = dict(known.committed_ends)
+    batch_id = known.batch
     while (
         version < known.version + HISTORY_CHECK_LIMIT
         and (text := commit_file.read_user_metadata(log.spark, log.table, version + 1)) is not None
@@ -300,6 +303,7 @@ def advance_log_end(log: TopicLog, known: LogEnd) -> LogEnd | None:
             int(index): tails[int(index)].advance(metadata["batch"], tail) for index, tail in metadata["tails"].items()
         }
         end_hints |= {int(index): int(end) for index, end in metadata["ends"].items()}
-        version, batch_id = version + 1, metadata["batch"]
+        version = version + 1
+        batch_id = metadata["batch"]
     file = commit_file.get_if_latest(log.spark, log.table, version)
     return None if file is None else LogEnd(version, tails, end_hints, batch_id, file)

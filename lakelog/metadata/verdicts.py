@@ -44,7 +44,8 @@ def locate_table(root: str) -> TableRef:
 
 def record(log: TopicLog, verdict: Verdict, *, now: int) -> None:
     """Store a verdict in one small commit, creating the table if needed."""
-    time, table = as_datetime(now), locate_table(log.root)
+    time = as_datetime(now)
+    table = locate_table(log.root)
     details = {
         "records": verdict.records,
         "quarantined": verdict.quarantined,

@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 # Kinds of events. A TOMBSTONE is a null value whose delete event the decoder has not seen.
-CHANGE, SNAPSHOT, DELETE, TOMBSTONE, TRUNCATE, SKIPPED = "change", "snapshot", "delete", "tombstone", "truncate", "skip"
+CHANGE = "change"
+SNAPSHOT = "snapshot"
+DELETE = "delete"
+TOMBSTONE = "tombstone"
+TRUNCATE = "truncate"
+SKIPPED = "skip"
 # Follows the last row of a table's full snapshot, and has the snapshot's position.
 SNAPSHOT_END = "snapshot end"
 # Further facts in `Request.events`: some changes have a log position; some have none; a TRUNCATE deletes the earlier
 # rows; timestamps are the connector's processing time, which a redelivery changes.
-POSITIONED, UNPOSITIONED, TRUNCATING, CONNECTOR_TIME = "positioned", "unpositioned", "truncating", "connector time"
+POSITIONED = "positioned"
+UNPOSITIONED = "unpositioned"
+TRUNCATING = "truncating"
+CONNECTOR_TIME = "connector time"
 # The topic's key is not the message key, and some changes share their position with the rest of their transaction. The
 # decoder reports this among the warnings of those records.
 REKEYED = "rekeyed"

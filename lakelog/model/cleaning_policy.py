@@ -13,14 +13,18 @@ from dataclasses import dataclass, replace
 from lakelog.model.config import LONG_MAX, TopicConfig
 
 # Why a partition is cleaned, or not.
-FORCED, RATIO, OVERDUE = "forced", "dirty-ratio", "max-compaction-lag"
+FORCED = "forced"
+RATIO = "dirty-ratio"
+OVERDUE = "max-compaction-lag"
 NOT_DIRTY = "nothing-dirty"
 BELOW_RATIO = "below-ratio"
 OVER_BYTE_LIMIT = "max-bytes"
 NO_COMPACTION = "policy"
 ERROR = "error"
 # Why a segment is not cleaned.
-ACTIVE, LAG, NOT_SELECTED = "active", "min-compaction-lag", "not-selected"
+ACTIVE = "active"
+LAG = "min-compaction-lag"
+NOT_SELECTED = "not-selected"
 
 
 @dataclass(frozen=True)
@@ -100,7 +104,8 @@ class Decision:
 
 def decide(log: PartitionLog, config: TopicConfig, *, now: int, force: bool = False) -> Decision:
     """Decide whether to clean a partition at ``now`` (milliseconds), and how far. ``force`` ignores the dirty ratio."""
-    first, min_lag = log.first_dirty, config.number("min.compaction.lag.ms")
+    first = log.first_dirty
+    min_lag = config.number("min.compaction.lag.ms")
     dirty = [segment for segment in log.closed if segment.end > first]
     first_recent = next((segment.base for segment in dirty if min_lag > 0 and segment.largest_ms > now - min_lag), None)
     to = max(first, min(log.active, log.active if first_recent is None else first_recent))
@@ -109,15 +114,20 @@ def decide(log: PartitionLog, config: TopicConfig, *, now: int, force: bool = Fa
     delay = _compute_delay(dirty, config.number("max.compaction.lag.ms"), now) if config.cleans_by("compact") else 0
     ratio = cleanable / (clean + cleanable) if clean + cleanable else 0.0
     if not config.cleans_by("compact"):
-        selected, reason = False, NO_COMPACTION
+        selected = False
+        reason = NO_COMPACTION
     elif force:
-        selected, reason = True, FORCED
+        selected = True
+        reason = FORCED
     elif ratio > config.share("min.cleanable.dirty.ratio"):
-        selected, reason = True, RATIO
+        selected = True
+        reason = RATIO
     elif delay > 0 and cleanable > 0:
-        selected, reason = True, OVERDUE
+        selected = True
+        reason = OVERDUE
     else:
-        selected, reason = False, BELOW_RATIO if cleanable else NOT_DIRTY
+        selected = False
+        reason = BELOW_RATIO if cleanable else NOT_DIRTY
     return Decision(log.partition, selected, reason, first, to, clean, cleanable, delay, first_recent)
 
 
@@ -129,7 +139,9 @@ def apply_byte_limit(
     Segments below the first dirty offset are not counted, or a clean might never get past them. Most are unchanged,
     and the others must be rewritten before a later tombstone can expire.
     """
-    limited, budget, first = dict(decisions), max_bytes, True
+    limited = dict(decisions)
+    budget = max_bytes
+    first = True
     for index, decision in sorted(decisions.items(), key=lambda item: -item[1].dirty_ratio):
         dirty = [
             segment
@@ -142,7 +154,9 @@ def apply_byte_limit(
         for segment in dirty:
             if segment.octets > budget and not first:
                 break
-            first, budget, to = False, budget - segment.octets, min(segment.end, decision.to)
+            first = False
+            budget = budget - segment.octets
+            to = min(segment.end, decision.to)
         limited[index] = (
             replace(decision, to=to)
             if to > decision.first_dirty
@@ -165,8 +179,10 @@ def compute_retention_start(log: PartitionLog, config: TopicConfig, *, now: int)
     """
     if not config.cleans_by("delete"):
         return log.start
-    keep_ms, keep_bytes = config.number("retention.ms"), config.number("retention.bytes")
-    start, size = log.start, sum(segment.octets for segment in log.segments if segment.end > log.start)
+    keep_ms = config.number("retention.ms")
+    keep_bytes = config.number("retention.bytes")
+    start = log.start
+    size = sum(segment.octets for segment in log.segments if segment.end > log.start)
     closed = list(log.closed)
     for index, segment in enumerate(closed):
         too_old = keep_ms >= 0 and now - segment.largest_ms > keep_ms

@@ -561,11 +561,14 @@ class TopicConfig:
         """Combine the stored settings of the topic and the lake (broker names), skipping unknown ones."""
         self._effective: dict[str, EffectiveSetting] = {}
         for name, setting in SETTINGS.items():
-            value, origin = setting.default, "default"
+            value = setting.default
+            origin = "default"
             if lake and setting.lake_name in lake:
-                value, origin = setting.parse(lake[setting.lake_name]), "lake"
+                value = setting.parse(lake[setting.lake_name])
+                origin = "lake"
             if name in topic:
-                value, origin = setting.parse(topic[name]), "topic"
+                value = setting.parse(topic[name])
+                origin = "topic"
             self._effective[name] = EffectiveSetting(name, value, origin, setting.description)
         if not self._effective["tombstone.unversioned"].value:
             unversioned = "win_by_offset" if self.text("compaction.strategy") == "column" else "lose"

@@ -9,7 +9,9 @@ from typing import Any
 from lakelog.model.databases import DatabaseReport
 from lakelog.model.results import Result
 
-CREATE, UPDATE, NONE = "create", "update", "none"
+CREATE = "create"
+UPDATE = "update"
+NONE = "none"
 
 
 @dataclass(frozen=True)

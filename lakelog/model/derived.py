@@ -19,10 +19,13 @@ from lakelog.model.spark_functions import F
 if TYPE_CHECKING:
     from pyspark.sql import Column
 
-PARTIAL, VERSION = "lakelog.partial", "lakelog.version"
+PARTIAL = "lakelog.partial"
+VERSION = "lakelog.version"
 PARTIAL_FIELDS = "columns ARRAY<STRING>, ignore_nulls BOOLEAN, routed BOOLEAN"
 # The version is that of the key's previous record; the time of a sync; or that of an unchanged row in a dump.
-INHERITED, CLOCK, CONFIRMED = "inherited", "clock", "confirmed"
+INHERITED = "inherited"
+CLOCK = "clock"
+CONFIRMED = "confirmed"
 HAS_DERIVED_VERSION = f"coalesce(exists(headers, header -> header.key = '{VERSION}'), false)"
 # What remains of a tombstone's headers when only its version is remembered. A later dump needs the version's origin.
 REMEMBERED_HEADERS = (

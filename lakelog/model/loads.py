@@ -142,7 +142,8 @@ class BatchRow:
     @property
     def file_ranges(self) -> list[OffsetRange]:
         """The offsets of each file, if the append recorded them."""
-        ranges, first = [], self.first
+        ranges = []
+        first = self.first
         for name, records in self.content.get("files", ()):
             path = self.content.get("directory", "") + name
             ranges.append(OffsetRange(self.batch, self.partition, first, first + records, records, path))
@@ -160,7 +161,8 @@ class BatchRow:
             return [part for part in self.file_ranges if part.file in wanted and not self.is_reverted(part.first)]
         if not self.reverts:
             return [OffsetRange(self.batch, self.partition, self.first, self.end, self.records)] if self.records else []
-        ranges, first = [], self.first
+        ranges = []
+        first = self.first
         for start, stop in [*sorted((revert["first"], revert["end"]) for revert in self.reverts), (self.end, self.end)]:
             if first < start:
                 ranges.append(OffsetRange(self.batch, self.partition, first, start, start - first))

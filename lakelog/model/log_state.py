@@ -11,7 +11,12 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
-CONFIGURE, REPAIR, DELETE, RESTORE, TRUNCATE, ERASE = "configure", "repair", "delete", "restore", "truncate", "erase"
+CONFIGURE = "configure"
+REPAIR = "repair"
+DELETE = "delete"
+RESTORE = "restore"
+TRUNCATE = "truncate"
+ERASE = "erase"
 REVERT = "revert"
 
 

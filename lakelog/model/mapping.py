@@ -168,7 +168,10 @@ def parse_lift(expression: str) -> tuple[tuple[str, ...], str | None] | None:
 
 def split_conjuncts(condition: str) -> list[str]:
     """Split a condition at its top-level ANDs. A condition with a top-level OR is a single term."""
-    terms, depth, start, in_between = [], 0, 0, False
+    terms = []
+    depth = 0
+    start = 0
+    in_between = False
     for token in _tokenize(condition):
         word = token[0].upper()
         depth += (word in ("(", "[", "CASE")) - (word in (")", "]", "END"))

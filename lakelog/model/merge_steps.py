@@ -46,12 +46,14 @@ def plan_step_ends(start: Mapping[int, int], batches: Sequence[BatchEnd], max_re
 
     for queue in queues.values():
         unblock_head(queue)
-    ends, taken = dict(start), 0
+    ends = dict(start)
+    taken = 0
     while taken < max_records and ready:
         batch = heapq.heappop(ready)[2]
         for partition in batch_partitions[batch]:
             batch_end = queues[partition].popleft()
-            taken, ends[partition] = taken + batch_end.end - ends[partition], batch_end.end
+            taken = taken + batch_end.end - ends[partition]
+            ends[partition] = batch_end.end
             unblock_head(queues[partition])
     if taken < max_records:  # The limit was not reached, so include all remaining appends.
         ends |= {partition: queue[-1].end for partition, queue in queues.items() if queue}

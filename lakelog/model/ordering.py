@@ -129,7 +129,8 @@ class OrderingRule:
             barrier: The offset of the key's last barrier, or -1. Used only if the rule has barriers.
         """
         prefix = f"{row}." if row else ""
-        version, offset = F.col(f"{prefix}version"), F.col(f"{prefix}offset")
+        version = F.col(f"{prefix}version")
+        offset = F.col(f"{prefix}offset")
         fields = [version.isNotNull().alias("has_version"), version.alias("version"), offset.alias("offset")]
         if not self.versioned:
             return offset

@@ -14,7 +14,9 @@ from dataclasses import dataclass
 
 from lakelog.model.log_state import PartitionState
 
-VALID, DIVERGING, SNAPSHOT = "VALID", "DIVERGING", "SNAPSHOT"
+VALID = "VALID"
+DIVERGING = "DIVERGING"
+SNAPSHOT = "SNAPSHOT"
 
 
 @dataclass(frozen=True)
@@ -207,7 +209,8 @@ def plan_batch_ends(starts: Mapping[int, int], log_ends: Mapping[int, int], most
     }
     if most is None or sum(backlog.values()) <= most:
         return {partition: max(log_ends[partition], start) for partition, start in starts.items()}
-    allocated, remaining = dict.fromkeys(backlog, 0), most
+    allocated = dict.fromkeys(backlog, 0)
+    remaining = most
     for position, (partition, size) in enumerate(sorted(backlog.items(), key=lambda item: (item[1], item[0]))):
         share = -(-remaining // (len(backlog) - position))
         allocated[partition] = min(size, share)

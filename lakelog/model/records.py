@@ -24,7 +24,8 @@ FLAT_FIELDS = ("_timestamp", "_headers", "_tombstone", "_partition", "_expected_
 ROW_FIELDS = ("_partition", "_offset", "_timestamp", "_version")
 # The only value field of a table whose columns are all in its key. It is always NULL, and is not published.
 UNUSED_FIELD = "_unused"
-MIN_TIMESTAMP_MS, MAX_TIMESTAMP_MS = -62135596800000, 253402300799999
+MIN_TIMESTAMP_MS = -62135596800000
+MAX_TIMESTAMP_MS = 253402300799999
 FIXED_WIDTHS = {
     "boolean": 1,
     "tinyint": 1,

@@ -87,7 +87,8 @@ def plan_type_changes(old: DataType, new: DataType, path: tuple[str, ...] = ("va
             for field in new.fields
             if field.name not in old.names
         ]
-    before, after = format_ddl(old), format_ddl(new)
+    before = format_ddl(old)
+    after = format_ddl(new)
     if before == after:
         return []
     wider = (before, after) in WIDENINGS

@@ -142,8 +142,10 @@ def plan(log: TopicLog, definition: Definition, predecessor: Predecessor | None,
     renames = predecessor.renames if predecessor else {}
     renamed = _match_renames(log, definition, renames)
     definition = replace(definition, renamed=renamed) if renamed else definition
-    stored, former = index_fields(definition.schema), _fold_former(predecessor)
-    changes, retyped = list[Change](), list[str]()
+    stored = index_fields(definition.schema)
+    former = _fold_former(predecessor)
+    changes = list[Change]()
+    retyped = list[str]()
     for field in columns.build_table_schema(log).fields:
         if (existing := stored.pop(fold_name(field.name), None)) is None:
             changes.append(Change((field.name,), format_ddl(field.dataType), True))
@@ -174,8 +176,10 @@ def plan(log: TopicLog, definition: Definition, predecessor: Predecessor | None,
 
 def _match_renames(log: TopicLog, definition: Definition, renames: Mapping[str, str]) -> dict[str, str]:
     """Return the renames that the table still needs. A name that both the table and the topic have keeps its column."""
-    stored, written = index_fields(definition.schema), index_fields(columns.build_schema(log.types))
-    gone, added = stored.keys() - written.keys(), written.keys() - stored.keys()
+    stored = index_fields(definition.schema)
+    written = index_fields(columns.build_schema(log.types))
+    gone = stored.keys() - written.keys()
+    added = written.keys() - stored.keys()
     origins = {fold_name(new): fold_name(old) for old, new in renames.items() if fold_name(old) in gone}
     return {stored[old].name: written[new].name for new, old in origins.items() if new in added}
 
@@ -227,7 +231,8 @@ def _choose_rewrite(log: TopicLog, definition: Definition, alteration: Alteratio
 
 
 def _list_rewrite_losses(log: TopicLog, definition: Definition, alteration: Alteration) -> list[str]:
-    written, changed = index_fields(columns.build_table_schema(log)), {change.path[0] for change in alteration.changes}
+    written = index_fields(columns.build_table_schema(log))
+    changed = {change.path[0] for change in alteration.changes}
     losses = ["its clustering"] if definition.clustered_by else []
     for name, field in index_fields(definition.schema).items():
         if field.name in alteration.dropped:
@@ -256,7 +261,8 @@ def _refuse(log: TopicLog, definition: Definition, problem: str, remedy: str) ->
 
 def alter(definition: Definition, alteration: Alteration) -> None:
     """Change the columns in place, with a commit for each. Repeating the plan completes an interrupted change."""
-    spark, table = definition.spark, definition.table
+    spark = definition.spark
+    table = definition.table
     drop_columns(definition, alteration.dropped)
     if not alteration.widened:
         evolution.apply(spark, table, alteration.changes)
@@ -274,7 +280,9 @@ def alter(definition: Definition, alteration: Alteration) -> None:
 
 def return_widening(definition: Definition) -> None:
     """Drop the type widening feature if `alter` added it. Delta rewrites the files that have the narrower types."""
-    spark, table, skipped = definition.spark, definition.table, list[str]()
+    spark = definition.spark
+    table = definition.table
+    skipped = list[str]()
     if BORROWED_WIDENING not in definition.properties:
         return
     if any(feature.startswith("typeWidening") for feature in definition.features):
@@ -299,7 +307,8 @@ def rename_columns(definition: Definition, names: Mapping[str, str]) -> None:
 
 def _run_tagged(definition: Definition, clause: str) -> None:
     # Without the tag, this would count as a change by another writer.
-    tag, spark = create_commit_tag(json.dumps({"lakelog": "alter"})), definition.spark
+    tag = create_commit_tag(json.dumps({"lakelog": "alter"}))
+    spark = definition.spark
     with lock_for_commit(spark, definition.table), override_conf(spark, build_tag_conf(tag)):
         _run_alter_table(definition, clause)
 

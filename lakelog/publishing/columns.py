@@ -45,7 +45,8 @@ def build_table_schema(log: TopicLog) -> StructType:
     Raises:
         InvalidConfig: The topic has a column with the name of the time column.
     """
-    schema, name = build_schema(log.types), log.config.text(TIME_SETTING)
+    schema = build_schema(log.types)
+    name = log.config.text(TIME_SETTING)
     if name.lower() in map(str.lower, schema.names):
         raise InvalidConfig(
             f"{log.name}: {TIME_SETTING}={name} names a column of the topic. Choose a new name, such as _published_at.",

@@ -112,7 +112,8 @@ def build_conversion_sql(value: str, source: DataType, target: DataType, where: 
         item = convert("item", source.valueType, target.valueType, "value", target.valueContainsNull)
         return f"transform_values({value}, (name, item) -> {item})"
     if isinstance(source, StructType) and isinstance(target, StructType):
-        available, fields = index_fields(source), []
+        available = index_fields(source)
+        fields = []
         for field in target.fields:
             if (found := available.get(fold_name(field.name))) is None:
                 part = _build_null_sql(field.dataType)
@@ -202,7 +203,8 @@ class Conversion:
 
     def build_round_trip_sql(self, field: StructField, alias: str = "") -> str:
         """Select one of the topic's columns as it would be read back from the table."""
-        value, stored = alias + quote_identifier(field.name), self.find(field)
+        value = alias + quote_identifier(field.name)
+        stored = self.find(field)
         if stored is None:
             return value
         if has_char(stored.dataType):

@@ -34,7 +34,8 @@ PREDECESSORS = f"{PREFIX}topic.predecessors"
 FORMER_COLUMNS = f"{PREFIX}topic.former.columns"
 # The new names of those that were renamed, as a JSON object.
 RENAMED_COLUMNS = f"{PREFIX}topic.renamed.columns"
-NOT_MANAGED, TABLE_CHANGED = "TABLE_NOT_MANAGED", "PUBLISHED_TABLE_CHANGED"
+NOT_MANAGED = "TABLE_NOT_MANAGED"
+TABLE_CHANGED = "PUBLISHED_TABLE_CHANGED"
 
 
 class Predecessor(NamedTuple):

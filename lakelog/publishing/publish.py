@@ -269,7 +269,9 @@ class _Write:
 
     def require_allowed(self, overwrite: bool, predecessor: Predecessor | None) -> None:
         """Raise `Refused` if the commit would discard rows that this topic did not publish."""
-        log, table, state = self.log, self.table, self.state
+        log = self.log
+        table = self.table
+        state = self.state
         if ownership.is_owned(log, table, state) or (
             state.cursor and predecessor and state.cursor.uuid == predecessor.uuid
         ):
@@ -281,7 +283,9 @@ class _Write:
 
     def commit(self, predecessor: Predecessor | None, *, force: bool) -> tuple[TableState, Published]:
         """Commit the changes with the cursor. With ``force``, a column of another type gets the topic's."""
-        log, cursor, definition = self.log, self._cursor, self._definition
+        log = self.log
+        cursor = self._cursor
+        definition = self._definition
         if self.state.cursor is None or self.state.cursor.uuid != log.uuid:
             alteration.require_writable(log, definition, predecessor)
         if self._last_time_column is not None and self._is_untimed:
@@ -320,7 +324,8 @@ class _Write:
 
     def claim(self) -> None:
         """Commit the cursor, after checking that the rows need no change."""
-        log, table = self.log, self.table
+        log = self.log
+        table = self.table
         with tables.translate_errors(table):
             differences = rows.compare(self._conversion, self._live, self._stored).count()
         if differences:
@@ -449,7 +454,8 @@ class _Write:
 
     def _alter(self, plan: Alteration) -> Conversion:
         """Change the table's columns and comments in place, and return the conversion for the new columns."""
-        definition, cursor = self._definition, self.state.cursor
+        definition = self._definition
+        cursor = self.state.cursor
         if plan.changes or plan.dropped:
             alteration.alter(definition, plan)
             definition = Definition.read(self.log.spark, self.table)
@@ -478,7 +484,8 @@ class _Write:
 
     def _delete_duplicates(self) -> DataFrame:
         """Delete the keys that another writer repeated, and return the other rows. Those keep their own columns."""
-        conversion, keys = self._conversion, columns.list_key_columns(self.log.types)
+        conversion = self._conversion
+        keys = columns.list_key_columns(self.log.types)
         repeated = rows.find_duplicate_keys(conversion.read(self._stored), keys).select("key.*")
         if repeated.isEmpty():
             return self._stored
@@ -527,7 +534,8 @@ class _Write:
 
     def _commit_cursor(self) -> None:
         """Commit the cursor without rows. Delta drops an empty write unless it has a transaction id."""
-        spark, table = self.log.spark, self.table
+        spark = self.log.spark
+        table = self.table
         options = {"txnAppId": f"lakelog-{self.log.uuid}", "txnVersion": str(self.state.version + 1)}
         # Delta rejects a write to an identity column, even without rows.
         needed = set(map(fold_name, [*columns.build_table_schema(self.log).names, *self._conversion.partitioned_by]))

@@ -63,7 +63,9 @@ def _combine(wanted: DataType, stored: DataType, comments: Mapping[str, str], pr
     from pyspark.sql.types import ArrayType, CharType, MapType, StructField, StructType
 
     if isinstance(wanted, StructType) and isinstance(stored, StructType):
-        new, old, fields = index_fields(wanted), index_fields(stored), []
+        new = index_fields(wanted)
+        old = index_fields(stored)
+        fields = []
         for name, field in (old | {name: field for name, field in new.items() if name not in old}).items():
             data_type = _combine(new[name].dataType, field.dataType, comments, f"{prefix}{name}.")
             comment = {"comment": comments[prefix + name]} if prefix + name in comments else {}

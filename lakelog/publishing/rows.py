@@ -135,7 +135,8 @@ def _join_differences(
 ) -> DataFrame:
     stored = published.selectExpr("*", f"false AS {DELETED}")
     pairs = wanted.alias("s").join(stored.alias("t"), F.expr(build_same_key_sql(conversion)), how)
-    is_gone, is_absent = f"coalesce(s.{DELETED}, true)", f"t.{DELETED} IS NULL"
+    is_gone = f"coalesce(s.{DELETED}, true)"
+    is_absent = f"t.{DELETED} IS NULL"
     differing = pairs.filter(f"if({is_gone}, NOT {is_absent}, {is_absent} OR NOT ({same_value}))")
     keys = zip((quote_identifier(field.name) for field in conversion.keys), conversion.list_key_sql("t."), strict=True)
     return differing.selectExpr(

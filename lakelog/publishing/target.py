@@ -16,7 +16,8 @@ from lakelog.storage.table_properties import FORMAT
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-SETTING, TIME_SETTING = "publish.table", "publish.time.column"
+SETTING = "publish.table"
+TIME_SETTING = "publish.time.column"
 # The table's name in the topic's directory, or its suffix in a catalog, under ``publish.table=true``.
 DEFAULT_NAME = "published"
 
@@ -60,7 +61,8 @@ def require_separate(spark: SparkSession, root: str, topic: str, setting: str) -
     table = resolve(spark, root, topic, setting)
     if table is None:
         return
-    path, inner = _normalize(str(table)), _list_inner_parts(root, str(table))
+    path = _normalize(str(table))
+    inner = _list_inner_parts(root, str(table))
     if table.path is not None and f"{_normalize(root)}/".startswith(f"{path}/"):
         problem = f"contains the lake {root}"
     elif (
@@ -105,5 +107,6 @@ def _normalize(location: str) -> str:
 
 def _list_inner_parts(root: str, path: str) -> list[str]:
     """Split a path below the lake's root into its parts. Return an empty list for any other path."""
-    prefix, path = f"{_normalize(root).rstrip('/')}/", _normalize(path)
+    prefix = f"{_normalize(root).rstrip('/')}/"
+    path = _normalize(path)
     return path.removeprefix(prefix).split("/") if "/" in root and path.startswith(prefix) else []

@@ -58,7 +58,8 @@ def find_other_file(definition: Definition) -> str | None:
 
     Cost: lists the directory.
     """
-    spark, location = definition.spark, definition.detail["location"].rstrip("/")
+    spark = definition.spark
+    location = definition.detail["location"].rstrip("/")
     if _is_managed_by_unity(location):
         return None
     folders = "".join(f"{re.escape(name)}=[^/]*/" for name in definition.partitioned_by)

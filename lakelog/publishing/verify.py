@@ -63,7 +63,8 @@ def count_differences(
     log: TopicLog, table: TableRef, state: TableState, version: int | None = None, sample: float = 1.0
 ) -> int:
     """Count the keys in which the table differs from a version of the latest table, by default the newest."""
-    keys, definition = columns.list_key_columns(log.types), Definition.read(log.spark, table, state.version)
+    keys = columns.list_key_columns(log.types)
+    definition = Definition.read(log.spark, table, state.version)
     partitioned_by = state.cursor.partitioned_by if state.cursor else definition.partitioned_by
     conversion = Conversion(log.types, definition.schema, partitioned_by or ())
     for field in conversion.fields:

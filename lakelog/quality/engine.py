@@ -143,7 +143,8 @@ def _to_finding(check: Check, validation: Any) -> Finding:
         # Great Expectations keeps only the text of an error.
         raise_if_lost(RuntimeError("\n".join(messages)))
         return findings.build_broken_finding(check, _get_first_line(messages[0]) if messages else "it raised an error")
-    failing, checked = result.get("unexpected_count"), result.get("element_count")
+    failing = result.get("unexpected_count")
+    checked = result.get("element_count")
     observed = result.get("observed_value")
     examples = [str(item) for item in result.get("partial_unexpected_list") or []][:MAX_EXAMPLES]
     text = "" if observed is None else str(observed)

@@ -57,7 +57,8 @@ class GroupsRepeated(TableMetricProvider):
     def _spark(cls, execution_engine, metric_domain_kwargs, metric_value_kwargs, metrics, runtime_configuration):  # type: ignore[no-untyped-def]
         frame = execution_engine.get_domain_records(domain_kwargs=metric_domain_kwargs)
         columns = [F.col(quote_identifier(name)) for name in metric_value_kwargs["columns"]]
-        low, high = F.min(_select_key(frame)).alias("lakelog_low"), F.max(_select_key(frame)).alias("lakelog_high")
+        low = F.min(_select_key(frame)).alias("lakelog_low")
+        high = F.max(_select_key(frame)).alias("lakelog_high")
         groups = (
             frame.groupBy(*columns).agg(F.count(F.lit(1)).alias("lakelog_rows"), low, high).filter("lakelog_rows > 1")
         )
@@ -112,7 +113,8 @@ class ExpectRowsToSatisfy(BatchExpectation):
     def _validate(
         self, metrics: dict[str, Any], runtime_configuration: Any = None, execution_engine: Any = None
     ) -> dict[str, Any]:
-        rows, failing = int(metrics[ROW_COUNT]), int(metrics["lakelog.rows_violating"] or 0)
+        rows = int(metrics[ROW_COUNT])
+        failing = int(metrics["lakelog.rows_violating"] or 0)
         success = failing == 0 or (self.mostly < 1 and (rows - failing) / rows >= self.mostly)
         return {
             "success": success,

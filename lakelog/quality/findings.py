@@ -39,10 +39,12 @@ def build_row_finding(check: Check, *, checked: int, failing: int, aside: bool) 
 
 def build_metric_finding(check: Check, metrics: Mapping[str, float | int | None]) -> Finding:
     """Build the finding for a metric rule. The rule is broken if the metric is unavailable."""
-    name, value = str(check.kwargs["figure"]), metrics.get(str(check.kwargs["figure"]))
+    name = str(check.kwargs["figure"])
+    value = metrics.get(str(check.kwargs["figure"]))
     if value is None:
         return build_broken_finding(check, f"the metric {name} is not available")
-    minimum, maximum = check.kwargs.get("min_value"), check.kwargs.get("max_value")
+    minimum = check.kwargs.get("min_value")
+    maximum = check.kwargs.get("max_value")
     passed = (minimum is None or value >= minimum) and (maximum is None or value <= maximum)
     formatted = f"{value:.6g}" if isinstance(value, float) else str(value)
     limits = {"at least": minimum, "at most": maximum}

@@ -177,7 +177,8 @@ class MergeGate:
             errors = conditions.find_raising_rules(rules, lambda single: self._count_winners(single, winners))
             errors = errors or {rule.name: conditions.summarize_spark_error(error) for rule in rules.rules}
             return list_broken_findings(self.suite, errors)
-        violations, row_count = parse_violation_counts(rules, counts), counts["winners"]
+        violations = parse_violation_counts(rules, counts)
+        row_count = counts["winners"]
         metrics = self._compute_metrics(winners, counts)
         findings = []
         for index, check in enumerate(self.suite.row_checks):

@@ -28,7 +28,8 @@ from lakelog.storage import tables
 from lakelog.storage.frames import prepare_for_collect
 
 # Propose a value set for at most DISTINCT values, and only if the table has at least EACH rows per value.
-DISTINCT, EACH = 12, 5
+DISTINCT = 12
+EACH = 5
 # Rule categories in priority order. Within a category, key columns come first.
 RULE_PRIORITY = ("present", "known", "form", "not_negative", "not_empty")
 # By stage, the name, metric, maximum and description of each metric rule.
@@ -48,7 +49,8 @@ def write_suites(log: TopicLog, folder: str, *, now: int) -> Initialized:
     The result is valid in combination with the default suites: rule names do not clash, and the lowest-priority
     rules are omitted if a stage would have too many.
     """
-    requested, folder = folder, to_local_path(folder) or ""
+    requested = folder
+    folder = to_local_path(folder) or ""
     if not folder:
         raise InvalidRequest(
             f"{requested} is not a local folder. Write the suites locally, review them, and then copy them there."
@@ -71,7 +73,8 @@ def write_suites(log: TopicLog, folder: str, *, now: int) -> Initialized:
         f"{log.name}/{stage}.json": json.dumps(documents[stage], indent=2, ensure_ascii=False) + "\n"
         for stage in STAGES
     }
-    written, kept = [], []
+    written = []
+    kept = []
     for name, text in texts.items():
         path = Path(folder, name)
         try:
@@ -121,7 +124,8 @@ def profile_table(log: TopicLog, *, now: int) -> dict[str, Any]:
             aggregates[f"least_{index}"] = F.min(column).cast("double")
     with tables.translate_errors(log.silver):
         totals = rows.agg(*[column.alias(name) for name, column in aggregates.items()]).collect()[0].asDict()
-        count, by_column = int(totals["rows"]), dict[str, Any]()
+        count = int(totals["rows"])
+        by_column = dict[str, Any]()
         for index, name in enumerate(columns):
             stats = {
                 statistic: totals[f"{statistic}_{index}"]
@@ -164,7 +168,8 @@ def propose_suites(
     ]
     key_columns = {name for name, (side, _) in columns.items() if side == "key"}
     ranked = sorted(rules, key=lambda rule: (RULE_PRIORITY.index(rule.what), rule.column not in key_columns))
-    documents, left_out = {}, dict[str, None]()
+    documents = {}
+    left_out = dict[str, None]()
     for stage in STAGES:
         row_rules: list[dict[str, Any]] = []
         if stage != "merge":
@@ -192,7 +197,8 @@ class ProposedRule:
 
 
 def _propose_column_rules(name: str, side: str, sql_type: str, table_stats: dict[str, Any]) -> list[ProposedRule]:
-    stats, column = table_stats.get("columns", {}).get(name, {}), quote_identifier(name)
+    stats = table_stats.get("columns", {}).get(name, {})
+    column = quote_identifier(name)
     prefix = "" if side == "key" else "_tombstone OR "
     rules: list[ProposedRule] = []
     if not table_stats["rows"]:

@@ -34,7 +34,10 @@ from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
-RESTORED, GATE_FAILED, REQUEUED, DROPPED = "RESTORED", "GATE_FAILED", "requeued", "dropped"
+RESTORED = "RESTORED"
+GATE_FAILED = "GATE_FAILED"
+REQUEUED = "requeued"
+DROPPED = "dropped"
 REVERTED = "REVERTED"
 # User-visible metadata columns. `record` is the record's index in its request.
 METADATA_COLUMNS = ("reason", "rules", "source", "token", "time", "raw", "batch", "record", "load", "file")

@@ -42,7 +42,8 @@ if TYPE_CHECKING:
 
 Append = Callable[[Any, AppendOptions], Appended]
 # The rule names recorded for malformed records and for invalid timestamps.
-INVALID, INVALID_TIME = "INVALID_RECORD", "INVALID_TIMESTAMP"
+INVALID = "INVALID_RECORD"
+INVALID_TIME = "INVALID_TIMESTAMP"
 
 
 @dataclass(frozen=True)
@@ -135,7 +136,8 @@ class Correction:
         replacements = frames.checkpoint_lazily(replacements)
         rows = numbered.join(replacements, F.col("n") == F.col("corrected_record"))
         if partial_count:
-            own, ignore_nulls = derived.read_partial(), F.col("partial.ignore_nulls")
+            own = derived.read_partial()
+            ignore_nulls = F.col("partial.ignore_nulls")
             nulls = F.when(ignore_nulls, list_null_fields(_list_value_fields(log))).otherwise(F.array())
             headers = derived.mark_partial(
                 F.col("headers"),
@@ -154,7 +156,8 @@ class Correction:
             return rows
         flat = list_flat_columns(log.types.key, log.types.value)
         fixed = [F.lit(member) for name, side, member in flat if side == "value" and name in assigned]
-        partial, headers = derived.read_partial(), F.col("headers")
+        partial = derived.read_partial()
+        headers = F.col("headers")
         if "_timestamp" in assigned and log.rule.strategy == "timestamp":
             headers = derived.remove_headers(headers, derived.VERSION)
         headers = derived.mark_partial(

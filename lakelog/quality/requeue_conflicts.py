@@ -102,7 +102,8 @@ def _read_existing(log: TopicLog, end: LogEnd) -> DataFrame:
             "partition", "key", "offset", "epoch", version.cast(version_type).alias("version"), barrier.alias("barrier")
         )
 
-    state, ends = read_progress(log), end.ends()
+    state = read_progress(log)
+    ends = end.ends()
     stored = silver.drop_control_rows(log, history.read_pinned(log.spark, log.silver, state.version))
     existing = project(
         stored, F.col("version") if state.rule == log.rule and log.rule.versioned else log.rule.version()
@@ -136,7 +137,8 @@ def _would_overwrite(log: TopicLog) -> Column:
     """Test whether a requeued record would beat a newer record of its key."""
 
     def is_newer(column: str) -> Column:
-        offset, epoch = F.col(f"{column}.offset"), F.col(f"{column}.epoch")
+        offset = F.col(f"{column}.offset")
+        epoch = F.col(f"{column}.epoch")
         after_log_end = F.col("log_end").isNotNull() & (offset >= F.col("log_end"))
         fallback = F.when(F.col("moved"), F.lit(True)).otherwise((epoch > F.col("old_epoch")) | after_log_end)
         return F.when(F.col("start").isNotNull(), offset >= F.col("start")).otherwise(fallback)

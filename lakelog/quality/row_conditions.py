@@ -28,7 +28,8 @@ def translate_row_condition(arguments: Mapping[str, Any]) -> str | None:
     Raises:
         InvalidConfig: The condition is malformed or cannot be translated.
     """
-    condition, parser = arguments.get("row_condition"), arguments.get("condition_parser") or "spark"
+    condition = arguments.get("row_condition")
+    parser = arguments.get("condition_parser") or "spark"
     if condition in (None, ""):
         return None
     if parser not in PARSERS:

@@ -99,7 +99,8 @@ _build_like_list = partial(_build_match, operator="LIKE", name="like_pattern_lis
 
 def _build_skip_condition(arguments: Arguments) -> str:
     """Build the condition under which a column-pair expectation skips a row."""
-    left, right = _quote_column(arguments, "column_A"), _quote_column(arguments, "column_B")
+    left = _quote_column(arguments, "column_A")
+    right = _quote_column(arguments, "column_B")
     ignored = {
         "both_values_are_missing": f"{left} IS NULL AND {right} IS NULL",
         "either_value_is_missing": f"{left} IS NULL OR {right} IS NULL",
@@ -112,7 +113,8 @@ def _build_skip_condition(arguments: Arguments) -> str:
 
 
 def _compare_pair(arguments: Arguments, operator: str) -> str:
-    left, right = _quote_column(arguments, "column_A"), _quote_column(arguments, "column_B")
+    left = _quote_column(arguments, "column_A")
+    right = _quote_column(arguments, "column_B")
     return f"({_build_skip_condition(arguments)}) OR coalesce({left} {operator} {right}, TRUE)"
 
 

@@ -147,7 +147,8 @@ class Fix:
                 columns[side] = _replace_fields(columns[side], data_type, assigned, stays=side == "value")
                 if side == "key" and "_partition" not in self.expressions:
                     # A record that was partitioned by its key moves to the new key's partition.
-                    old, partition = F.col(quote_identifier("__lakelog_kept_key")), columns["partition"]
+                    old = F.col(quote_identifier("__lakelog_kept_key"))
+                    partition = columns["partition"]
                     columns["partition"] = F.when(
                         partition == assign_partition(log, old), assign_partition(log, columns["key"])
                     ).otherwise(partition)

@@ -56,7 +56,8 @@ def load_audit_suite(log: TopicLog) -> Suite:
 
 def _load_suite(log: TopicLog, stage: str, *, always: bool) -> Suite | None:
     folder = log.config.text("quality.suites").strip().rstrip("/")
-    topic_file, default_file = f"{log.name}/{stage}.json", f"{DEFAULT}/{stage}.json"
+    topic_file = f"{log.name}/{stage}.json"
+    default_file = f"{DEFAULT}/{stage}.json"
     texts = read_text_files(folder, [default_file, topic_file]) if folder else {}
     if texts is None:
         message = (

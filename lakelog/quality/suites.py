@@ -30,12 +30,10 @@ from lakelog.quality.row_conditions import translate_row_condition
 STAGES = ("append", "merge", "table")
 SEVERITIES = ("critical", "warning", "info")
 DEFAULT = "default"
-ROWS, UNIQUE, QUERY, METRIC = (
-    "expect_rows_to_satisfy",
-    "expect_groups_to_be_unique",
-    "expect_query_to_return_no_rows",
-    "expect_figure_to_be_between",
-)
+ROWS = "expect_rows_to_satisfy"
+UNIQUE = "expect_groups_to_be_unique"
+QUERY = "expect_query_to_return_no_rows"
+METRIC = "expect_figure_to_be_between"
 # lakelog's custom expectation types: (required arguments, optional arguments).
 CUSTOM_EXPECTATIONS: dict[str, tuple[set[str], set[str]]] = {
     ROWS: ({"name", "expression"}, {"mostly"}),
@@ -276,7 +274,9 @@ def _parse_check(
         or not isinstance(entry.get("kwargs", {}), dict)
     ):
         raise InvalidConfig('an expectation must have the form {"type": …, "kwargs": {…}}.')
-    type_name, kwargs, meta = entry["type"], entry.get("kwargs", {}), {} if entry.get("meta") is None else entry["meta"]
+    type_name = entry["type"]
+    kwargs = entry.get("kwargs", {})
+    meta = {} if entry.get("meta") is None else entry["meta"]
     _require_known_fields(type_name, entry, ("type", "kwargs", "severity", "description", "meta", "notes"))
     if not isinstance(meta, dict):
         raise InvalidConfig(f"{type_name}: meta must be an object.")
@@ -294,7 +294,8 @@ def _parse_check(
     if type_name == "unexpected_rows_expectation" and isinstance(kwargs.get("unexpected_rows_query"), str):
         # Great Expectations' own implementation gives incorrect results with Spark.
         query = kwargs.pop("unexpected_rows_query").rstrip("; \t\r\n")
-        type_name, kwargs = QUERY, {**kwargs, "name": name, "query": query}
+        type_name = QUERY
+        kwargs = {**kwargs, "name": name, "query": query}
     mostly = kwargs.get("mostly", 1.0)
     if isinstance(mostly, bool) or not isinstance(mostly, (int, float)) or not 0 <= mostly <= 1:
         raise InvalidConfig(f"{type_name}: mostly={mostly!r} must be a number from 0 to 1.")
@@ -383,7 +384,8 @@ def _generate_description(type_name: str, kwargs: Mapping[str, Any]) -> str:
 
 def make_unique_name(name: str, taken: Collection[str]) -> str:
     """Return the first of ``name``, ``name_2``, ``name_3``, ... that is not taken."""
-    candidate, number = name, 1
+    candidate = name
+    number = 1
     while candidate in taken:
         number += 1
         candidate = f"{name}_{number}"

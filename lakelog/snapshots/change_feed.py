@@ -125,10 +125,12 @@ class _Feed:
     """Builds pairs (``partition``, ``key``, ``commit``, ``old``, ``new``) for a feed that ends at version ``last``."""
 
     def __init__(self, log: TopicLog, last: int) -> None:
-        self.log, self.last = log, last
+        self.log = log
+        self.last = last
         self.erasures = erased.read_erasures(log.spark, log.root, log.uuid)
         self._versions: dict[int, DataFrame] = {}
-        stored, current = self._read(last).schema["version"].dataType, log.rule.version_type(log.types.value)
+        stored = self._read(last).schema["version"].dataType
+        current = log.rule.version_type(log.types.value)
         self.version_type = current if _is_widening(stored, current) else stored
 
     def _read(self, version: int) -> DataFrame:
@@ -160,7 +162,8 @@ class _Feed:
         if not steps:
             return self._pack(self._read(self.last).limit(0), self.last).selectExpr("*", "new AS old")
         written = _union([self._pack(self._read_written(step), step.version) for step in steps])
-        keys, base = written.select(*KEY_COLUMNS), steps[0].version - 1
+        keys = written.select(*KEY_COLUMNS)
+        base = steps[0].version - 1
         if sum(step.records for step in steps) <= BROADCAST_MAX_KEYS:
             keys = F.broadcast(keys)
         replaced = self._read(base).alias("s").join(keys.alias("t"), F.expr(SAME_KEY), "left_semi")
@@ -169,7 +172,8 @@ class _Feed:
         return rows.selectExpr("*", previous).filter(F.col("commit") > base)
 
     def _read_written(self, step: FeedCommit) -> DataFrame:
-        starts, offset = [start for _, start in sorted((step.starts or {}).items())], F.col("offset")
+        starts = [start for _, start in sorted((step.starts or {}).items())]
+        offset = F.col("offset")
         # The first bound is for data skipping.
         is_new = (offset >= min(starts)) & (offset >= build_lookup(starts, F.col("partition")))
         return self._read(step.version).filter(is_new)

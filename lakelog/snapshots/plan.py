@@ -28,7 +28,8 @@ from lakelog.storage import tables
 from lakelog.storage.reader import open_table
 from lakelog.storage.statement import plan_once_if_narrow
 
-TRUNCATE, KEEP = "truncate", "keep"
+TRUNCATE = "truncate"
+KEEP = "keep"
 
 
 @dataclass(frozen=True)
@@ -109,9 +110,12 @@ def plan_truncations(log: TopicLog, target: RestoreTarget, end: LogEnd, *, damag
     Args:
         damaged: the log was restored manually, so only its rows can be trusted.
     """
-    truncations, to_check, appends = {}, [], None
+    truncations = {}
+    to_check = []
+    appends = None
     for index, mark in sorted(target.state.marks.items()):
-        stop, tail = mark.offset + 1, end.tails[index]
+        stop = mark.offset + 1
+        tail = end.tails[index]
         shared = find_common_end(tail.state.epochs, mark.epoch, stop, forgotten=tail.state.forgotten)
         restart = shared < stop or stop < tail.state.start or stop > tail.end
         if tail.state.start <= shared < stop:
@@ -170,7 +174,8 @@ def require_replayable(log: TopicLog, target: RestoreTarget, end: LogEnd) -> Non
     """
     option = choose_hint("log='truncate'", "--log truncate")
     for index, mark in sorted(target.state.marks.items()):
-        stop, tail = mark.offset + 1, end.tails[index]
+        stop = mark.offset + 1
+        tail = end.tails[index]
         if tail.state.start > stop:
             raise OffsetOutOfRange(
                 f"{log.name}: cannot replay partition {index} from offset {stop}: its log starts at"
@@ -268,7 +273,8 @@ def build_result(
 
 def add_replay_counts(log: TopicLog, target: RestoreTarget, end: LogEnd, result: Restored) -> Restored:
     """Add the offset ranges and the number of records that the next merge will replay."""
-    starts, ends = target.state.next, end.ends()
+    starts = target.state.next
+    ends = end.ends()
     replay = {index: (first, ends[index]) for index, first in sorted(starts.items()) if ends[index] > first}
     if not replay:
         return result

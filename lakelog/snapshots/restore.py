@@ -115,7 +115,8 @@ def begin(
     intent = Intent(RESTORE, uuid.uuid4().hex, build_plan(target, cuts, epoch).to_arguments())
     states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
     if damaged:
-        missing, more = inspection.find_missing_ranges(log), batch_rows.rebuild_missing_rows(log, {})
+        missing = inspection.find_missing_ranges(log)
+        more = batch_rows.rebuild_missing_rows(log, {})
         for index, tail in end.tails.items():
             # After a manual RESTORE, readers may have seen different records at any of these offsets.
             states[index] = replace(states[index], forgotten=tail.end)
@@ -151,7 +152,9 @@ def _truncate_log(log: TopicLog, plan: RestorePlan, intent: Intent, known: LogEn
         end = read_log_end(log, known=known)
         if end.intent is None or end.intent.id != intent.id or end.epoch >= plan.epoch:
             return
-        identity, states, ends = uuid.uuid4().hex, {}, []
+        identity = uuid.uuid4().hex
+        states = {}
+        ends = []
         for index, truncation in sorted(plan.cuts.items()):
             before = end.tails[index].state
             # A mirror whose source started after the snapshot's end now starts at that end, with nothing before it.

@@ -171,7 +171,8 @@ def find_lost_snapshots(log: TopicLog, entries: Sequence[SnapshotEntry]) -> list
 
 def _describe_loss(log: TopicLog, entry: SnapshotEntry) -> str | None:
     """Return why a snapshot can no longer be read, or None if it can."""
-    copy, name = entry.table(log.root), entry.name or entry.id.text
+    copy = entry.table(log.root)
+    name = entry.name or entry.id.text
     table, version = (log.silver, entry.version) if copy is None else (copy, None)
     control_rows = None
     with contextlib.suppress(NotFound, Damaged), tables.translate_errors(table):
@@ -342,12 +343,14 @@ def diff_locations(log: TopicLog, before: StateLocation, after: StateLocation) -
             F.col("partition").alias(f"{name}_partition"), F.col("key").alias(f"{name}_key"), *value_columns
         )
 
-    old, new = read_side(before, "before"), read_side(after, "after")
+    old = read_side(before, "before")
+    new = read_side(after, "after")
     same_key = (F.col("before_partition") == F.col("after_partition")) & F.col("before_key").eqNullSafe(
         F.col("after_key")
     )
     joined = old.join(new, same_key, "full")
-    added, removed = F.col("before_offset").isNull(), F.col("after_offset").isNull()
+    added = F.col("before_offset").isNull()
+    removed = F.col("after_offset").isNull()
     changed = F.col("before_text") != F.col("after_text")
     place = [F.coalesce(f"after_{name}", f"before_{name}").alias(name) for name in ("partition", "key")]
     change = F.when(added, "added").when(removed, "removed").otherwise("changed").alias("change")

@@ -49,7 +49,8 @@ PLAIN_SPARK_TYPES = frozenset(
     "boolean byte short integer long float double decimal string binary date timestamp timestamp_ntz void".split()
 )
 # Spark marks a file whose dates are in the Julian calendar, or is old enough to have written them without a mark.
-LEGACY_CALENDAR, SPARK_VERSION = b"org.apache.spark.legacyDateTime", b"org.apache.spark.version"
+LEGACY_CALENDAR = b"org.apache.spark.legacyDateTime"
+SPARK_VERSION = b"org.apache.spark.version"
 
 # Session settings that change what Spark reads from a Parquet file, with the values under which pyarrow agrees.
 READER_DEFAULTS = {
@@ -62,7 +63,8 @@ READER_DEFAULTS = {
 
 def append_parquet(topic: Topic, records: Any, token: SourceToken, epoch: int) -> Appended | None:
     """Append one Parquet file as it is. Return None for other input, or if Spark has to append it or report on it."""
-    spark, (location, *others) = topic.log.spark, list_paths(records) or [""]
+    spark = topic.log.spark
+    (location, *others) = list_paths(records) or [""]
     if others or not location.endswith(".parquet"):
         return None
     path = resolve_local_path(spark, location) if connect(spark, location) is None else location
@@ -136,7 +138,8 @@ def _download(location: str) -> Any:
 
 def _is_plain(file: Any, types: Types) -> bool:
     """Return whether a file is small, has every column of the topic, and only types that need no special reading."""
-    footer, schema = file.metadata, file.schema_arrow
+    footer = file.metadata
+    schema = file.schema_arrow
     notes = footer.metadata or {}
     return (
         0 < footer.num_rows <= MAX_RECORDS

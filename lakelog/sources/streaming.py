@@ -79,7 +79,8 @@ class BatchAppender:
         spark = batch.sparkSession
         mapping = RowMapping.of(self.select, self.where, self.delete_when, self.preset, self.partial, self.ignore_nulls)
         entry = LedgerEntry(f"batch {number}", 0, "", more={"number": number})
-        topic, query = BaseLake(spark, self.root).topic(self.topic), f"stream {read_query_id(spark, self.checkpoint)}"
+        topic = BaseLake(spark, self.root).topic(self.topic)
+        query = f"stream {read_query_id(spark, self.checkpoint)}"
         source: DataFrame | KafkaRecords = batch
         if self.decode:
             source = KafkaRecords(batch, Decoding.of(self.decode, "decode"), partitioned=not self.partition_by_key)

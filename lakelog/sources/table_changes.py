@@ -22,7 +22,8 @@ from lakelog.storage.change_feed import Changes
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-ROW, KEY = "source_row", "record_key"
+ROW = "source_row"
+KEY = "record_key"
 
 
 def build_records(changes: Changes, table: DataFrame, types: Types, mapping: RowMapping) -> DataFrame:
@@ -91,7 +92,8 @@ def _align_columns(rows: DataFrame, target: DataFrame) -> DataFrame:
     old_types = {field.name: field.dataType for field in rows.schema}
     columns = []
     for field in target.schema:
-        old_type, column = old_types.get(field.name), F.col(quote_identifier(field.name))
+        old_type = old_types.get(field.name)
+        column = F.col(quote_identifier(field.name))
         if old_type is None or old_type.simpleString() != field.dataType.simpleString():
             is_scalar = isinstance(old_type, AtomicType) and isinstance(field.dataType, AtomicType)
             column = (column.cast("string") if is_scalar else F.lit(None)).try_cast(field.dataType)

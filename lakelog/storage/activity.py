@@ -21,7 +21,9 @@ if TYPE_CHECKING:
 LINE_SECONDS = 30.0
 # A line is printed only for stages that have reached one of these sizes. Spark counts no bytes or rows for the small
 # files that Python reads.
-MIN_BYTES, MIN_ROWS, MIN_TASKS = 10_000_000, 100_000, 20
+MIN_BYTES = 10_000_000
+MIN_ROWS = 100_000
+MIN_TASKS = 20
 
 
 class Activity(NamedTuple):

@@ -32,7 +32,8 @@ LOST_RESPONSE = re.compile(
 )
 UNITY_CONNECTOR = "io.unitycatalog."
 # The open-source server stores 255 UTF-16 units per property value, and a character takes up to two.
-MAX_VALUE_UNITS, PART_LENGTH = 255, 127
+MAX_VALUE_UNITS = 255
+PART_LENGTH = 127
 PART_PREFIX = "lakelog.part."
 SPLIT_MARKER = re.compile(r"\(([1-9]\d*) parts\)")
 

@@ -161,7 +161,8 @@ def translate_error(error: BaseException, table: object) -> LakelogError | None:
         return catalog_error
     if is_lost_response(error):
         return NotReady(f"{table}: the catalog's response was incomplete or invalid. Try again.")
-    condition, summary = get_condition(error), summarize_error(error)
+    condition = get_condition(error)
+    summary = summarize_error(error)
     if isinstance(error, (OverflowError, ValueError)) and DATE_OUT_OF_RANGE.search(str(error)):
         return InvalidRequest(
             f"{table}: a date or timestamp is outside the years 1 to 9999 that Python supports. Select it with CAST(…"
@@ -229,7 +230,8 @@ MISSING_CONNECTOR = re.compile(
 def _translate_storage_error(error: BaseException, table: object) -> LakelogError | None:
     """Return the error for a location that Spark cannot open or write, or None for any other failure."""
     message = "\n".join(line for line in str(error).splitlines() if not line.startswith(("\tat ", "\t...")))
-    location, scheme = str(table), get_scheme(str(table))
+    location = str(table)
+    scheme = get_scheme(str(table))
     if MISSING_CONNECTOR.search(message):
         remedy = "Add its connector to Spark's class path (spark.jars.packages), or use a different root."
         advice = describe_missing_connector(scheme, {}) or f"Spark cannot open {scheme}://. {remedy}"

@@ -83,7 +83,8 @@ def _to_uri(location: str) -> str:
     """Convert an unescaped Hadoop location to a URI, keeping pyarrow options such as ``?region=…``."""
     base, separator, options = location.partition("?")
     if separator and not re.match(r"[a-z_]+=", options):
-        base, options = location, ""
+        base = location
+        options = ""
     store, path = re.match(r"([^:/]+:(?://[^/]*)?)(.*)", base, re.DOTALL).groups()  # type: ignore[union-attr]
     return re.sub(r"^s3[an]://", "s3://", store) + quote(path) + (f"?{options}" if options else "")
 

@@ -249,7 +249,8 @@ def seal_checkpoint(rows: DataFrame) -> None:
 
 def _checkpoint_to_files(frame: DataFrame, ordered: bool) -> DataFrame:
     """Write rows to temporary Parquet files and read them back. The files are removed when no plan needs them."""
-    spark, fields = frame.sparkSession, frame.schema.fields
+    spark = frame.sparkSession
+    fields = frame.schema.fields
     directory = scratch.allocate(spark)
     location = filesystem.resolve_client_location(spark, directory)
     # Parquet has no VOID type, and column names may be duplicated.

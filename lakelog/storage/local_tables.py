@@ -89,7 +89,9 @@ def scan_files(
 def _scan(spark: SparkSession, table: Table, choose: Callable[[Table], Iterable[bool]] | None) -> DataFrame | None:
     from pyspark.sql.types import StructType
 
-    protocol, local, columns = table.protocol, to_local_path(table.ref.path or ""), table.partition_columns
+    protocol = table.protocol
+    local = to_local_path(table.ref.path or "")
+    columns = table.partition_columns
     # Reader version 2 stands for column mapping.
     is_plain = protocol.min_reader_version != 2 and PLAIN_FEATURES.issuperset(protocol.reader_features or ())
     if not is_plain:

@@ -187,7 +187,8 @@ class _TableLock:
                 return os.open(self.file, os.O_RDONLY | os.O_CLOEXEC)
             # For NFS, let whoever may write in the directory write this empty file too. Only its owner can do that.
             with contextlib.suppress(OSError):
-                mode, shared = os.fstat(descriptor).st_mode, os.stat(os.path.dirname(self.file)).st_mode & 0o066
+                mode = os.fstat(descriptor).st_mode
+                shared = os.stat(os.path.dirname(self.file)).st_mode & 0o066
                 if shared & ~mode:
                     os.fchmod(descriptor, (mode | shared) & 0o777)
             return descriptor

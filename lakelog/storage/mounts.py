@@ -19,7 +19,9 @@ def describe_host_only_locks(path: str) -> str | None:
             lines = table.readlines()
     except OSError:
         return None
-    real, closest, description = os.path.realpath(path), "", None
+    real = os.path.realpath(path)
+    closest = ""
+    description = None
     for line in lines:
         mount, _, source = (part.split() for part in line.partition(" - "))
         if len(mount) < 5 or not source:
@@ -27,7 +29,8 @@ def describe_host_only_locks(path: str) -> str | None:
         point = re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), mount[4])
         # A later mount hides an earlier one at the same place.
         if len(point) >= len(closest) and f"{real}/".startswith(f"{point.rstrip('/')}/"):
-            closest, description = point, _describe(source[0], source[-1].split(","))
+            closest = point
+            description = _describe(source[0], source[-1].split(","))
     return description
 
 

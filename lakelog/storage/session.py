@@ -74,7 +74,8 @@ def clone_session(spark: SparkSession) -> SparkSession:
         else:
             clone = type(spark)(session._sc, session._jsparkSession.cloneSession())
         # Spark's copy is in the default catalog, where the same names mean other tables.
-        catalog, schema = spark.catalog.currentCatalog(), spark.catalog.currentDatabase()
+        catalog = spark.catalog.currentCatalog()
+        schema = spark.catalog.currentDatabase()
         if catalog != clone.catalog.currentCatalog():
             clone.sql(f"USE {quote_identifier(catalog)}.{schema}".removesuffix("."))
         return clone

@@ -16,7 +16,8 @@ from pathlib import Path
 
 from lakelog.model.names import get_scheme
 
-S3_SCHEMES, AZURE_SCHEMES = ("s3", "s3a", "s3n"), ("abfs", "abfss", "az")
+S3_SCHEMES = ("s3", "s3a", "s3n")
+AZURE_SCHEMES = ("abfs", "abfss", "az")
 HADOOP = "spark.hadoop."
 # The Hadoop settings that describe object stores.
 HADOOP_PREFIXES = ("fs.s3a.", "fs.s3.", "fs.azure.account.", "fs.azure.sas.", "fs.azure.enc", "fs.gs.", "google.cloud.")
@@ -95,7 +96,8 @@ def build_storage_options(
     location: str, settings: Mapping[str, str], environment: Mapping[str, str] = os.environ
 ) -> dict[str, str]:
     """Return the options of delta-rs for a location. The settings take precedence over the environment."""
-    scheme, hadoop = get_scheme(location), _select_hadoop_settings(location, settings)
+    scheme = get_scheme(location)
+    hadoop = _select_hadoop_settings(location, settings)
     if scheme in S3_SCHEMES:
         return _build_s3_options(hadoop, environment)
     if scheme in AZURE_SCHEMES:
@@ -114,7 +116,8 @@ def build_storage_options(
 
 def explain_spark_only(location: str, settings: Mapping[str, str], environment: Mapping[str, str] = os.environ) -> str:
     """Return why delta-rs cannot stand in for Spark at a location in an object store, or "" if it may try."""
-    scheme, hadoop = get_scheme(location), _select_hadoop_settings(location, settings)
+    scheme = get_scheme(location)
+    hadoop = _select_hadoop_settings(location, settings)
     if name := next((name for name in hadoop if SPARK_ONLY_SETTING.match(name) and hadoop[name] != "false"), None):
         return f"only Spark applies {name}"
     if scheme == "s3" and not hadoop.get("fs.s3.impl", S3A).startswith(S3A):
@@ -126,7 +129,8 @@ def explain_spark_only(location: str, settings: Mapping[str, str], environment: 
 
 
 def _has_credentials(location: str, settings: Mapping[str, str], environment: Mapping[str, str]) -> bool:
-    scheme, options = get_scheme(location), build_storage_options(location, settings, environment)
+    scheme = get_scheme(location)
+    options = build_storage_options(location, settings, environment)
     if scheme in S3_SCHEMES:
         # A profile without keys signs on or assumes a role, which is left to Spark.
         uses_role = _has_aws_role(environment) and not _read_profile(environment).keys() - PLAIN_PROFILE_KEYS
@@ -146,7 +150,8 @@ def _select_hadoop_settings(location: str, settings: Mapping[str, str]) -> dict[
     """Return the Hadoop settings that are set, with those for the location's bucket or account applied."""
     hadoop = {name.removeprefix(HADOOP): value for name, value in settings.items() if name.startswith(HADOOP) and value}
     bucket = get_bucket(location)
-    prefix, suffix = f"fs.s3a.bucket.{bucket}.", f".{bucket.rpartition('@')[2]}"
+    prefix = f"fs.s3a.bucket.{bucket}."
+    suffix = f".{bucket.rpartition('@')[2]}"
     specific = {f"fs.s3a.{name.removeprefix(prefix)}": hadoop[name] for name in hadoop if name.startswith(prefix)}
     specific |= {name.removesuffix(suffix): hadoop[name] for name in hadoop if "@" in bucket and name.endswith(suffix)}
     return hadoop | specific
@@ -189,7 +194,8 @@ def _find_region(environment: Mapping[str, str]) -> str:
 
 def _read_profile(environment: Mapping[str, str]) -> dict[str, str]:
     """Read the current AWS profile. It is empty if there is none."""
-    name, folder = environment.get("AWS_PROFILE") or "default", Path(environment.get("HOME", "/"), ".aws")
+    name = environment.get("AWS_PROFILE") or "default"
+    folder = Path(environment.get("HOME", "/"), ".aws")
     profile: dict[str, str] = {}
     for file, section in (
         (environment.get("AWS_CONFIG_FILE") or folder / "config", name if name == "default" else f"profile {name}"),

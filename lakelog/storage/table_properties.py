@@ -24,8 +24,10 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 # lakelog's own properties. A higher FORMAT means a newer lakelog. Every table of a topic carries its IDENTITY.
 PREFIX = "lakelog."
-FORMAT, IDENTITY = f"{PREFIX}format", f"{PREFIX}topic.uuid"
-TYPES, PARTITIONS = f"{PREFIX}topic.types", f"{PREFIX}topic.partitions"
+FORMAT = f"{PREFIX}format"
+IDENTITY = f"{PREFIX}topic.uuid"
+TYPES = f"{PREFIX}topic.types"
+PARTITIONS = f"{PREFIX}topic.partitions"
 COMMENTS = f"{PREFIX}topic.comments"
 # The id of the topic whose export this one was imported from.
 ORIGINAL = f"{PREFIX}topic.original"

@@ -84,7 +84,8 @@ def create(
         writer = writer.partitionedBy(*[F.col(name) for name in partitioned_by])
     for name, value in split_long_values(rows.sparkSession, table, properties).items():
         writer = writer.tableProperty(name, value)
-    spark, tag = rows.sparkSession, create_commit_tag(user_metadata)
+    spark = rows.sparkSession
+    tag = create_commit_tag(user_metadata)
     with (
         lock_for_commit(spark, table, creating=True),
         translate_errors(table),
@@ -179,8 +180,10 @@ def replace(
         Conflict: A concurrent commit changed those partitions.
     """
     if isinstance(where, str):
-        options, where = {**(options or {}), "replaceWhere": where}, F.lit(True)
-    spark, tag = rows.sparkSession, create_commit_tag(user_metadata)
+        options = {**(options or {}), "replaceWhere": where}
+        where = F.lit(True)
+    spark = rows.sparkSession
+    tag = create_commit_tag(user_metadata)
     with lock_for_commit(spark, table), translate_errors(table), override_conf(spark, conf or {}):
         rows.writeTo(table.sql()).options(**{**WRITER_OPTIONS, **(options or {})}, userMetadata=tag).overwrite(where)
         return resolve_commit_version(spark, table, tag)
@@ -310,7 +313,8 @@ def merge(
     Raises:
         Conflict: A concurrent commit changed data that the MERGE read.
     """
-    spark, tag = source.sparkSession, create_commit_tag(user_metadata)
+    spark = source.sparkSession
+    tag = create_commit_tag(user_metadata)
     with lock_for_commit(spark, table), translate_errors(table):
         is_changed = _run_merge(
             source, table, tag, on=on, clauses=clauses, scatter=scatter, adaptive=adaptive, conf=conf

@@ -261,7 +261,8 @@ def register_command(
 
         command.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
         command.__annotations__ = {parameter.name: parameter.annotation for parameter in parameters}
-        command.__name__, command.__doc__ = function.__name__, function.__doc__
+        command.__name__ = function.__name__
+        command.__doc__ = function.__doc__
         app.command(name, cls=kind, epilog=f"\b\nExample:\n  {example}")(command)
         return function
 

@@ -31,7 +31,8 @@ from lakelog.model.text import format_count
 
 FORMATS = ("table", "json", "csv", "excel-csv")
 # Table widths when stdout is not a terminal: for descriptions, and for data.
-TEXT_WIDTH, MAX_WIDTH = 100, 4000
+TEXT_WIDTH = 100
+MAX_WIDTH = 4000
 # The minimum column width in a table of limited width.
 MIN_COLUMN_WIDTH = 10
 COLUMN_GAP = 3

@@ -49,7 +49,8 @@ def show_progress(
     ]
     with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
         task = progress.add_task(description, total=None, counts="", activity="")
-        counted, lock = threading.Event(), threading.Lock()
+        counted = threading.Event()
+        lock = threading.Lock()
 
         def report(done: int, total: int) -> None:
             with lock:

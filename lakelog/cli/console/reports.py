@@ -224,7 +224,8 @@ def print_run_warnings(run: Run) -> None:
 
 def format_step(topic: str, result: Step) -> str:
     """Format one step of a run as a line."""
-    report, summary = result.report or {}, result.why or result.outcome
+    report = result.report or {}
+    summary = result.why or result.outcome
     if result.step == "append" and result.outcome == "done":
         totals = {
             kind: sum(source["files"] for source in report["sources"] if source["kind"] == kind)

@@ -30,7 +30,8 @@ def find_root_error(settings: Settings, *, spark: bool = True) -> LakelogError |
     Checks its name and that it is not a file. With ``spark``, also checks its catalog or file system connector,
     unless a platform supplies Spark: lakelog.toml does not describe that session.
     """
-    root, spark = settings.lake_root(), spark and not has_launcher()
+    root = settings.lake_root()
+    spark = spark and not has_launcher()
     try:
         check_root(root)
         if spark and databricks_connect.find_version():
@@ -66,7 +67,8 @@ def validate_lake(
     error = find_root_error(settings, spark=spark)
     if error is not None:
         raise error
-    root, folder = settings.lake_root(), settings.get_local_directory()
+    root = settings.lake_root()
+    folder = settings.get_local_directory()
     # A platform's session may resolve the path against another file system.
     if folder is None or (spark and has_launcher()):
         return

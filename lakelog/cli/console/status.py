@@ -125,7 +125,8 @@ def print_status(
         if topic.storage:
             output.print_line(f"{topic.topic}: storage {describe_storage(topic.storage)}.")
         if topic.last_verdict is not None:
-            verdict, good = topic.last_verdict, topic.good_version
+            verdict = topic.last_verdict
+            good = topic.good_version
             version = "" if verdict["version"] is None else f" (version {verdict['version']})"
             audit = "no audit has passed yet" if good is None else f"the last good version is {good}"
             output.print_line(
@@ -170,7 +171,8 @@ def describe_freshness(topic: str, freshness: Freshness | None) -> list[str]:
 
 def describe_published(published: PublishedStatus) -> str:
     """Describe how far the published table is behind."""
-    records, age = published.unpublished_records, published.unpublished_age_ms
+    records = published.unpublished_records
+    age = published.unpublished_age_ms
     behind = f"is {format_count(records, 'record')} behind" if records else "is behind"
     states = {
         "current": "matches the latest table",
@@ -201,7 +203,8 @@ def describe_cleaning(state: CleaningStatus) -> str:
     if state.overdue_ms:
         parts.append(f"overdue for {output.format_duration(state.overdue_ms)}")
     if state.cleaned_age_ms is not None:
-        before, after = state.bytes_before, state.bytes_after
+        before = state.bytes_before
+        after = state.bytes_after
         size = "" if before is None or after is None else f": {format_size(before)} -> {format_size(after)}"
         parts.append(f"last clean {output.format_duration(state.cleaned_age_ms)} ago{size}")
     return ", ".join(parts)

@@ -23,7 +23,10 @@ if TYPE_CHECKING:
 COLOURS = ("#0072B2", "#E69F00", "#009E73", "#CC79A7", "#56B4E9", "#D55E00")
 # One for each step of a run, without the colour of a failure.
 STEP_COLOURS = (*COLOURS[:5], "#332288", "#999933")
-INK, FAINT, FAILED, GREY = "#33404f", "#dde2e9", "#D55E00", "#9aa5b3"
+INK = "#33404f"
+FAINT = "#dde2e9"
+FAILED = "#D55E00"
+GREY = "#9aa5b3"
 STYLE = {
     "svg.fonttype": "none",
     "font.family": "sans-serif",
@@ -39,7 +42,10 @@ STYLE = {
     "axes.unicode_minus": False,
     "timezone": "UTC",
 }
-WIDTH, FULL_WIDTH, HEIGHT, ROW_HEIGHT = 5.6, 11.4, 2.1, 0.25
+WIDTH = 5.6
+FULL_WIDTH = 11.4
+HEIGHT = 2.1
+ROW_HEIGHT = 0.25
 MIN_MARGIN_DAYS = 1 / (24 * 60)
 # The label for the time that a run spends outside its steps.
 OVERHEAD = "overhead"
@@ -82,7 +88,8 @@ def draw_lines(
     """
     with _create_figure(alt_text) as (figure, axes):
         for colour, (name, points) in zip(COLOURS, series.items(), strict=False):
-            times, values = [_to_days(at) for at, _ in points], [value for _, value in points]
+            times = [_to_days(at) for at, _ in points]
+            values = [value for _, value in points]
             axes.step(times, values, where="post", color=colour, linewidth=1.4, label=name, clip_on=False)
             size = 2.4 if len(points) < 60 else 0
             axes.plot(times, values, linestyle="none", marker="o", markersize=size, color=colour, clip_on=False)

@@ -79,7 +79,8 @@ def build_lag_series(runs: Sequence[Mapping[str, Any]]) -> Series:
 
 
 def _count_unmerged(state: Mapping[str, Any]) -> int | None:
-    ends, merged = state.get("ends"), state.get("merged")
+    ends = state.get("ends")
+    merged = state.get("merged")
     if not isinstance(ends, dict) or not isinstance(merged, dict):
         return None
     return sum(int(end) - int(merged.get(index, 0)) for index, end in ends.items())

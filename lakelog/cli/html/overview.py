@@ -26,7 +26,10 @@ from lakelog.snapshots.time_travel import find_lost_snapshots
 from lakelog.storage.reader import open_table, select_if_exists
 
 # The maximum number of runs, commits, verdicts and loads read per topic.
-MAX_RUNS, MAX_COMMITS, MAX_VERDICTS, MAX_LOADS = 200, 500, 30, 200
+MAX_RUNS = 200
+MAX_COMMITS = 500
+MAX_VERDICTS = 30
+MAX_LOADS = 200
 T = TypeVar("T")
 
 
@@ -123,7 +126,8 @@ def _read_topic(lake: BaseLake, name: str, status: TopicStatus | LakelogError, n
     except LakelogError as error:
         view.error = error
         return view
-    view.status, predicate = status, f"uuid = {quote_literal(topic.uuid)}"
+    view.status = status
+    predicate = f"uuid = {quote_literal(topic.uuid)}"
     view.snapshots = try_read("snapshots", lambda: _read_snapshots(topic), [])
     view.verdicts = try_read("verdicts", lambda: _read_verdicts(lake, predicate), [])
     view.readers = try_read("readers", lambda: _read_consumer_groups(topic, status, now), [])
@@ -138,7 +142,8 @@ def _read_topic(lake: BaseLake, name: str, status: TopicStatus | LakelogError, n
 
 
 def _read_runs(lake: BaseLake, topic: str) -> list[dict[str, Any]]:
-    table, predicate = TableRef.of(lake.root, "_lakelog", "runs"), f"verb = 'run' AND topic = {quote_literal(topic)}"
+    table = TableRef.of(lake.root, "_lakelog", "runs")
+    predicate = f"verb = 'run' AND topic = {quote_literal(topic)}"
     reports = []
     for row in _select(lake, table, "report", predicate, f"ORDER BY started_at DESC LIMIT {MAX_RUNS}"):
         try:
@@ -185,7 +190,8 @@ def _read_snapshots(topic: Topic) -> list[SnapshotLifetime]:
 
 
 def _read_verdicts(lake: BaseLake, predicate: str) -> list[dict[str, Any]]:
-    table, ms = TableRef.of(lake.root, "_lakelog", "verdicts"), "unix_millis(`at`)"
+    table = TableRef.of(lake.root, "_lakelog", "verdicts")
+    ms = "unix_millis(`at`)"
     newest = f"ORDER BY ms DESC LIMIT {MAX_VERDICTS}"
     runs = _select(lake, table, f"run, door, outcome, version, {ms} AS ms", f"{predicate} AND rule IS NULL", newest)
     if not runs:

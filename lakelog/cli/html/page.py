@@ -19,7 +19,8 @@ from lakelog.model.records import as_datetime
 from lakelog.model.text import format_count, format_size
 
 # The limits for the rows of a table and for the bars of the runs chart.
-MAX_ROWS, MAX_BARS = 20, 40
+MAX_ROWS = 20
+MAX_BARS = 40
 # The style of a state's badge. All other states are shown as failures.
 STATE_STYLES = {"ok": "done", "loading": "accepted", "load due": "due", "publish due": "due", "run interrupted": "due"}
 

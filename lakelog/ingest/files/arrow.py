@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     import pyarrow
     from pyspark.sql import DataFrame, SparkSession
 
-SRC, PROBLEM = "__lakelog_src", "__lakelog_corrupt"
+SRC = "__lakelog_src"
+PROBLEM = "__lakelog_corrupt"
 
 
 def is_arrow(source: Any) -> bool:
@@ -78,7 +79,8 @@ def _from_pandas(source: Any) -> tuple[pyarrow.Table, Sequence[str | None]]:
 
     if any(name is not None for name in source.index.names):
         source = source.reset_index()
-    arrays, problems = [], []
+    arrays = []
+    problems = []
     for index in range(source.shape[1]):
         column = source.iloc[:, index]
         is_float = getattr(column.dtype, "kind", "") == "f" and type(column.dtype).__module__.startswith("numpy")

@@ -24,9 +24,11 @@ if TYPE_CHECKING:
 # The column of converted lines. It is NULL for the lines that keep their text.
 CANONICAL = "canonical"
 # Beyond these, RE2 runs out of memory for its automaton, and becomes slow.
-MAX_FIELDS, MAX_DEPTH = 500, 6
+MAX_FIELDS = 500
+MAX_DEPTH = 6
 PLAIN_NAME = re.compile(r"[^\W\d][\w.-]*")
-SPACE, HEX = r"[ \t]*", "[0-9a-fA-F]"
+SPACE = r"[ \t]*"
+HEX = "[0-9a-fA-F]"
 UNICODE_ESCAPE = (
     rf"\\u(?:[0-9a-ce-fA-CE-F]{HEX}{{3}}|[dD][0-7]{HEX}{{2}}|[dD][89abAB]{HEX}{{2}}\\u[dD][c-fC-F]{HEX}{{2}})"
 )
@@ -75,7 +77,8 @@ def convert_usual_lines(lines: DataFrame, types: Types, *, mapped: bool) -> Data
     It is a struct of ``key``, ``value``, the fields of `METADATA`, and ``absent``: the value fields that the line does
     not have, separated by commas. ``mapped`` is as in `json_layout.split_objects`.
     """
-    key, value = describe_type(types.key), describe_type(types.value)
+    key = describe_type(types.key)
+    value = describe_type(types.value)
     if key is None or value is None or len(list(list_field_names([key, value]))) > MAX_FIELDS:
         return lines
     ship_modules(canonical.__name__, __name__)
@@ -223,7 +226,8 @@ def _read_records(lines: pyarrow.Array, layout: LineLayout, record_type: pyarrow
             return pyarrow.StructArray.from_arrays([fields[field] for field in source], source)
         return fields[source] if source else pyarrow.nulls(len(lines), record_type.field(name).type)
 
-    key, value = pack(layout.key, "key"), pack(layout.value, "value")
+    key = pack(layout.key, "key")
+    value = pack(layout.value, "value")
     metadata = [pack(None if layout.prefix is None else layout.prefix + name, name) for name in METADATA]
     is_struct_value = pyarrow.types.is_struct(value.type)
     columns = dict(zip([field.name for field in value.type], value.flatten(), strict=True)) if is_struct_value else {}

@@ -84,7 +84,8 @@ def read_batches(
 
     Reading stops after a problem that makes later record boundaries or columns uncertain; ``rest`` marks that row.
     """
-    stream, nulls = SampledStream(data), [None] * len(names)
+    stream = SampledStream(data)
+    nulls = [None] * len(names)
     try:
         layout = detect_csv_layout(stream.sample, stream.complete, src, settings)
         if layout is None:
@@ -112,7 +113,9 @@ def build_batches(
     """
     nulls = [None] * len(layout.names)
     rows: list[tuple[Any, ...]] = []
-    size, blank_rows, width = 0, 0, len(layout.header)
+    size = 0
+    blank_rows = 0
+    width = len(layout.header)
     markers = frozenset(list_null_markers(settings))
     expected = "the header" if layout.has_header else "there are columns"
     unnamed = [index for index in range(layout.has_index, width) if not layout.header[index]]
@@ -127,7 +130,8 @@ def build_batches(
         values = fields if markers.isdisjoint(fields) else replace_nulls(fields, raw, layout, markers)
         is_other_table = layout.has_other_tables and len(fields) != width
         if is_other_table:
-            problem, values = f"{OTHER_WIDTH}: {len(fields)} instead of {width}", [*values, *nulls][:width]
+            problem = f"{OTHER_WIDTH}: {len(fields)} instead of {width}"
+            values = [*values, *nulls][:width]
         elif len(fields) != width:
             problem = f"does not have as many fields as {expected}: {len(fields)} instead of {width}"
         elif has_unnamed:
@@ -139,7 +143,8 @@ def build_batches(
             problem += f". If line {layout.skip_lines + 1} is not the header, specify {settings.hints['skip_lines']}"
         if size >= MAX_BATCH_CHARACTERS or len(rows) >= MAX_BATCH_RECORDS:
             yield build_batch(rows, layout.encoding, settings)
-            rows, size = [], 0
+            rows = []
+            size = 0
         rows.append((src, line, problem, False, raw, *(nulls if problem and not is_other_table else values)))
         size += len(raw)
     if rows:
@@ -186,7 +191,8 @@ def parse_records(
     csv.field_size_limit(2**31 - 1)
     codec, errors = choose_codec(layout.encoding)
     if first_line > 1:
-        codec, layout = codec.removesuffix("-sig"), layout._replace(skip_lines=0, has_header=False)
+        codec = codec.removesuffix("-sig")
+        layout = layout._replace(skip_lines=0, has_header=False)
     text = io.TextIOWrapper(io.BufferedReader(stream), codec, errors, newline=layout.newline)
     limit = settings.max_record_bytes
     raw: list[str] = []
@@ -202,7 +208,8 @@ def parse_records(
             yield line
 
     reader = csv.reader(track_lines(), delimiter=layout.delimiter, skipinitialspace=layout.padded, strict=True)
-    line, header_line = layout.skip_lines + first_line, layout.skip_lines + layout.has_header
+    line = layout.skip_lines + first_line
+    header_line = layout.skip_lines + layout.has_header
     try:
         for fields in reader:
             if fields and line > header_line:
@@ -230,7 +237,8 @@ def replace_nulls(fields: list[str], raw: str, layout: CsvLayout, markers: Colle
     if '"' not in raw:
         return [None if field in markers else field for field in fields]
     values: list[str | None] = []
-    pattern, position = PADDED_QUOTED if layout.padded else QUOTED, 0
+    pattern = PADDED_QUOTED if layout.padded else QUOTED
+    position = 0
     for field in fields:
         quoted = pattern.match(raw, position)
         values.append(None if field in markers and not quoted else field)

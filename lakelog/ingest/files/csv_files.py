@@ -74,7 +74,9 @@ def read_csv(
     columns = f"src STRING, line BIGINT, problem STRING, rest BOOLEAN, raw STRING, {texts}, notes STRING"
     values = "".join(f", v{index} {format_ddl(data_type)}" for index, data_type in typed.items())
 
-    parts, whole, split = [], set(sizes), None
+    parts = []
+    whole = set(sizes)
+    split = None
     if large and csv_pieces.is_splittable(layout):
         # On serverless compute, only a topic has a place to cache the pieces, and inference has no topic.
         with contextlib.suppress(NotReady):
@@ -150,7 +152,9 @@ def _split_files(
     survey = functools.partial(csv_pieces.survey_pieces, layout=layout, settings=settings)
     # The cache keeps the pieces the same for both passes, and saves a second download.
     surveyed = frames.checkpoint_lazily(_read_lines(spark, uris).mapInArrow(survey, f"{PIECE_COLUMNS}, survey STRING"))
-    pieces, plans, unsplit = surveyed.drop("survey"), {}, set()
+    pieces = surveyed.drop("survey")
+    plans = {}
+    unsplit = set()
     for src, rows in itertools.groupby(sorted(surveyed.drop("data").collect()), key=lambda row: row["src"]):
         surveys = {(src, row["block"], row["number"]): Survey.parse(row["survey"]) for row in rows}
         if plan := csv_pieces.plan_file(surveys, settings.max_record_bytes):

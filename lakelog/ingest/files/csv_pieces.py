@@ -32,7 +32,9 @@ if TYPE_CHECKING:
 # A piece ends soon after this many bytes. The first one has to hold the sample from which the layout is detected.
 PIECE_BYTES = 2 << 20
 # Where a piece ends: between records, within a quoted field, or after an error that ends the reading of the file.
-OUTSIDE, INSIDE, BROKEN = "outside", "inside", "broken"
+OUTSIDE = "outside"
+INSIDE = "inside"
+BROKEN = "broken"
 # In these encodings, a byte of the ASCII range is always that character.
 SPLITTABLE_CODECS = ("utf-8", "ascii", "iso8859", "cp125", "koi8", "mac-roman")
 # A piece's file, the start of its split, and its position in the split.
@@ -104,7 +106,10 @@ def plan_file(surveys: Mapping[PieceKey, Survey], max_record_bytes: int) -> File
     if layout is None:
         return None
     spans: dict[PieceKey, Span] = {}
-    state, line, blank_rows, record_bytes = OUTSIDE, 1, 0, 0
+    state = OUTSIDE
+    line = 1
+    blank_rows = 0
+    record_bytes = 0
     for key in keys:
         survey = surveys[key]
         reading = survey.from_inside if state == INSIDE else survey.from_outside
@@ -113,7 +118,9 @@ def plan_file(surveys: Mapping[PieceKey, Survey], max_record_bytes: int) -> File
         if reading.continued_lines < survey.lines:
             spans[key] = Span(line + reading.continued_lines, reading.continued_lines, {})
         record_bytes = 0 if key in spans else record_bytes + survey.size
-        state, line, blank_rows = reading.end, line + survey.lines, blank_rows + reading.blank_rows
+        state = reading.end
+        line = line + survey.lines
+        blank_rows = blank_rows + reading.blank_rows
         # The limit counts characters, of up to four bytes. The last span reports either problem.
         if state == BROKEN or record_bytes > 4 * max_record_bytes:
             break
@@ -127,7 +134,8 @@ def cut_pieces(batches: Iterable[pyarrow.RecordBatch]) -> Iterator[tuple[PieceKe
     """Join lines (``src``, ``block``, ``text``) into pieces."""
     runs = itertools.chain.from_iterable(map(_join_runs, batches))
     for (src, block), of_split in itertools.groupby(runs, key=lambda run: run[:2]):
-        piece, numbers = bytearray(), itertools.count()
+        piece = bytearray()
+        numbers = itertools.count()
         for *_, data in of_split:
             piece += data
             if len(piece) >= PIECE_BYTES:
@@ -208,7 +216,8 @@ def _read_from_inside(data: bytes, layout: CsvLayout, settings: CsvSettings) -> 
 
 
 def _summarize(records: Iterable[tuple[int, list[str], str, str | None]], layout: CsvLayout, continued: int) -> Reading:
-    blank_rows, width = 0, len(layout.header)
+    blank_rows = 0
+    width = len(layout.header)
     for _, fields, raw, problem in records:
         if problem is not None:
             return Reading(INSIDE if problem.startswith(NOT_CLOSED) else BROKEN, blank_rows, continued)

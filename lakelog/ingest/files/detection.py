@@ -24,13 +24,16 @@ BYTE_ORDER_MARKS = {
     codecs.BOM_UTF16_BE: "utf-16",
 }
 # The number of non-blank lines that are tried as the header, and of rows that each is compared with.
-HEADER_CANDIDATES, COMPARED_ROWS = 50, 20
+HEADER_CANDIDATES = 50
+COMPARED_ROWS = 20
 SEP_LINE = re.compile(r'"?sep=([^"\r\n])"?[,;\t]*[\r\n]*', re.IGNORECASE)
 NUMERIC = re.compile(r"[-+]?\d[\d\s.,:/-]*")
 QUOTE_OR_ESCAPE = re.compile(r'\\[\\"]|"')
 
 # AWS DMS starts a row with its operation. Under PreserveTransactions, one file has the rows of several tables.
-DMS_OPERATION, DMS_OPERATIONS, DMS_TRANSACTIONS = "Op", ("I", "U", "D"), re.compile(r"(^|/)CDC_TXN[^/]*$")
+DMS_OPERATION = "Op"
+DMS_OPERATIONS = ("I", "U", "D")
+DMS_TRANSACTIONS = re.compile(r"(^|/)CDC_TXN[^/]*$")
 
 
 class CsvSettings(NamedTuple):
@@ -126,7 +129,8 @@ def detect_encoding(sample: bytes) -> str:
 
 def choose_codec(encoding: str) -> tuple[str, str]:
     """Return the codec and error handler for reading. Invalid bytes become lone surrogates where that is reversible."""
-    name, errors = codecs.lookup(encoding).name.removesuffix("-sig"), "strict"
+    name = codecs.lookup(encoding).name.removesuffix("-sig")
+    errors = "strict"
     with contextlib.suppress(ValueError):
         if "\udc80".encode(name, "surrogateescape") == b"\x80":
             errors = "surrogateescape"
@@ -356,7 +360,8 @@ def _find_header(lines: Sequence[str], starts: Sequence[int], delimiters: Sequen
 
 def _validate_header(header: Candidate, rival: Candidate, preferred: bool, settings: CsvSettings) -> None:
     """Reject an unusable header. ``rival`` is the best reading of its line with another delimiter."""
-    line, hint = header.start + 1, ""
+    line = header.start + 1
+    hint = ""
     if rival.filled > 1:
         hint = f". It looks like {rival.filled} columns with another delimiter. Use {settings.hints[rival.delimiter]}"
     if header.error or not header.filled:

@@ -23,7 +23,8 @@ from lakelog.storage.errors import SOURCE_CHANGED
 if TYPE_CHECKING:
     from pyspark.sql import Column, SparkSession
 
-RANK_FORMAT, RANK_PREFIX = "%09d ", r"^\d{9} "
+RANK_FORMAT = "%09d "
+RANK_PREFIX = r"^\d{9} "
 NUMBER = re.compile("0*([0-9]+)")
 # The order of earlier releases, with day10 before day9. A bulk load that they started has to continue in it.
 BY_CHARACTER = "character"

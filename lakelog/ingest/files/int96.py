@@ -26,9 +26,11 @@ def read_batches(data: Any, columns: list[str] | None = None) -> Iterator[tuple[
     from pyarrow import parquet as files
 
     file = files.ParquetFile(data, coerce_int96_timestamp_unit="us")
-    names, precise = list_columns(file), files.ParquetFile(data)
+    names = list_columns(file)
+    precise = files.ParquetFile(data)
     for group in range(file.num_row_groups):
-        nanos, start = precise.read_row_group(group, names) if names else {}, 0
+        nanos = precise.read_row_group(group, names) if names else {}
+        start = 0
         for batch in file.iter_batches(BATCH_ROWS, [group], columns):
             problems = {}
             for name in names:

@@ -71,9 +71,11 @@ def split_objects(rows: DataFrame, types: Types, *, mapped: bool, partial: bool)
         f" (array_contains({build_names_sql([*key_names, *FLAT_FIELDS])}, name) OR name RLIKE r'{INDEX}')"
     )
     is_key = f"array_contains({build_names_sql(key_names)}, name)"
-    columns, matched = [], []
+    columns = []
+    matched = []
     for side, belongs in zip(SIDES, (is_key, is_value), strict=True):
-        data_type, nested = getattr(types, side), f"fields['{side}']"
+        data_type = getattr(types, side)
+        nested = f"fields['{side}']"
         if mapped:
             flat_json, flat_fields = ("NULL", "NULL") if side == "key" else ("json", "fields")
         else:

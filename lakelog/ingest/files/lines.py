@@ -128,9 +128,11 @@ def _inspect_remote(spark: SparkSession, paths: Sequence[str], uris: Sequence[st
 def has_long_line(path: str, limit: int, line_ends: bytes = b"\r\n") -> bool:
     """Return whether an uncompressed file has a line of more than ``limit`` bytes. Reads one chunk per ``limit``."""
     with open(path, "rb") as file:
-        size, line_start = os.fstat(file.fileno()).st_size, 0
+        size = os.fstat(file.fileno()).st_size
+        line_start = 0
         while size - line_start > limit:
-            position, line_end = line_start + limit + 1, -1
+            position = line_start + limit + 1
+            line_end = -1
             while line_end < 0:
                 length = min(CHUNK, position - line_start)
                 if not length:
@@ -153,14 +155,16 @@ def read_batches(src: str, data: Any, *, limit: int, record_path: str | None = N
         arrays = [pyarrow.repeat(src, len(records)), pyarrow.array(records, pyarrow.binary())]
         return pyarrow.RecordBatch.from_arrays(arrays, ["src", "text"])
 
-    records, size = [], 0
+    records = []
+    size = 0
     try:
         for record in read_records(SampledStream(data), limit, record_path):
             records.append(record)
             size += len(record)
             if size >= MAX_BATCH_CHARACTERS or len(records) >= MAX_BATCH_RECORDS:
                 yield build(records)
-                records, size = [], 0
+                records = []
+                size = 0
     except RecordError as error:
         raise ValueError(f"[{UNREADABLE_INPUT}] {src}, {error}") from None
     except (OSError, ValueError) as error:
@@ -196,8 +200,11 @@ class JsonSplitter:
     """A reader that splits JSON text into values in bounded memory. Each keeps its text, so no number is rounded."""
 
     def __init__(self, text: TextIO, limit: int) -> None:
-        self._text, self._limit = text, limit
-        self._buffer, self._position, self._first_line = "", 0, 1
+        self._text = text
+        self._limit = limit
+        self._buffer = ""
+        self._position = 0
+        self._first_line = 1
         self._decoder = json.JSONDecoder(parse_int=len, parse_float=len)
 
     def split_values(self) -> Iterator[bytes]:
@@ -298,7 +305,8 @@ class JsonSplitter:
         more = self._text.read(max(CHUNK, pending))
         if more:
             self._first_line += self._buffer.count("\n", 0, self._position)
-            self._buffer, self._position = self._buffer[self._position :] + more, 0
+            self._buffer = self._buffer[self._position :] + more
+            self._position = 0
         return bool(more)
 
     def _build_error(self, reason: str) -> RecordError:

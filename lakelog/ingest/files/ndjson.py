@@ -37,7 +37,8 @@ END_MARKER = uuid.uuid4().hex
 
 def serialize_records(spark: SparkSession, records: Iterable[Mapping[str, Any]], types: Types) -> DataFrame:
     """Serialize Python records as a DataFrame of NDJSON lines, consuming them in batches."""
-    lines, parts = values.serialize_records(records, {"key": types.key, "value": types.value}), []
+    lines = values.serialize_records(records, {"key": types.key, "value": types.value})
+    parts = []
     while batch := [(line,) for line in itertools.islice(lines, BATCH_RECORDS)]:
         parts.append(frames.create_local_frame(spark, "text STRING", batch).coalesce(1))
     # Build a balanced tree. A chain of unions would nest too deeply.
@@ -114,7 +115,8 @@ def parse_lines(
         # Spark and DuckDB write a _timestamp column as text.
         written = parse_text(F.expr("try_variant_get(fields['_timestamp'], '$', 'string')"), "timestamp", formats)
         parsed = parsed.withColumn("written", F.when(stamp_problem.isNotNull(), written))
-        timestamp, stamp_problem = F.coalesce("written", timestamp), F.when(F.isnull("written"), stamp_problem)
+        timestamp = F.coalesce("written", timestamp)
+        stamp_problem = F.when(F.isnull("written"), stamp_problem)
     if not mapped and is_struct(types.value):
         # A delete whose value columns are all null has no value.
         is_empty = F.expr("forall(map_values(value_fields), item -> is_variant_null(item))")
@@ -260,6 +262,7 @@ def has_lone_surrogate(text: Column) -> Column:
 
 
 def _parse_scalar(json: Column, sql_type: str, tag: str, message: str) -> tuple[Column, Column]:
-    value, actual_tag = F.try_variant_get(json, "$", sql_type), F.schema_of_variant(json)
+    value = F.try_variant_get(json, "$", sql_type)
+    actual_tag = F.schema_of_variant(json)
     invalid = json.isNotNull() & (actual_tag != "VOID") & ((actual_tag != tag) | value.isNull())
     return value, F.when(invalid, F.lit(message))

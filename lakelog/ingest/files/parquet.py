@@ -89,7 +89,8 @@ def read_footers(spark: SparkSession, uris: Sequence[str], *, remote: bool = Fal
     local = resolve_local_files(spark, uris)
     if local is None:
         return Footers(_read_remote_columns(spark, uris) if remote and len(uris) > 1 else {}, False)
-    columns, has_nanoseconds = {}, False
+    columns = {}
+    has_nanoseconds = False
     for uri, path in zip(uris, local, strict=True):
         try:
             with files.ParquetFile(path) as file:

@@ -27,11 +27,13 @@ SAMPLE_BYTES = 1 << 20
 # A read that fails returns nothing, so small reads keep the records before the damage.
 READ_BYTES = 8192
 # The maximum characters and records in one Arrow batch.
-MAX_BATCH_CHARACTERS, MAX_BATCH_RECORDS = 1 << 22, 20_000
+MAX_BATCH_CHARACTERS = 1 << 22
+MAX_BATCH_RECORDS = 20_000
 # From this many bytes of input on, Arrow converts the values that have their usual spelling.
 LARGE_INPUT_BYTES = 1 << 20
 # The rows of a file that cannot be split are spread over one task for this many of its bytes, up to the maximum.
-SPREAD_BYTES, MAX_SPREAD_TASKS = 4 << 20, 1000
+SPREAD_BYTES = 4 << 20
+MAX_SPREAD_TASKS = 1000
 # The number of consecutive rows that stay together.
 SPREAD_ROWS = 1 << 16
 WITHOUT_CHECKSUMS = {"fs.file.impl": "org.apache.hadoop.fs.RawLocalFileSystem", "fs.file.impl.disable.cache": "true"}
@@ -178,7 +180,8 @@ class SampledStream(io.RawIOBase):
     """
 
     def __init__(self, data: Any) -> None:
-        self._data, self._unread = data, io.BytesIO()
+        self._data = data
+        self._unread = io.BytesIO()
         self.error: Exception | None = None
         try:
             while self._unread.tell() < SAMPLE_BYTES and (chunk := data.read(READ_BYTES)):

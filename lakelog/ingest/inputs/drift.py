@@ -94,7 +94,8 @@ def respell_fields(seen: DataType, known: Collection[str]) -> DataType:
 
     if not isinstance(seen, StructType):
         return seen
-    spellings, fields = {fold_name(name): name for name in known}, dict[str, "DataType"]()
+    spellings = {fold_name(name): name for name in known}
+    fields = dict[str, "DataType"]()
     for field in seen:
         name = spellings.get(fold_name(field.name), field.name)
         fields[name] = add_fields(fields.get(name, NullType()), field.dataType)

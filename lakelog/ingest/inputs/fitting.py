@@ -165,8 +165,10 @@ def _widen(measured: Iterator[Any], current: DataType) -> DataType:
     """Return a type for the next two results of `_measure`."""
     from pyspark.sql.types import DecimalType, DoubleType, LongType, TimestampNTZType
 
-    magnitude, detail = int(next(measured) or 0), max(next(measured) or 0, 0)
-    size, name = count_digits(current), current.simpleString()
+    magnitude = int(next(measured) or 0)
+    detail = max(next(measured) or 0, 0)
+    size = count_digits(current)
+    name = current.simpleString()
     if size is None:
         return {"date": TimestampNTZType(), "float": DoubleType()}.get(name, current) if detail else current
     if name in INTEGER_LIMITS and not detail and magnitude < INTEGER_LIMITS["bigint"]:

@@ -98,10 +98,12 @@ def decode_records(
         return drop_untyped(build_struct(fields)) or build_struct({f"{INTERNAL}unused": StringType()})
 
     parsed = Types(choose_type("key", seen.key), choose_type("value", seen.value))
-    paths, objects = nested.list_read_paths(mapping), {}
+    paths = nested.list_read_paths(mapping)
+    objects = {}
     if mapping.partial and _is_plain_json(source) and isinstance(parsed.value, StructType):
         # Only a VARIANT tells a nested field that is absent from one that is null.
-        fields, roots = flatten_type("value", parsed.value), {path[0] for path in paths}
+        fields = flatten_type("value", parsed.value)
+        roots = {path[0] for path in paths}
         objects = {name: fields[name] for name in fields if name.lower() in roots and is_struct(fields[name])}
         parsed = Types(parsed.key, build_struct(fields | dict.fromkeys(objects, VariantType())))
     request = source.request(parsed, raw=raw, ignore_unknown=True)
@@ -148,7 +150,8 @@ def flatten_records(table: TabularInput, mapping: RowMapping, types: Types) -> t
     """
     if table.flat:
         return table, set()
-    columns, targets = table.columns, flatten_types(types)
+    columns = table.columns
+    targets = flatten_types(types)
     if "key" in columns and has_flat_columns(table.rows, types, mapped=True):
         return replace(table, flat=True), set()
     if not mapping.select and "key" in columns and is_struct(key := columns["key"]):

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
 # Numbers with a varying count of decimal places above this are taken for printed doubles, unless they have more digits.
-MAX_EXACT_PLACES, DOUBLE_DIGITS = 8, 17
+MAX_EXACT_PLACES = 8
+DOUBLE_DIGITS = 17
 
 
 def guess_type(name: str, values: Iterable[Any]) -> DataType:
@@ -88,7 +89,8 @@ def _guess_number_type(name: str, numbers: Collection[Any]) -> DataType:
     if not all(isinstance(shape.exponent, int) for shape in shapes):
         return DoubleType()
     scales = {max(-int(shape.exponent), 0) for shape in shapes}
-    whole, places = max(len(shape.digits) + int(shape.exponent) for shape in shapes), max(scales)
+    whole = max(len(shape.digits) + int(shape.exponent) for shape in shapes)
+    places = max(scales)
     is_printed = places > MAX_EXACT_PLACES and len(scales) > 1
     is_inexact = float in map(type, numbers) or (is_printed and all(len(s.digits) <= DOUBLE_DIGITS for s in shapes))
     whole = max(whole, 1)

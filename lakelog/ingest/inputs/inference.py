@@ -47,7 +47,8 @@ if TYPE_CHECKING:
     from pyspark.sql.types import DataType, StructType
 
 # Patterns of numbers and times. Numbers follow JSON, so text with leading zeros or a plus sign stays a string.
-INTEGER_PATTERN, DECIMAL_PATTERN = r"^-?(0|[1-9]\d*)$", r"^-?(0|[1-9]\d*)(\.\d+)?$"
+INTEGER_PATTERN = r"^-?(0|[1-9]\d*)$"
+DECIMAL_PATTERN = r"^-?(0|[1-9]\d*)(\.\d+)?$"
 FLOAT_PATTERN = r"^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$"
 # Text that may be a date. Testing this first avoids failing casts, which are slow.
 DATE_LIKE = r"^(\d+[-/. ]\w+[-/. ]\d|[A-Za-z]+ \d+,? \d{4})"
@@ -172,11 +173,13 @@ def combine_settings(derived: DerivedTopic, settings: Mapping[str, str]) -> dict
 
 def clean_names(schema: StructType, *, nested: bool = False) -> StructType:
     """Drop a pandas index, and rewrite the names that Delta does not allow, also inside key and value."""
-    fields, sources = {}, dict[str, str]()
+    fields = {}
+    sources = dict[str, str]()
     for field in schema:
         if is_index(field.name) and not nested:
             continue
-        name, data_type = field.name.strip(" "), field.dataType
+        name = field.name.strip(" ")
+        data_type = field.dataType
         if sources.setdefault(fold_name(name), field.name) != field.name:
             raise InvalidRequest(
                 f"The columns {sources[fold_name(name)]!r} and {field.name!r} would have the same name.",
@@ -195,7 +198,8 @@ def _widen_decimals(schema: StructType, *, integer_digits: int) -> StructType:
     def widen(leaf: DataType) -> DataType:
         if not isinstance(leaf, DecimalType):
             return leaf
-        digits, scale = leaf.precision - leaf.scale, leaf.scale
+        digits = leaf.precision - leaf.scale
+        scale = leaf.scale
         if scale or digits < integer_digits:
             scale = min(max(scale, 2), 38 - digits)
         return DecimalType(18 if digits + SPARE_DIGITS + scale <= 18 else 38, scale)
@@ -404,7 +408,8 @@ def _refine_types(schema: StructType, parent: tuple[str, ...], typed: Mapping[tu
 
     fields = {}
     for field in schema.fields:
-        data_type, path = field.dataType, (*parent, field.name)
+        data_type = field.dataType
+        path = (*parent, field.name)
         if data_type.simpleString() == "struct<hex:string>":
             data_type = BinaryType()
         elif is_struct(data_type):

@@ -72,7 +72,8 @@ def apply_mapping(
     Raises:
         InvalidRequest: An expression is invalid for this input.
     """
-    seen, is_filtered = None, False
+    seen = None
+    is_filtered = False
     if not isinstance(source, TabularInput):
         if mapping.preset == DMS:
             raise InvalidRequest("The dms preset reads Parquet, CSV and tables, not JSON. Nothing was written.")
@@ -159,7 +160,8 @@ def _apply_conditions(
     kept = {name for name in aliases if name in referenced and name.lower() != aliases[name].lower()}
     table = table.rename({name: alias for name, alias in aliases.items() if name not in kept})
     declared |= {name: declared[aliases[name]] for name in kept if aliases[name] in declared}
-    read, formats = _find_columns(table, mapping.where, mapping.delete_when, *mapping.computed), table.origin.formats
+    read = _find_columns(table, mapping.where, mapping.delete_when, *mapping.computed)
+    formats = table.origin.formats
     table = _convert_columns(table, {name: declared[name] for name in read & table.text if name in declared}, formats)
     table = _convert_columns(table, {"_tombstone": BooleanType()}, formats)
     auxiliary |= _find_columns(table, mapping.where, mapping.delete_when)
@@ -260,12 +262,14 @@ def _add_absent_fields(
     }
     table = table.with_rows(frames.set_columns(table.rows, missing))
     unread = set(table.columns) - _find_columns(table, *mapping.expressions) - {*declared, *FLAT_FIELDS}
-    absent, warnings = set(), dict(table.origin.warnings)
+    absent = set()
+    warnings = dict(table.origin.warnings)
     for expression in mapping.expressions:
         paths = find_references(expression)
         while path := _find_unresolved(table, expression, paths):
             paths.remove(path)
-            name, columns = path[0], table.columns
+            name = path[0]
+            columns = table.columns
             if name not in columns and difflib.get_close_matches(name, unread, cutoff=0.85):
                 break
             missing_type: DataType = NullType()
@@ -306,7 +310,9 @@ def _find_unresolved(table: TabularInput, expression: str, paths: list[tuple[str
 
 def _convert_columns(table: TabularInput, types: Mapping[str, DataType], formats: ValueFormats | None) -> TabularInput:
     """Convert columns ahead of the request, for example so that CSV numbers compare as numbers."""
-    columns, converted, problems = table.columns, {}, [get_column(table.rows, CORRUPT, "string")]
+    columns = table.columns
+    converted = {}
+    problems = [get_column(table.rows, CORRUPT, "string")]
     for name in sorted(types.keys() & columns.keys()):
         converted[name], problem = convert_column(
             F.col(quote_identifier(name)), columns[name], types[name], name, text=name in table.text, formats=formats
@@ -411,7 +417,8 @@ def _filter_rows(table: TabularInput, where: str, placeholders: Collection[str],
     is_delete = get_column(table.rows, "_tombstone", "boolean") | get_column(table.rows, NO_VALUE, "boolean")
     matches = is_chosen = F.lit(True)
     for term in split_conjuncts(where):
-        names, unknown = _find_columns(table, term), F.lit(False)
+        names = _find_columns(table, term)
+        unknown = F.lit(False)
         if names and names <= origins:
             is_unreadable = F.col(f"{EXTRA}origin").isNull() & ~_is_valid(table)
             is_chosen &= is_unreadable | _build_condition(table, "where", term)
@@ -441,10 +448,12 @@ def _select_columns(
     absences: dict[str, str] = {}
     is_partial = table.origin.partial or UNAVAILABLE in table.origin.events
     numbers: dict[str, DataType] = {}
-    text, count = set(table.text), len(carried)
+    text = set(table.text)
+    count = len(carried)
     for expression in select:
         for field in _analyze(table, "select", expression):
-            name, column = field.name, F.col(f"c{count}")
+            name = field.name
+            column = F.col(f"c{count}")
             count += 1
             if expression.startswith("*"):
                 passed |= {} if name in hidden else {name: column}
@@ -453,7 +462,8 @@ def _select_columns(
                 raise InvalidRequest(f"select: {expression!r} needs a unique name. Nothing was written. Add AS name.")
             text.discard(name)
             target = targets.get(name)
-            operands, lift = _find_operands(table, expression), parse_lift(expression)
+            operands = _find_operands(table, expression)
+            lift = parse_lift(expression)
             if lift and lift[1] is None and operands:
                 root = min(_find_columns(table, quote_identifier(lift[0][0])), default=lift[0][0])
                 operands = {name: nested.build_absence_sql(root, (*lift[0], name))}

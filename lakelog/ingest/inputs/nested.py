@@ -87,7 +87,9 @@ def track_absence(table: TabularInput, objects: Mapping[str, DataType], paths: S
     An absent field is listed by its dotted lower-case path. A field inside a null is not absent: it is NULL.
     """
     listed = get_column(table.rows, ABSENT, "array<string>")
-    value, absent, problems = F.col("value"), [F.coalesce(listed, F.array())], []
+    value = F.col("value")
+    absent = [F.coalesce(listed, F.array())]
+    problems = []
     for name, data_type in objects.items():
         json = F.col("value")[name]
         converted, problem = convert_variant(

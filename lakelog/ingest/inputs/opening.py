@@ -141,7 +141,8 @@ def open_input(
         with tables.translate_errors(", ".join(paths[:3])), tables.translate_input_errors():
             items = source if isinstance(source, (list, tuple)) else ()
             directories = [item.directory for item in items if isinstance(item, partitions.FileInDirectory)]
-            names, keys = flatten_types(types), list_names("key", types.key)
+            names = flatten_types(types)
+            keys = list_names("key", types.key)
             return open_files(spark, paths, options, names, limit, keys=keys, directories=directories, types=names)
     if options != FileOptions(decode=options.decode):
         raise InvalidRequest(
@@ -230,7 +231,8 @@ def open_files(
         found = partitions.find_partitions(uris, [*directories, *paths], [*referenced, *known_names])
         opened = _add_partitions(opened, found) if found else opened
     origin = replace(opened.origin, formats=options.formats)
-    is_dms, is_given = options.mapping.preset == DMS, options.order == "given" and len(paths) > 1
+    is_dms = options.mapping.preset == DMS
+    is_given = options.order == "given" and len(paths) > 1
     if options.order != BY_CHARACTER:
         uris = sort_paths(uris)
     if is_given:
@@ -395,7 +397,8 @@ def _open_csv(
     frame, layout, states = csv_files.read_csv(
         spark, paths, settings, {source: types[targets[source]] for source in targets}
     )
-    names, columns = layout.names, set(frame.columns)
+    names = layout.names
+    columns = set(frame.columns)
     parsed = {
         PARSED + targets[fold_name(name)]: F.expr(f"named_struct('text', c{index}, 'value', v{index})")
         for index, name in enumerate(names)

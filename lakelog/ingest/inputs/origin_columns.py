@@ -35,7 +35,8 @@ def add_origin_columns(
     if table.origin.changes is None:
         return table, set()
     own = (*table.columns, *targets)
-    names, filtered = _find_names(own, *mapping.expressions), bool(_find_names(own, mapping.where))
+    names = _find_names(own, *mapping.expressions)
+    filtered = bool(_find_names(own, mapping.where))
     if not names:
         return table, names
     warnings = dict(table.origin.warnings)

@@ -40,7 +40,8 @@ def is_repeatable(frame: DataFrame) -> bool:
     That is true only for deterministic projections and filters over a fixed list of Parquet files or over local rows.
     It is false for tables (whose latest version may change), shuffles, samples and user code.
     """
-    spark, view = frame.sparkSession, f"lakelog_{uuid.uuid4().hex}"
+    spark = frame.sparkSession
+    view = f"lakelog_{uuid.uuid4().hex}"
     frame.createOrReplaceTempView(view)
     try:
         # Planning makes Delta list the files of the tables that the DataFrame reads.

@@ -48,7 +48,8 @@ SRC, BLOCK, LINE, ROW_ORDER, PROBLEM, RAW = (
     INTERNAL + name for name in ("src", "block", "line", "row_order", "problem", "raw")
 )
 # Why a row could not be read, and whether that makes the rest of its file unreadable.
-CORRUPT, REST = f"{INTERNAL}corrupt", f"{INTERNAL}rest"
+CORRUPT = f"{INTERNAL}corrupt"
+REST = f"{INTERNAL}rest"
 # The value was NULL before it was split into columns.
 NO_VALUE = f"{INTERNAL}no_value"
 # The prefix of further columns that pass through to the request.
@@ -130,7 +131,8 @@ class TabularInput:
     def _convert(self, types: Types, *, raw: bool, ignore_unknown: bool) -> Request:
         from pyspark.sql.types import StructType
 
-        columns, prefix = self.columns, "_" if self.flat else ""
+        columns = self.columns
+        prefix = "_" if self.flat else ""
         validate_names(list(columns), types, flat=self.flat, ignore_unknown=ignore_unknown)
         problems = [get_column(self.rows, CORRUPT, "string")]
         # Spark copies the rows once they are numbered. Unpacking the parsed values first spares it their structs.
@@ -143,7 +145,8 @@ class TabularInput:
             if known is not None:
                 assert not isinstance(target, str)
                 added[PARSED + name] = known
-                text, found = F.col(quote_identifier(name)), F.col(quote_identifier(PARSED + name))
+                text = F.col(quote_identifier(name))
+                found = F.col(quote_identifier(PARSED + name))
                 parsed, mismatch = complete_conversion(text, found, target.simpleString(), name, self.origin.formats)
                 problems.append(mismatch)
                 return parsed
@@ -166,10 +169,12 @@ class TabularInput:
                 *[convert(field.name, field.dataType, lenient=lenient).alias(field.name) for field in target]
             )
 
-        key, value = pack("key", types.key), pack("value", types.value, lenient=ignore_unknown)
+        key = pack("key", types.key)
+        value = pack("value", types.value, lenient=ignore_unknown)
         headers = convert(f"{prefix}headers", HEADERS)
         tombstone = F.coalesce(convert(f"{prefix}tombstone", "boolean"), F.lit(False))
-        partition, expected = convert(f"{prefix}partition", "int"), convert(f"{prefix}expected_offset", "bigint")
+        partition = convert(f"{prefix}partition", "int")
+        expected = convert(f"{prefix}expected_offset", "bigint")
         time_name = f"{prefix}timestamp"
         timestamp, timestamp_problem = convert_timestamp(
             F.col(time_name),
@@ -250,13 +255,15 @@ class TabularInput:
 
     def _find_absent(self, types: Types) -> Column | None:
         """Build the request's ``absent`` column, or return None if every row has every value field."""
-        columns, names = self.columns, list_names("value", types.value)
+        columns = self.columns
+        names = list_names("value", types.value)
         is_nested = not self.flat and is_struct(types.value)
         if is_nested and "value" not in columns:
             return F.expr(build_names_sql(names))
         present = set(map(fold_name, list_names("value", columns["value"]) if is_nested else columns))
         missing = [name for name in names if fold_name(name) not in present]
-        absent, is_delete = build_names_sql(missing), "value IS NULL" if is_nested else "false"
+        absent = build_names_sql(missing)
+        is_delete = "value IS NULL" if is_nested else "false"
         if ABSENT in self.rows.columns:
             absent = f"array_intersect({build_names_sql(names)}, concat({absent}, {ABSENT}))"
             is_delete += f" AND NOT array_contains({ABSENT}, 'value')"

@@ -56,7 +56,8 @@ class RecordDecoder:
         lines: bool,
         mirrored: bool = False,
     ) -> None:
-        self._settings, self._mirrored = options.settings, mirrored
+        self._settings = options.settings
+        self._mirrored = mirrored
         self._warnings: list[str] = []
         raw_keys = "key" not in options.settings and key_type.typeName() in ("string", "binary")
         names = getattr(key_type, "names", ()), getattr(value_type, "names", ())
@@ -96,15 +97,21 @@ class RecordDecoder:
     def add_event(self, event: ChangeEvent, records: list[Record]) -> None:
         """Add the records of an event to a list, or raise `InvalidMessage`."""
         if event.table is not self._table or event.server != self._server:
-            self._table, self._server = event.table, event.server
+            self._table = event.table
+            self._server = event.server
             self._origin = format_origin(event.table, event.server)
-        operation, ms, committed_at = event.operation, event.timestamp, event.committed_at
+        operation = event.operation
+        ms = event.timestamp
+        committed_at = event.committed_at
         if ms is not None and (type(ms) is not int or ms.bit_length() > 63):
             raise InvalidMessage(f"timestamp should be milliseconds since 1970 but is {str(ms)[:60]}")
         if type(committed_at) is not int or not committed_at or committed_at.bit_length() > 62:
             committed_at = None
-        origin, position, logged_at = self._origin, event.position, event.logged_at
-        delete, self._last_delete = self._last_delete, None
+        origin = self._origin
+        position = event.position
+        logged_at = event.logged_at
+        delete = self._last_delete
+        self._last_delete = None
         if operation in (CHANGE, SNAPSHOT):
             key, previous_key, value, absent, unavailable = self._rows.convert_change(event)
             if previous_key is not None:

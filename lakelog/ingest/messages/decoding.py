@@ -76,10 +76,12 @@ class Decoding:
 
     def read_text(self, rows: DataFrame, side: str) -> DataFrame:
         """Add a side's JSON as the column ``SIDE_text``, and any error in its wire format as ``SIDE_problem``."""
-        text, problem = F.col(side).cast("string"), F.lit(None).cast("string")
+        text = F.col(side).cast("string")
+        problem = F.lit(None).cast("string")
         if side in self.readers:
             rows = rows.withColumn(f"{side}_wire", self.readers[side].to_json(rows, side))
-            text, problem = F.col(f"{side}_wire.json"), F.concat(F.lit(f"{side} "), f"{side}_wire.problem")
+            text = F.col(f"{side}_wire.json")
+            problem = F.concat(F.lit(f"{side} "), f"{side}_wire.problem")
         return rows.withColumns({f"{side}_text": text, f"{side}_problem": problem})
 
     def decode_side(
@@ -114,7 +116,8 @@ class Decoding:
             rows = rows.withColumn(f"{side}_object", F.try_variant_get(f"{side}_json", "$", OBJECT))
             names = [*list_names(side, data_type), *([repeated] if repeated else [])]
             matched = F.expr(build_match_sql(f"{side}_object", names))
-            rows, fields = rows.withColumn(f"{side}_fields", matched), F.col(f"{side}_fields")
+            rows = rows.withColumn(f"{side}_fields", matched)
+            fields = F.col(f"{side}_fields")
             if repeated:
                 rows = rows.withColumn("value_repeated", F.try_element_at(fields, F.lit(repeated)))
                 rows = rows.withColumn(f"{side}_fields", F.map_filter(fields, lambda name, _: name != repeated))

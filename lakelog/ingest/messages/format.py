@@ -50,7 +50,10 @@ class MessageFormat(ABC):
         columns: Collection[str],
         warn: Callable[[str], None],
     ) -> None:
-        self.options, self.key_columns, self.columns, self.warn = options, key_columns, columns, warn
+        self.options = options
+        self.key_columns = key_columns
+        self.columns = columns
+        self.warn = warn
         self._tables: dict[tuple[Any, Any, Any], TableName | None] = {}
 
     @abstractmethod

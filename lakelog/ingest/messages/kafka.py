@@ -120,13 +120,16 @@ class KafkaRecords(RecordSource):
         """
         topic = {side: convert_to_shape(getattr(declared, side)) if declared else VOID for side in SIDES}
         columns = {name: shape for side in SIDES for name, shape in _list_fields(topic[side]).items()}
-        form, messages, raw_shapes = self.decoding.value_format, self.read_json(), dict[str, Shape]()
+        form = self.decoding.value_format
+        messages = self.read_json()
+        raw_shapes = dict[str, Shape]()
         for side in SIDES:
             is_raw = topic[side] in ("string", "binary") or not form.has_changes
             if side not in self.decoding.forms and side in self._list_columns() and is_raw and not self.files:
                 messages = messages.withColumn(side, F.expr("binary(NULL)"))
                 raw_shapes[side] = "binary" if topic[side] == "binary" else "string"
-        options, key_names = DecodeOptions(self.decoding.settings), list(_list_fields(topic["key"]))
+        options = DecodeOptions(self.decoding.settings)
+        key_names = list(_list_fields(topic["key"]))
         tables = collect_tables(messages, form, options, columns, lines=bool(self.files), key_columns=key_names)
         if self.choose_tables is not None and (named := [table for table in tables if table]):
             names = {*columns, *(name for found in tables.values() for name in _list_fields(found["value"]))}
@@ -136,7 +139,8 @@ class KafkaRecords(RecordSource):
         key, value = ({**shapes, **raw_shapes}[side] for side in SIDES)
         repeats_key = form.has_changes or bool(self.files) or "key" not in self._list_columns()
         if declared and not self.mapped and self.decoding.find_text_key(declared.key) and key == "string":
-            key, repeats_key = topic["key"], True
+            key = topic["key"]
+            repeats_key = True
         if repeats_key and type(value) is dict:
             wanted = set(map(fold_name, key_names))
             in_row = {name: shape for name, shape in value.items() if fold_name(name) in wanted}
@@ -164,7 +168,8 @@ class KafkaRecords(RecordSource):
 
     def read_json(self, *keep: str) -> DataFrame:
         """Return the Python decoder's input and the ``keep`` columns, with binary and framed messages as JSON."""
-        rows, readers = self._complete_frame(), self.decoding.readers
+        rows = self._complete_frame()
+        readers = self.decoding.readers
         for side in readers:
             rows = self.decoding.read_text(rows, side)
         return rows.selectExpr(
@@ -235,7 +240,8 @@ def derive_topic(lines: Iterable[bytes], decoding: Decoding, key: Sequence[str] 
         InvalidRequest: A line is invalid, or the messages do not determine a key and a value.
     """
     collector = collect_sample(lines, decoding)
-    named, choice = [table for table in collector.tables if table], TableChoice(decoding.settings.get("table", ""))
+    named = [table for table in collector.tables if table]
+    choice = TableChoice(decoding.settings.get("table", ""))
     if len(named) > 1 and not choice.allows_several:
         raise InvalidRequest(
             f"The sample has changes of several tables: {list_tables(named)}. Nothing was written. Choose one with the"
@@ -280,7 +286,9 @@ def describe_table(table: TableTypes, decoding: Decoding, key: Sequence[str] = (
     Raises:
         InvalidRequest: The messages do not determine a key and a value.
     """
-    form, key_shape, value = decoding.value_format, table.shapes["key"], table.shapes["value"]
+    form = decoding.value_format
+    key_shape = table.shapes["key"]
+    value = table.shapes["value"]
     if value == VOID:
         raise InvalidRequest("The sample has no rows. Nothing was written. Include an insert, update or snapshot row.")
     columns = {**_list_fields(key_shape), **_list_fields(value)}

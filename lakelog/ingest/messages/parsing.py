@@ -30,7 +30,8 @@ class SeveralValues(InvalidMessage):
 
     def __init__(self, side: str, values: list[Any]) -> None:
         super().__init__(f"{side} is not one JSON value")
-        self.side, self.values = side, values
+        self.side = side
+        self.values = values
 
 
 class JsonParser:
@@ -42,7 +43,8 @@ class JsonParser:
     def __init__(self, side: str) -> None:
         self._side = side
         self._scan = json.JSONDecoder(parse_float=Decimal, parse_constant=int).raw_decode  # int rejects a bare NaN.
-        self._prefix, self._schema = '{"schema":{},"payload":', NO_SCHEMA
+        self._prefix = '{"schema":{},"payload":'
+        self._schema = NO_SCHEMA
         self._prefix_bytes = self._prefix.encode()
         self._parse_fast = _load_fast_parser()
 
@@ -101,8 +103,11 @@ class MessageParser:
     """
 
     def __init__(self, *, raw_keys: bool = False, mixed_keys: bool = False, text_keys: bool = False) -> None:
-        self._raw_keys, self._mixed_keys, self._text_keys = raw_keys, mixed_keys, text_keys
-        self._keys, self._values = JsonParser("key"), JsonParser("value")
+        self._raw_keys = raw_keys
+        self._mixed_keys = mixed_keys
+        self._text_keys = text_keys
+        self._keys = JsonParser("key")
+        self._values = JsonParser("value")
 
     def parse_message(self, key: bytes | None, value: bytes | None) -> tuple[Any, Any, int | None]:
         """Return the parsed key and value, and no timestamp."""
@@ -135,7 +140,9 @@ class MessageParser:
             return self._parse_kcat(document)
         if type(document) is not dict or "value" not in document or not LINE_FIELDS.issuperset(document):
             return None, document, None
-        key, value, timestamp = document.get("key"), document["value"], document.get("timestamp")
+        key = document.get("key")
+        value = document["value"]
+        timestamp = document.get("timestamp")
         # Tools that dump a topic often write the key and value as strings.
         if type(key) is str and key.startswith("{") and not self._raw_keys:
             key = self._keys.parse(key.encode(errors="surrogatepass"))

@@ -15,7 +15,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 if TYPE_CHECKING:
     import pyarrow
 
-INSERT, UPDATE, DELETE = "insert", "update", "delete"
+INSERT = "insert"
+UPDATE = "update"
+DELETE = "delete"
 # The log does not say what the table holds now, as after a TRUNCATE, so it has to be read again. If only the
 # values of a row that got a new key are unknown, the ``texts`` have that key.
 RELOAD = "reload"
@@ -159,7 +161,8 @@ class Decoder:
         """Return the changes in one message."""
         self._messages += 1
         kind = message[:1]
-        described, self._described = self._described, None
+        described = self._described
+        self._described = None
         if kind in b"IUD":
             (oid,) = struct.unpack_from(">I", message, 1)
             try:

@@ -33,7 +33,9 @@ class ProtobufReader:
     def __init__(
         self, files: Sequence[bytes], *, framed: bool, name: str | None = None, truncates: bool = False
     ) -> None:
-        self._files, self._framed, self._name = list(files), framed, name
+        self._files = list(files)
+        self._framed = framed
+        self._name = name
         self._truncates = truncates
         # Message classes cannot be pickled, so each task builds them when it first reads.
         self._classes: dict[tuple[int, ...], Any] = {}
@@ -54,9 +56,11 @@ class ProtobufReader:
             return message_factory.GetMessageClass(pool.FindMessageTypeByName(self._name))
         serialized = pool.FindMessageTypeByName(self._name).file.serialized_pb if self._name else self._files[-1]
         file = descriptor_pb2.FileDescriptorProto.FromString(serialized)
-        name, types = file.package, file.message_type
+        name = file.package
+        types = file.message_type
         for index in indexes or (0,):
-            name, types = f"{name}.{types[index].name}".lstrip("."), types[index].nested_type
+            name = f"{name}.{types[index].name}".lstrip(".")
+            types = types[index].nested_type
         if self._name and name != self._name:
             raise TypeError(f"is a {name}, not a {self._name}")
         return message_factory.GetMessageClass(pool.FindMessageTypeByName(name))
@@ -139,7 +143,8 @@ def _convert_message(message: Any) -> Any:
         fields |= _convert_extensions(message)
     # The producer has a newer schema. Under these names, the topic's unknown.columns decides what happens.
     for unknown in unknown_fields.UnknownFieldSet(message):
-        data, declared = unknown.data, message.DESCRIPTOR.fields_by_number.get(unknown.field_number)
+        data = unknown.data
+        declared = message.DESCRIPTOR.fields_by_number.get(unknown.field_number)
         # proto2 also sets aside the number of an enum value that it does not know.
         if declared is not None and not (declared.enum_type and type(data) is int):
             raise ValueError(f"{declared.full_name} was written with another type")

@@ -48,10 +48,13 @@ class EventReader:
             text_keys="key" not in settings and len(key_columns) == 1,
         )
         self._lines = lines
-        self._choice, self._chosen = TableChoice(settings.get("table", "")), dict[TableName, bool]()
-        self._position_field, self._timestamp_field = settings.get("position.field"), settings.get("timestamp.field")
+        self._choice = TableChoice(settings.get("table", ""))
+        self._chosen = dict[TableName, bool]()
+        self._position_field = settings.get("position.field")
+        self._timestamp_field = settings.get("timestamp.field")
         self._has_options = bool(self._choice.is_selective or self._position_field or self._timestamp_field)
-        self._reads_keys, self._warn = form.reads_keys, warn
+        self._reads_keys = form.reads_keys
+        self._warn = warn
         self._delete: tuple[Any, TableName | None] | None = None
 
     def read(self, key: bytes | None, value: bytes | None) -> Sequence[ChangeEvent]:
@@ -66,7 +69,8 @@ class EventReader:
             # Amazon Data Firehose writes messages with nothing between them.
             if not self.format.has_changes or error.side != "value":
                 raise
-            events, delivered_at = [event for part in error.values for event in self.format.read(None, part)], None
+            events = [event for part in error.values for event in self.format.read(None, part)]
+            delivered_at = None
         else:
             events = self.format.read(parsed_key if self._reads_keys else None, parsed)
         for event in events:

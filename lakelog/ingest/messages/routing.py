@@ -40,7 +40,8 @@ class TableRouter(TypeCollector):
 
     def __init__(self, form: type[MessageFormat], options: DecodeOptions, known: Collection[str], *, lines: bool):
         super().__init__(form, options, {}, lines=lines)
-        self._known, self._lines = known, lines
+        self._known = known
+        self._lines = lines
         self._origins: dict[TableName | None, str] = {None: NAMELESS}
 
     def route(self, key: bytes | None, value: bytes | None, problem: str | None, topic: str) -> list[Route]:
@@ -91,7 +92,8 @@ def route_batches(
     """Add `ROUTE_COLUMNS` to the `PASSED_COLUMNS` of each message, and drop those that change no row."""
     import pyarrow
 
-    passed_fields, route_type = list(schema)[: len(PASSED_COLUMNS)], pyarrow.struct(list(schema)[len(PASSED_COLUMNS) :])
+    passed_fields = list(schema)[: len(PASSED_COLUMNS)]
+    route_type = pyarrow.struct(list(schema)[len(PASSED_COLUMNS) :])
 
     def build(passed: list[pyarrow.Array], routes: list[Route]) -> pyarrow.RecordBatch:
         return pyarrow.RecordBatch.from_arrays([*passed, *pyarrow.array(routes, route_type).flatten()], schema.names)

@@ -35,7 +35,8 @@ class RowConverter:
     """Converts the events of one Spark task. Column names are matched as in files, ignoring case and separators."""
 
     def __init__(self, form: MessageFormat, key_type: DataType, value_type: DataType) -> None:
-        self._format, self._types = form, {"key": key_type, "value": value_type}
+        self._format = form
+        self._types = {"key": key_type, "value": value_type}
         self._key_names: list[str] = getattr(key_type, "names", [])
         self._value_names: list[str] = getattr(value_type, "names", [])
         self._key_set = frozenset(self._key_names)
@@ -54,7 +55,8 @@ class RowConverter:
             The key, the previous key if it differs, the value, its absent fields, and one of those that has to be
             filled in from the current row.
         """
-        row, absent = event.row, None
+        row = event.row
+        absent = None
         if type(row) is dict:
             renames, absent = self._layouts.get(tuple(row)) or self._add_layout(row)
             if renames:
@@ -93,7 +95,8 @@ class RowConverter:
 
     def convert_delete(self, event: ChangeEvent) -> tuple[Any, Any]:
         """Return the key of a delete or a tombstone, and the row that it carries."""
-        row, source_key = self._respell(event.row), self._respell(event.key)
+        row = self._respell(event.row)
+        source_key = self._respell(event.key)
         is_other_key = type(source_key) is dict and (self._uses_row_key or not self._key_set.issuperset(source_key))
         if is_other_key and type(row) is dict and self._key_set - row.keys() - source_key.keys():
             raise InvalidMessage(
@@ -134,7 +137,8 @@ class RowConverter:
                 key = self._respell(key)
                 # A part of the source's key is not unique, so it is left to fail with the name of the other part.
                 if type(row) is dict and not self._key_set <= key.keys() and self._key_set <= row.keys():
-                    key, side = {name: row[name] for name in self._key_names}, "row key"
+                    key = {name: row[name] for name in self._key_names}
+                    side = "row key"
                     self._uses_row_key = True
                     if event.logged_at is not None:
                         self._format.warn(REKEYED)
@@ -149,7 +153,8 @@ class RowConverter:
             if type(row) is not dict or self._key_set.isdisjoint(row):
                 return None
             try:
-                key, side = {name: row[name] for name in self._key_names}, "row key"
+                key = {name: row[name] for name in self._key_names}
+                side = "row key"
             except KeyError as error:
                 raise InvalidMessage(f"has no key, and its row has no column {error.args[0]}") from None
         elif type(key) is dict and len(key) == 1 and "hex" not in key:
@@ -205,7 +210,8 @@ class RowConverter:
     def _find_converter(self, side: str, event: ChangeEvent) -> Converter:
         """Return the converter for ``key``, ``value`` or ``row key``, rebuilding it when the schema changes."""
         given = event.key_schema if side == "key" else event.schema
-        cached, path = self._converters.get(side), "value" if side == "value" else "key"
+        cached = self._converters.get(side)
+        path = "value" if side == "value" else "key"
         if cached is not None and cached[0] == given:
             converter = cached[1]
         else:
@@ -232,7 +238,8 @@ class RowConverter:
 
     def _warn_of_schema_change(self, earlier: Schema | None, later: Schema) -> None:
         """Warn of DDL that changed existing rows, for which the source sends no events."""
-        old, new = index_fields(earlier or later), index_fields(later)
+        old = index_fields(earlier or later)
+        new = index_fields(later)
         for name in self._value_names:
             if name in old and name not in new:
                 effect = "was dropped in the source, but unchanged rows keep their value here"

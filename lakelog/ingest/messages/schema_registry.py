@@ -37,7 +37,9 @@ OPTIONS = (
 )
 DEFAULT_TIMEOUT_SECONDS = 30
 # The registry's error codes.
-SUBJECT_NOT_FOUND, VERSION_NOT_FOUND, SCHEMA_NOT_FOUND = 40401, 40402, 40403
+SUBJECT_NOT_FOUND = 40401
+VERSION_NOT_FOUND = 40402
+SCHEMA_NOT_FOUND = 40403
 # The errors of an OAuth server that a retry can resolve.
 TRANSIENT_OAUTH_ERRORS = ("server_error", "temporarily_unavailable", "slow_down")
 CONTEXT = re.compile(r":\.[^:]*:")

@@ -113,7 +113,8 @@ def infer_number(number: int | Decimal) -> str:
     exact = Decimal(number)
     if type(number) is not int and Decimal(repr(float(exact))) == exact:
         return "double"
-    integer_digits, scale = max(exact.adjusted() + 1, 0), max(-int(exact.as_tuple().exponent), 0)
+    integer_digits = max(exact.adjusted() + 1, 0)
+    scale = max(-int(exact.as_tuple().exponent), 0)
     if integer_digits <= 20 and scale <= 18:
         return WIDE_DECIMAL
     return _choose_decimal(integer_digits, scale) if integer_digits + scale <= 38 else "double"

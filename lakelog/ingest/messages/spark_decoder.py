@@ -69,7 +69,8 @@ def decode_messages(
     from pyspark.sql.pandas.types import to_arrow_schema
     from pyspark.sql.types import ArrayType, StringType
 
-    settings, is_mirror = options.settings, mirrored is not None
+    settings = options.settings
+    is_mirror = mirrored is not None
     for name in ("truncate.handling.mode", "snapshot.missing.keys"):
         if is_mirror and settings.get(name) == "delete":
             raise InvalidConfig(
@@ -87,7 +88,9 @@ def decode_messages(
         **dict.fromkeys(("ms", "position", "committed_at", "logged_at"), "long"),
         **dict.fromkeys(("problem", "notices", "raw"), "string"),
     )
-    arrow_schema, key_type, value_type = to_arrow_schema(schema), types.key, types.value
+    arrow_schema = to_arrow_schema(schema)
+    key_type = types.key
+    value_type = types.value
     ship_decoder()
     decoded = messages.mapInArrow(
         lambda batches: decode_batches(
@@ -115,7 +118,8 @@ def decode_messages(
     with tables.translate_errors("the messages"), tables.translate_input_errors():
         rows = frames.checkpoint_lazily(rows)
         groups = _summarize(rows)
-    events, warnings = _list_events(groups), _count_warnings(groups, TableChoice(settings.get("table", "")))
+    events = _list_events(groups)
+    warnings = _count_warnings(groups, TableChoice(settings.get("table", "")))
     if warnings.pop(changes.REKEYED, 0):
         events.add(changes.REKEYED)
     if warnings.pop(changes.INSERTED, 0):

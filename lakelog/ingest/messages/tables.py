@@ -20,7 +20,8 @@ class TableChoice:
     """
 
     def __init__(self, text: str) -> None:
-        self.text, self.allows_several = text, not set(text).isdisjoint("*?|")
+        self.text = text
+        self.allows_several = not set(text).isdisjoint("*?|")
         names = (re.escape(name.strip()).replace(r"\*", ".*").replace(r"\?", ".") for name in text.split("|"))
         self._pattern = re.compile("|".join(names) or ".*", re.IGNORECASE | re.DOTALL)
 

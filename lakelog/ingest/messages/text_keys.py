@@ -29,7 +29,8 @@ def decode_text_key(field: StructField) -> tuple[Column, Column]:
     from pyspark.sql.types import BinaryType, StringType
 
     text = F.col("key").cast("string")
-    value, problem = F.col("key").cast("binary"), F.lit(None).cast("string")
+    value = F.col("key").cast("binary")
+    problem = F.lit(None).cast("string")
     if field.dataType != BinaryType():
         value, mismatch = convert_column(text, StringType(), field.dataType, "key", text=True)
         problem = F.when(~F.is_valid_utf8(text), "key is not UTF-8 text").when(

@@ -82,7 +82,8 @@ class TypeCollector:
         key_columns: Collection[str] = (),
     ) -> None:
         self._reader = EventReader(form, options, key_columns, declared, lambda warning: None, lines=lines)
-        self._declared, self._spellings = declared, {fold_name(name): name for name in declared}
+        self._declared = declared
+        self._spellings = {fold_name(name): name for name in declared}
         self._fold_name = functools.lru_cache(maxsize=10_000)(fold_name)
         self.tables: dict[TableName | None, TableTypes] = {}
         self.skipped: set[TableName] = set()
@@ -128,7 +129,8 @@ class TypeCollector:
 
     def _respell_declared(self, names: Iterable[str]) -> dict[str, Shape]:
         """Return the declared types under the names that a message uses."""
-        declared, spellings = self._declared, self._spellings
+        declared = self._declared
+        spellings = self._spellings
         return {name: declared.get(name) or declared.get(spellings.get(self._fold_name(name), name)) for name in names}
 
     def _infer(self, value: Any, declared: Shape, column: str) -> Shape:

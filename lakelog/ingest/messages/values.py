@@ -49,7 +49,8 @@ class MessageConverters(Converters):
     """
 
     def __init__(self, options: DecodeOptions, warn: Callable[[str], None]) -> None:
-        self.options, self.warn = options, warn
+        self.options = options
+        self.warn = warn
         self.truncates = options.settings.get(NANOSECOND_OPTION) == "truncate"
 
     def explain(self, field: Field, value: Any, error: Exception) -> Exception:
@@ -77,7 +78,8 @@ class MessageConverters(Converters):
 
     def build_time(self, field: Field) -> Converter:
         """Also accept the Z that many producers append to dates and times without a zone."""
-        convert, type_name = super().build_time(field), field.data_type.simpleString()
+        convert = super().build_time(field)
+        type_name = field.data_type.simpleString()
 
         def convert_time(value: Any) -> Any:
             try:
@@ -127,7 +129,8 @@ class ColumnConverters(MessageConverters):
 
     def build_variant(self, field: Field) -> Converter:
         """Parse the text of a JSON column."""
-        convert, is_json = super().build_variant(field), field.schema.get("name") == JSON_COLUMN
+        convert = super().build_variant(field)
+        is_json = field.schema.get("name") == JSON_COLUMN
         return lambda value: parse_variant(value) if is_json and type(value) is str else convert(value)
 
     def build_time(self, field: Field) -> Converter:

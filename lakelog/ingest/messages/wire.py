@@ -28,7 +28,8 @@ OPTIONS = schema_registry.OPTIONS
 # The formats that are not text.
 BINARY_FORMATS = ("avro", "protobuf")
 Reader = AvroReader | ProtobufReader
-ID_LENGTH, GUID_LENGTH = 5, 17
+ID_LENGTH = 5
+GUID_LENGTH = 17
 # Stands in for every schema id.
 ANY_ID = "*"
 # Bounds the requests to the registry when unframed binary data is mistaken for schema ids.
@@ -172,13 +173,15 @@ def _build_result(json: Column | None = None, problem: Column | str | None = Non
 
 def _split_frame(rows: DataFrame, side: str) -> tuple[Column, Column]:
     """Return the schema id or GUID as text (NULL for an unframed message), and the payload without it."""
-    data, header = F.col(side).cast("binary"), F.lit(None).cast("binary")
+    data = F.col(side).cast("binary")
+    header = F.lit(None).cast("binary")
     if "headers" in rows.columns:
         matches = F.filter("headers", lambda entry: entry["key"] == f"__{side}_schema_id")
         header = F.try_element_at(matches, F.lit(-1))["value"]
     prefix = F.lower(F.hex(F.substring(F.coalesce(header, data), 1, GUID_LENGTH)))
     # Ids are non-negative 32-bit integers.
-    has_id, guid = prefix.rlike("^00[0-7].{7}"), "^01(.{8})(.{4})(.{4})(.{4})(.{12})$"
+    has_id = prefix.rlike("^00[0-7].{7}")
+    guid = "^01(.{8})(.{4})(.{4})(.{4})(.{12})$"
     schema_id = F.when(has_id, F.conv(F.substring(prefix, 3, 8), 16, 10))
     schema_id = schema_id.when(prefix.rlike(guid), F.regexp_replace(prefix, guid, "$1-$2-$3-$4-$5"))
     # In a header too, the id of a Protobuf schema is followed by the indexes of the message type.

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 
 SETTING = "input.hazards"
 # The prefix of the bitmasks of absent value fields. Bit 0 of each is set if the record has no value at all.
-MASK_PREFIX, FIELDS_PER_MASK = "absent_mask_", 62
+MASK_PREFIX = "absent_mask_"
+FIELDS_PER_MASK = 62
 
 
 class Hazard(str):
@@ -62,7 +63,8 @@ def prepare_checks(log: TopicLog, request: Request) -> DataFrame:
         return request.rows.drop(DOUBTFUL_DELETE, LEADING_ZEROS)
     if not request.all_columns_expected or request.partial or "absent" not in request.rows.columns:
         return request.rows
-    names, masks = list_names("value", log.types.value), []
+    names = list_names("value", log.types.value)
+    masks = []
     for number, start in enumerate(range(0, len(names), FIELDS_PER_MASK)):
         position = f"array_position({build_names_sql(names[start : start + FIELDS_PER_MASK])}, name)"
         bits = f"aggregate(absent, 0L, (mask, name) -> mask | shiftleft(1L, int({position})))"
@@ -170,7 +172,8 @@ def _advise_declaration(names: Sequence[str]) -> str:
 
 def _advise_rename(missing: Sequence[str], names: Sequence[str]) -> str:
     """Give the mapping for a column that was renamed. ``unknown.columns=add`` has already added its new name."""
-    old, present = missing[0], [name for name in names if name not in missing]
+    old = missing[0]
+    present = [name for name in names if name not in missing]
     (new,) = difflib.get_close_matches(old, present, n=1, cutoff=0.5) or ["NEW_NAME"]
     return f' If the source renamed it, select "* EXCEPT ({new}), coalesce({new}, {old}) AS {old}".'
 

@@ -28,7 +28,8 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.model.version_headers import decode_version
 
 # The limits of one batch. Python records are measured as JSON, and tables as Arrow.
-MAX_RECORDS, MAX_BYTES = 100_000, 64 << 20
+MAX_RECORDS = 100_000
+MAX_BYTES = 64 << 20
 # The timestamp of a Kafka record that has none.
 UNDATED_MS = -1
 
@@ -77,7 +78,8 @@ def collect_input(log: TopicLog, source: Any) -> Any:
             " iterable of dicts."
         )
     require_string_map_keys(log.types)
-    lines, size = [], 0
+    lines = []
+    size = 0
     items = [source] if isinstance(source, Mapping) else source
     for line in values.serialize_records(map(rename_record, items) if aliases else items, vars(log.types)):
         lines.append(line)
@@ -104,7 +106,8 @@ def stage_input(
         InvalidRecords: Records are invalid.
         NotReady: The input has a column to add to the topic (NEEDS_SPARK).
     """
-    policy, found = log.config.text("unknown.columns"), {}
+    policy = log.config.text("unknown.columns")
+    found = {}
     try:
         if isinstance(collected, list):
             rows = _validate_all(log, collected, LineParser(log.types, policy).parse, now, listed)
@@ -112,13 +115,15 @@ def stage_input(
         else:
             parser = RowParser(collected, log.types, policy)
             rows = _validate_all(log, parser.read_rows(), parser.parse, now, listed)
-            found, zeros = _find_hazards(log, parser, rows), parser.count_leading_zeros(log.types)
+            found = _find_hazards(log, parser, rows)
+            zeros = parser.count_leading_zeros(log.types)
     except NewColumn as column:
         raise build_needs_spark_error(f"Adding the column {column} to {log.name}", log.root) from None
     by_partition: dict[int, list[Record]] = {}
     for number, record in enumerate(rows):
         others = by_partition.setdefault(record.partition, [])
-        record.number, record.position = number, len(others)
+        record.number = number
+        record.position = len(others)
         record.tombstone = bool(record.tombstone) or record.value is None
         others.append(record)
     shares = {partition: _summarize(partition, share, now) for partition, share in by_partition.items()}
@@ -132,7 +137,10 @@ def stage_input(
 def _validate_all(
     log: TopicLog, items: Iterable[Any], parse: Callable[[Any], Record], now: int, listed: int
 ) -> list[Record]:
-    validator, rows, problems, names = _Validator(log, now), [], [], set()
+    validator = _Validator(log, now)
+    rows = []
+    problems = []
+    names = set()
     for number, item in enumerate(items):
         try:
             rows.append(parse(item))
@@ -171,10 +179,12 @@ class _Validator:
 
     def __init__(self, log: TopicLog, now: int) -> None:
         config = log.config
-        self.log, self.now = log, now
+        self.log = log
+        self.now = now
         self.key: Any = log.types.key
         self.value: Any = log.types.value
-        self.key_required, self.strict = config.policy("compact"), config.flag("tombstone.strict")
+        self.key_required = config.policy("compact")
+        self.strict = config.flag("tombstone.strict")
         self.checks_header = log.rule.strategy == "header" and config.text("compaction.header.invalid") == "reject"
         self.uses_create_time = config.text("message.timestamp.type") == "CreateTime"
         self.spans = {side: config.number(f"message.timestamp.{side}.max.ms") for side in ("before", "after")}

@@ -94,13 +94,15 @@ def summarize_rules(
         positions: The position range of each group, counting quarantined records too.
     """
     failures: dict[str, int] = {}
-    accepted, before = 0, dict[Group, int]()
+    accepted = 0
+    before = dict[Group, int]()
     for row in groups:
         for name, count in parse_violation_counts(rules, row.asDict()).items():
             failures[name] = failures.get(name, 0) + count
         before.setdefault((row["src"], row["block"], row["task"]), accepted)
         accepted += row["all"] - row["aside"]
-    records, rejected = sum(row["all"] for row in groups), sum(row["aside"] for row in groups)
+    records = sum(row["all"] for row in groups)
+    rejected = sum(row["aside"] for row in groups)
     invalid = sum(row["problems"] for row in groups)
     return Screening(
         rules, records, invalid, failures, rejected, rows, positions, before, Slices.of_request(groups, "records")
@@ -117,7 +119,8 @@ def compute_renumbering(groups: Sequence[Row]) -> dict[Group, int]:
         group = (row["src"], row["block"], row["task"])
         min_order, count = sizes.get(group, (row["least"], 0))
         sizes[group] = (min(min_order, row["least"]), count + row["all"] - row["aside"])
-    starts, task_counts = dict[Group, int](), dict[int, int]()
+    starts = dict[Group, int]()
+    task_counts = dict[int, int]()
     for group, (_, count) in sorted(sizes.items(), key=lambda item: item[1][0]):
         starts[group] = (group[2] << 33) + task_counts.get(group[2], 0)
         task_counts[group[2]] = task_counts.get(group[2], 0) + count
@@ -144,7 +147,8 @@ def select_quarantined(results: Screening, *, ordered: bool, partitions: int) ->
     """
     from pyspark.sql import Window
 
-    rules, rows = results.rules, results.rows
+    rules = results.rules
+    rows = results.rows
     group = F.concat_ws("\t", F.coalesce("src", F.lit("")), "block", F.shiftright("row_order", 33).cast("string"))
     keys = {key: "\t".join([key[0] or "", str(key[1]), str(key[2])]) for key in results.positions}
     rejected = rows.filter(~is_accepted(rules)).withColumn("g", group)

@@ -116,7 +116,8 @@ def validate_records(log: TopicLog, request: DataFrame, now: int, keep: Sequence
 
 
 def _check_timestamp_range(now: int, config: TopicConfig) -> Column:
-    before, after = config.number("message.timestamp.before.max.ms"), config.number("message.timestamp.after.max.ms")
+    before = config.number("message.timestamp.before.max.ms")
+    after = config.number("message.timestamp.after.max.ms")
     ms = F.unix_millis("timestamp")
     problem = F.when(F.lit(False), "")
     bounds = [("before", ms < F.lit(now - before), before)] if before < LONG_MAX else []

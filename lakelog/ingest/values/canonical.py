@@ -16,7 +16,8 @@ if TYPE_CHECKING:
 DAY = r"[1-9]\d{3}-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12]\d|3[01])"
 LOCAL_TIME = rf"{DAY}(?:[ T](?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:\.\d{{1,6}})?)?"
 ZONED_TIME = rf"{DAY}[ T](?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:\.\d{{1,6}})?(?:Z|[+-](?:0\d|1[0-4])(?::?[0-5]\d)?)"
-TRUE, FALSE = ("true", "True", "TRUE", "t", "1"), ("false", "False", "FALSE", "f", "0")
+TRUE = ("true", "True", "TRUE", "t", "1")
+FALSE = ("false", "False", "FALSE", "f", "0")
 INTEGER_BITS = {"tinyint": 8, "smallint": 16, "int": 32, "bigint": 64}
 PATTERNS = {
     **{name: rf"-?\d{{1,{len(str(2 ** (bits - 1)))}}}" for name, bits in INTEGER_BITS.items()},

@@ -259,7 +259,8 @@ def _convert_struct(
     unknown = [field for field in sources if field not in target.names]
     if unknown and not ignore_unknown:
         raise build_unknown_column_error(unknown, target.names, f"{name}.")
-    values, problems = [], []
+    values = []
+    problems = []
     for field in target.fields:
         if field.name in sources:
             value, problem = convert_column(
@@ -298,7 +299,8 @@ def convert_timestamp(
         ms = column.cast("bigint")
         return from_ms(ms), find_timestamp_problem(F.lit(None).cast("string"), ms)
     if source == "string" and text:
-        ms, parsed = column.try_cast("bigint"), parse_text(column, "timestamp", formats)
+        ms = column.try_cast("bigint")
+        parsed = parse_text(column, "timestamp", formats)
         if formats.timestamp_format:
             ms = F.when(parsed.isNull(), ms)
         stamp = F.coalesce(from_ms(ms), parsed)

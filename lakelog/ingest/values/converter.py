@@ -230,7 +230,8 @@ class Converters:
     def build_decimal(self, field: Field) -> Converter:
         """Convert a number, which may be quoted, if it has room in the type."""
         precision = int(field.data_type.simpleString().partition("(")[2].partition(",")[0])
-        quantize, quantum = build_exact_context(precision).quantize, Decimal(f"1e{-field.data_type.scale}")
+        quantize = build_exact_context(precision).quantize
+        quantum = Decimal(f"1e{-field.data_type.scale}")
         is_number = compile_java(NUMBER).match
 
         def convert(value: Any) -> Decimal:
@@ -253,7 +254,8 @@ class Converters:
     def build_time(self, field: Field) -> Converter:
         """Convert a date or timestamp from text, or from an integer that can only be milliseconds since 1970."""
         type_name = field.data_type.simpleString()
-        allows_zone, is_date = type_name != "timestamp_ntz", type_name == "date"
+        allows_zone = type_name != "timestamp_ntz"
+        is_date = type_name == "date"
 
         def convert(value: Any) -> Any:
             if type(value) is str:

@@ -72,7 +72,8 @@ class RecordConverters(Converters):
 
     def build_struct(self, field: Field, skip: Collection[str] = ()) -> Converter:
         """Return a dict instead of a tuple."""
-        convert, names = super().build_struct(field, skip), field.data_type.names
+        convert = super().build_struct(field, skip)
+        names = field.data_type.names
         return lambda row: dict(zip(names, convert(row), strict=True))
 
     def build_map(self, field: Field) -> Converter:
@@ -152,7 +153,8 @@ class LineParser:
     def __init__(self, types: Types, policy: str) -> None:
         self.key: Any = types.key
         self.value: Any = types.value
-        self.types, self.policy = types, policy
+        self.types = types
+        self.policy = policy
         self.key_names = columns.list_names("key", types.key)
         self.flat_names = columns.list_known_names(types, flat=True)
         self.known = (*RECORD_FIELDS, *self.flat_names)
@@ -164,7 +166,9 @@ class LineParser:
         fields = _match_names(DECODER.decode(line), self.known, "")
         flat = is_flat_record(fields, self.types)
         self._check_layout(fields, flat)
-        key, value, prefix = fields.get("key"), fields.get("value"), "_" if flat else ""
+        key = fields.get("key")
+        value = fields.get("value")
+        prefix = "_" if flat else ""
         if flat and self.key.fields:
             key = {name: fields.get(name) for name in self.key_names}
         if flat and self.value.fields:

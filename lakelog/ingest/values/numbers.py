@@ -10,7 +10,8 @@ from lakelog.model.spark_functions import F
 if TYPE_CHECKING:
     from pyspark.sql import Column
 
-INTEGERS, FLOATS = ("tinyint", "smallint", "int", "bigint"), ("float", "double")
+INTEGERS = ("tinyint", "smallint", "int", "bigint")
+FLOATS = ("float", "double")
 NUMBER = r"(?i)\A\s*[+-]?(\d+(\.\d*)?|\.\d+)(e[+-]?\d+)?\s*\z"
 NON_FINITE = r"(?i)\A\s*(nan|[+-]?inf(inity)?)\s*\z"
 # For an integer, 1.000 is either one or a thousand.
@@ -59,7 +60,8 @@ def normalize_separators(text: Column, formats: ValueFormats) -> Column:
     """Rewrite a number with a decimal point and without grouping. NULL if it does not follow the stated format."""
     if not has_separators(formats):
         return text
-    point, group = "," if formats.decimal_comma else ".", formats.thousands_separator or ""
+    point = "," if formats.decimal_comma else "."
+    group = formats.thousands_separator or ""
     # Spreadsheets write the typographic forms.
     group += {" ": "\u00a0\u202f", "'": "\u2019"}.get(group, "")
     grouped = rf"|[1-9]\d{{0,2}}([{group}]\d{{2,3}}){{0,20}}[{group}]\d{{3}}" if group else ""

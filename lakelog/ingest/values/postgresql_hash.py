@@ -65,7 +65,9 @@ def _hash_texts(texts: pyarrow.Array) -> Numbers:
     for block, (first, second, third) in enumerate(words.transpose(1, 2, 0)):
         # A text's last block has at most eleven bytes, and leaves the lowest byte of the third word free.
         hashes = numpy.where(lengths // BLOCK_BYTES == block, _finish(a + first, b + second, c + (third << 8)), hashes)
-        a, b, c = a + first, b + second, c + third
+        a = a + first
+        b = b + second
+        c = c + third
         for bits in MIXING_ROTATIONS:
             a, b, c = b, c + b, (a - c) ^ _rotate(c, bits)
     return hashes

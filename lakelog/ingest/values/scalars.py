@@ -44,7 +44,8 @@ def parse_text(text: str, type_name: str, *, typed: bool = False) -> Any:
     """Parse text, or return None unless it has one lossless reading. ``typed`` text was printed from a number."""
     if type_name in DATETIME_PATTERNS:
         return _parse_time(text, type_name)
-    trimmed, is_number = text.strip(PADDING), compile_java(NUMBER).match(text)
+    trimmed = text.strip(PADDING)
+    is_number = compile_java(NUMBER).match(text)
     if type_name == "boolean":
         return BOOLEANS.get(trimmed.lower())
     if type_name in FLOATS:

@@ -98,10 +98,12 @@ def list_hints(type_name: str, formats: ValueFormats | None) -> dict[str, str]:
         return hints | _list_time_hints(type_name, formats or NO_FORMATS)
     if not is_number(type_name):
         return hints if type_name == "boolean" else {}
-    comma, grouping = format_option("decimal_comma", True), format_option("thousands_separator", ",")
+    comma = format_option("decimal_comma", True)
+    grouping = format_option("thousands_separator", ",")
     european = f"{comma} and {format_option('thousands_separator', '.')}"
     if type_name.startswith("decimal"):
-        scale, point = type_name.rstrip(")").partition(",")[2], "," if formats and formats.decimal_comma else "."
+        scale = type_name.rstrip(")").partition(",")[2]
+        point = "," if formats and formats.decimal_comma else "."
         hints[rf"[+-]?(\d*[{point}]\d{{{scale}}}0*[1-9]\d*([eE]\+?\d)?|[\d.]+[eE]-\d+)"] = TOO_MANY_PLACES
     if formats is None:
         return hints | {"NaN": "for missing values in pandas, use a nullable type, as in astype('Int64')"}
@@ -123,7 +125,8 @@ def list_hints(type_name: str, formats: ValueFormats | None) -> dict[str, str]:
 
 def _list_time_hints(type_name: str, formats: ValueFormats) -> dict[str, str]:
     option = "date_format" if type_name == "date" else "timestamp_format"
-    rest, hints = r"[^\x00]*", {}
+    rest = r"[^\x00]*"
+    hints = {}
     if type_name == "date":
         hints[rf"{times.DATE_PATTERN}[ T](?=\d+:)[0:.]*[1-9]{rest}"] = "it has a time of day"
     else:

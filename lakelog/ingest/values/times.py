@@ -106,7 +106,8 @@ def _has_zone(pattern: str) -> bool:
 
 
 def _find_pattern_problem(pattern: str) -> str | None:
-    fields, depth = _strip_literals(pattern), 0
+    fields = _strip_literals(pattern)
+    depth = 0
     for match in re.finditer(r"([A-Za-z])\1*|[%#{}'\[\]]", fields):
         token = match[0]
         depth += (token == "[") - (token == "]")
@@ -122,7 +123,8 @@ def _find_pattern_problem(pattern: str) -> str | None:
 
 
 def _parse_pattern(text: Column, type_name: str, pattern: str) -> Column:
-    text, layout = F.trim(text), F.lit(pattern)
+    text = F.trim(text)
+    layout = F.lit(pattern)
     matches = F.try_to_timestamp(text, layout).isNotNull()
     if "S" * 7 in pattern:
         matches &= ~text.rlike(NANOSECONDS)

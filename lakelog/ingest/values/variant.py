@@ -124,7 +124,9 @@ class _Converter:
 
     def _convert_scalar(self, json: Column, data_type: DataType) -> Column:
         """Convert a JSON scalar. The result is NULL unless there is one lossless reading."""
-        name, tag, text = data_type.simpleString(), F.schema_of_variant(json), F.try_variant_get(json, "$", "string")
+        name = data_type.simpleString()
+        tag = F.schema_of_variant(json)
+        text = F.try_variant_get(json, "$", "string")
         if name == "string":
             return F.when(tag == "STRING", text)
         if name == "binary":
@@ -147,7 +149,8 @@ class _Converter:
         return parsed
 
     def _convert_collection(self, json: Column, name: str, element_type: DataType, where: Column) -> Conversion:
-        is_map, path = name.startswith("map"), F.concat(where, F.lit("[]"))
+        is_map = name.startswith("map")
+        path = F.concat(where, F.lit("[]"))
         elements = F.try_variant_get(json, "$", OBJECT if is_map else "array<variant>")
 
         def build_value() -> Column:
@@ -164,7 +167,8 @@ class _Converter:
 
     def _convert_keys(self, json: Column, entries: Conversion, key_type: DataType, where: Column) -> Conversion:
         """Convert the keys of a map, which JSON writes as strings."""
-        names, path = F.map_keys(F.try_variant_get(json, "$", OBJECT)), F.concat(where, F.lit("[]"))
+        names = F.map_keys(F.try_variant_get(json, "$", OBJECT))
+        path = F.concat(where, F.lit("[]"))
         keys = F.transform(names, lambda name: self.convert(name.cast("variant"), key_type, path)[0]())
         is_valid = F.size(F.array_distinct(F.array_compact(keys))) == F.size(names)
 
@@ -248,7 +252,8 @@ def convert_headers(json: Column) -> tuple[Column, Column]:
     def header(pair: Column) -> Column:
         value = F.try_element_at(pair, F.lit(2))
         tag = F.schema_of_variant(value)
-        number, hexed = F.try_variant_get(value, "$", "bigint"), F.try_variant_get(value, "$.hex", "string")
+        number = F.try_variant_get(value, "$", "bigint")
+        hexed = F.try_variant_get(value, "$.hex", "string")
         data = (
             F.when(tag == "BIGINT", F.unhex(F.lpad(F.hex(number), 16, "0")))
             .when(tag == "STRING", F.encode(F.try_variant_get(value, "$", "string"), "UTF-8"))
@@ -259,7 +264,8 @@ def convert_headers(json: Column) -> tuple[Column, Column]:
         )
 
     def fits(pair: Column) -> Column:
-        name, value = F.try_element_at(pair, F.lit(1)), F.try_element_at(pair, F.lit(2))
+        name = F.try_element_at(pair, F.lit(1))
+        value = F.try_element_at(pair, F.lit(2))
         known = value.isNull() | (F.schema_of_variant(value) == "VOID") | header(pair)["value"].isNotNull()
         return (F.size(pair) == 2) & F.coalesce(F.schema_of_variant(name) == "STRING", F.lit(False)) & known
 

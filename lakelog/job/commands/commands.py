@@ -150,7 +150,8 @@ def _append(work: JobContext) -> Outcome:
     from lakelog.ingest.identity import expand_glob, identify_files
     from lakelog.sources.append import append_from
 
-    topic, args = work.topic, work.given
+    topic = work.topic
+    args = work.given
     if not args.files:
         return Outcome(json.dumps({"sources": [result.to_dict() for result in append_from(topic, work.sources)]}))
     files = [path for named in args.files for path in expand_glob(named)]
@@ -187,7 +188,8 @@ def _run_on_topics(
 
 
 def _report_outcomes(outcomes: TopicOutcomes, key: str) -> Outcome:
-    report, worst = json.dumps(outcomes.to_dict(key), default=str), outcomes.worst
+    report = json.dumps(outcomes.to_dict(key), default=str)
+    worst = outcomes.worst
     return (
         Outcome(report) if worst is None else Outcome(report, worst.exit_code, worst.name, outcomes.describe_failures())
     )
@@ -202,7 +204,8 @@ def _merge(work: JobContext) -> Outcome:
 def _snapshot(work: JobContext) -> Outcome:
     from lakelog.api.lake_snapshots import snapshot_lake
 
-    args, skipped = work.given, dict[str, str]()
+    args = work.given
+    skipped = dict[str, str]()
     if not args.all:
         return Outcome(work.topic.snapshot(args.name, keep=args.keep, note=args.note, at=args.at).to_json())
     if args.name is None:
@@ -216,7 +219,8 @@ def _snapshot(work: JobContext) -> Outcome:
 def _restore(work: JobContext) -> Outcome:
     from lakelog.api.lake_snapshots import restore_lake
 
-    args, skipped = work.given, dict[str, str]()
+    args = work.given
+    skipped = dict[str, str]()
     if not args.all:
         return _publish_change(work, work.topic.restore(args.to, log=args.log, dry_run=args.dry_run, unless_there=True))
     restored = restore_lake(
@@ -240,7 +244,8 @@ def _publish_change(work: JobContext, change: Reverted | Restored) -> Outcome:
 
 
 def _report_published(report: dict[str, Any], results: Sequence[Republished]) -> Outcome:
-    text, error = json.dumps(report, default=str), find_worst_error(results)
+    text = json.dumps(report, default=str)
+    error = find_worst_error(results)
     return Outcome(text) if error is None else build_failure(error, report=text)
 
 

@@ -45,7 +45,10 @@ def compare_topics(
 
 class _Comparer:
     def __init__(self, lake: BaseLake, settings: Settings, options: CompareFlags, say: Callable[[str], None]) -> None:
-        self._lake, self._settings, self._options, self._say = lake, settings, options, say
+        self._lake = lake
+        self._settings = settings
+        self._options = options
+        self._say = say
         self._outcomes = TopicOutcomes()
         self._warnings: dict[str, list[str]] = {}
 
@@ -71,7 +74,8 @@ class _Comparer:
 
     def _find_tables(self, names: Collection[str]) -> tuple[Settings, dict[str, JdbcSource]]:
         """Return settings with the topics' sources, and the table of each topic that has one."""
-        engines, own = Engines.of(self._lake), self._settings
+        engines = Engines.of(self._lake)
+        own = self._settings
         comparable = {name: database for name, database in own.databases.items() if database.connection is not None}
         self._settings = replace(own, databases=comparable)
         settings, plans = prepare_databases(self._settings, engines, names, writes=not self._options.no_load)

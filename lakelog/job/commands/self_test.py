@@ -45,10 +45,8 @@ VALUE_TYPE = "name STRING, revision BIGINT"
 FIRST_ROWS = {1: "ann", 2: "bob", 3: "kim"}
 # The scratch topic inherits these from the lake, because the platform may require them.
 PLATFORM_SETTINGS = ("deletion.vectors", scratch.SETTING)
-DERBY_URL, DERBY_DRIVER = (
-    "jdbc:derby:memory:lakelog_selftest;create=true",
-    "org.apache.derby.iapi.jdbc.AutoloadedDriver",
-)
+DERBY_URL = "jdbc:derby:memory:lakelog_selftest;create=true"
+DERBY_DRIVER = "org.apache.derby.iapi.jdbc.AutoloadedDriver"
 # Derby writes this file in the working directory when it starts.
 DERBY_LOG = Path("derby.log")
 SUITE = {
@@ -131,7 +129,8 @@ class SelfTest:
     topic: Topic
 
     def __init__(self, lake: BaseLake, files_dir: str | None) -> None:
-        self.lake, self.spark = lake, lake.spark
+        self.lake = lake
+        self.spark = lake.spark
         self.name = f"selftest_{uuid.uuid4().hex[:12]}"
         if not files_dir and re.fullmatch(r"local(\[.*\])?", get_conf(self.spark, "spark.master") or ""):
             files_dir = resolve_local_path(self.spark, tempfile.gettempdir())
@@ -377,7 +376,8 @@ class SelfTest:
     def adopt(self) -> str:
         """Give up the published table, and create another topic from it."""
         self.topic.configure({"publish.table": False})
-        name, config = f"{self.name}_adopted", _build_default_config()
+        name = f"{self.name}_adopted"
+        config = _build_default_config()
         del config["publish.table"]
         self.other_topics.append(name)
         self.lake.adopt(name, str(self.published), key_columns=["id"], config=config)

@@ -175,7 +175,8 @@ def build_section(
         settings[AUTO_VECTORS] = True
     order = split_names(choices.order_by)
     if isinstance(sample, DerivedTopic):
-        types, warnings = {"key": sample.key, "value": sample.value}, list(sample.warnings)
+        types = {"key": sample.key, "value": sample.value}
+        warnings = list(sample.warnings)
         settings |= {} if order else sample.config
     else:
         keys = _find_columns(sample, split_names(choices.key_columns) or sample.key_columns, "--key-columns")

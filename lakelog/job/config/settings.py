@@ -183,7 +183,8 @@ class Settings:
 
     def connect_store(self) -> bool:
         """Give delta-rs the access that a local session would have. Return whether it reaches the root's store."""
-        root, settings = self.lake_root(), self.build_store_settings()
+        root = self.lake_root()
+        settings = self.build_store_settings()
         stores.use_settings(settings, s3_writer=explain_foreign_commits(root, settings.get))
         return os.environ.get(stores.READER_VARIABLE) != "spark" and stores.connect(None, root) is not None
 
@@ -249,7 +250,8 @@ class Settings:
             declared = parse(self.topics[topic.name].settings)
         except InvalidConfig as error:
             return f"{self._name}: topics.{topic.name}: {error}"
-        wanted, actual = TopicConfig(declared), topic.config
+        wanted = TopicConfig(declared)
+        actual = topic.config
         stale = ", ".join(f"{name}={actual.text(name)}" for name in declared if actual.text(name) != wanted.text(name))
         fix = f"Run {self._apply_hint}, or edit the {'mapping' if self.is_mapping else 'file'}."
         return stale and f"{topic.name} runs with {stale}, unlike {self._name}. {fix}"

@@ -79,7 +79,8 @@ def select_sources(
             f' [topics.{topic}] sources = ["./in"].',
         )
     mapping = RowMapping(**{name: inputs[name] for name in MAPPING_OPTIONS if name in inputs})
-    sources, used = [], set(MAPPING_OPTIONS)
+    sources = []
+    used = set(MAPPING_OPTIONS)
     for source in named:
         options = {name: value for name, value in inputs.items() if name in source.SETTINGS}
         # Beside a Kafka source, a directory usually holds plain rows, so --decode leaves it alone.

@@ -39,7 +39,8 @@ def keep_alive(lake: BaseLake, lease: Lease, *, lease_ms: int) -> Iterator[None]
 
 
 def _renew_until_stopped(lake: BaseLake, lease: Lease, lease_ms: int, ended: threading.Event) -> None:
-    started, table = lake.clock(), runs_table.get_runs_table(lake.root)
+    started = lake.clock()
+    table = runs_table.get_runs_table(lake.root)
     while not ended.wait(min(MAX_INTERVAL_SECONDS, lease_ms / 8000)):
         now = lake.clock()
         if now > started + HUNG_AFTER_MS:

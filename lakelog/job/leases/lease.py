@@ -48,7 +48,8 @@ HUNG_AFTER_MS = 6 * 60 * 60_000
 POLL_SECONDS = 5.0
 # The query for the leases also finds the report of a previous run that ended at most this long ago.
 RECENT_MS = 2 * 86_400_000
-RUN_IN_PROGRESS, LEASE_LOST = "RUN_IN_PROGRESS", "LEASE_LOST"
+RUN_IN_PROGRESS = "RUN_IN_PROGRESS"
+LEASE_LOST = "LEASE_LOST"
 # Error marker raised from SQL when another run has the number of a lease.
 LEASE_TAKEN = "LAKELOG_LEASE_TAKEN"
 LOGGER = logging.getLogger("lakelog")
@@ -122,7 +123,8 @@ def acquire(
 
     Cost: that of `acquire_free`. Waiting repeats its queries every five seconds.
     """
-    deadline, waiting = time.monotonic() + wait_ms / 1000, False
+    deadline = time.monotonic() + wait_ms / 1000
+    waiting = False
     while (last := acquire_free(lake, {topic: run}, lease_ms=lease_ms)[topic]).run != run:
         if time.monotonic() >= deadline:
             raise build_in_progress_error(last, lake.clock(), waited=wait_ms > 0)
@@ -148,7 +150,9 @@ def acquire_free(
     Raises:
         Conflict: Every attempt hit a commit conflict on the runs table.
     """
-    spark, ref, names = get_session(lake), runs_table.get_runs_table(lake.root), ", ".join(run_ids)
+    spark = get_session(lake)
+    ref = runs_table.get_runs_table(lake.root)
+    names = ", ".join(run_ids)
     offered: dict[str, Lease] = {}
     exhausted = Conflict(
         f"{names}: could not acquire the run lease after {MAX_ATTEMPTS} commit conflicts on {ref}.",
@@ -160,7 +164,8 @@ def acquire_free(
         with table_lock(None, ref) if spark is None else small_statement(spark):
             table = open_table(spark, ref)
             latest = read_latest(table, run_ids, recent_ms=None if known else lake.clock() - RECENT_MS, known=known)
-            now, holder = lake.clock(), LeaseHolder.here()
+            now = lake.clock()
+            holder = LeaseHolder.here()
             leases = {topic: last for topic, last in latest.items() if last.is_live(now)}
             # An earlier attempt may have committed although it reported a conflict.
             leases |= {topic: offered[topic] for topic, last in leases.items() if last == offered.get(topic)}
@@ -214,7 +219,8 @@ def renew_if_due(lake: BaseLake, lease: Lease, *, lease_ms: int = LEASE_MS) -> L
     now = lake.clock()
     if now < lease.until - lease_ms // 2:
         return lease
-    spark, table = get_session(lake), runs_table.get_runs_table(lake.root)
+    spark = get_session(lake)
+    table = runs_table.get_runs_table(lake.root)
     last = read_newest(open_table(spark, table)).get(lease.topic)
     if last is not None and last.number > lease.number:
         raise Conflict(
@@ -269,7 +275,8 @@ def read_latest(
     That takes two queries, or one if each lease's run is ``known``, or was its topic's last and ended after the time
     ``recent_ms``.
     """
-    condition, strings = f"verb = '{ROW_TYPE}'", {}
+    condition = f"verb = '{ROW_TYPE}'"
+    strings = {}
     if recent_ms is not None:
         condition += f" OR (verb = '{runs_table.ROW_TYPE}' AND ended_at >= :since)"
         strings["since"] = as_datetime(recent_ms).isoformat(timespec="seconds")
@@ -305,11 +312,13 @@ def compact_if_due(lake: BaseLake) -> bool:
 
     Return False if that is due, but needs a Spark session.
     """
-    spark, table = get_session(lake), runs_table.get_runs_table(lake.root)
+    spark = get_session(lake)
+    table = runs_table.get_runs_table(lake.root)
 
     def find_expiry() -> runs_table.Expiry:
         settings = {item["name"]: item for item in lake.describe()}
-        setting, now = settings["run.retention.ms"], lake.clock()
+        setting = settings["run.retention.ms"]
+        now = lake.clock()
         # Earlier releases kept every report, so their lakes lose none until they opt in.
         has_opted_in = setting["origin"] != "default" or int(settings["maintenance.interval.ms"]["value"]) > 0
         retention = int(setting["value"]) if has_opted_in else -1
@@ -330,12 +339,11 @@ def build_in_progress_error(last: Lease, now: int, *, waited: bool) -> Conflict:
     """Build the RUN_IN_PROGRESS error for a lease that another run holds."""
     since, until = (f"{as_datetime(ms):%Y-%m-%d %H:%M:%S} UTC" for ms in (last.since, last.until))
     if last.until > now:
-        expiry, remedy = f"It expires at {until} unless renewed", ""
+        expiry = f"It expires at {until} unless renewed"
+        remedy = ""
     else:
-        expiry, remedy = (
-            f"It expired at {until}, but the process is still running",
-            " If that process is hung, stop it.",
-        )
+        expiry = f"It expired at {until}, but the process is still running"
+        remedy = " If that process is hung, stop it."
     wait = choose_hint('wait="10 minutes"', "--wait '10 minutes'")
     advice = "Retry later." if waited else f"Retry later, or wait for it with {wait}."
     return Conflict(

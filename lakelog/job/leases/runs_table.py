@@ -36,8 +36,10 @@ ROW_TYPE = "run"
 # The timeout for a delta-rs write after a signal or a failed start, in seconds.
 WRITE_TIMEOUT_SECONDS = 20.0
 # The table is compacted after about this many writes. Files above the size are left until they expire.
-COMPACTION_INTERVAL, SMALL_FILE_BYTES = 24, 256 << 10
-SPARK_SMALL_FILE_BYTES, DAY_MS = 8 << 20, 86_400_000
+COMPACTION_INTERVAL = 24
+SMALL_FILE_BYTES = 256 << 10
+SPARK_SMALL_FILE_BYTES = 8 << 20
+DAY_MS = 86_400_000
 # A lease that ended this long ago is no longer needed, unless it is its topic's newest.
 LEASE_RETENTION_MS = DAY_MS
 LOGGER = logging.getLogger("lakelog")
@@ -187,7 +189,8 @@ def _compact_with_delta_rs(ref: TableRef, find_expiry: Callable[[], Expiry]) -> 
             return True
         if not writing.is_plain(table):
             return False
-        expiry, schema = find_expiry(), to_arrow().schema
+        expiry = find_expiry()
+        schema = to_arrow().schema
         paths = [
             path
             for path, size, newest, last_verb in files
@@ -198,7 +201,8 @@ def _compact_with_delta_rs(ref: TableRef, find_expiry: Callable[[], Expiry]) -> 
             with parquet.ParquetFile(writing.get_file(ref, unquote(path)), coerce_int96_timestamp_unit="us") as file:
                 parts.append(file.read().cast(schema))
         rows = pyarrow.concat_tables(parts)
-        is_run, is_kept = compute.field("verb") == ROW_TYPE, compute.field("run_id").isin(["", *expiry.kept])
+        is_run = compute.field("verb") == ROW_TYPE
+        is_kept = compute.field("run_id").isin(["", *expiry.kept])
         groups = [
             rows.filter(kind & (is_kept | (compute.field("ended_at") >= as_datetime(since))))
             for kind, since in ((is_run, expiry.runs_ms), (~is_run, expiry.leases_ms))
@@ -209,7 +213,8 @@ def _compact_with_delta_rs(ref: TableRef, find_expiry: Callable[[], Expiry]) -> 
 
 
 def _build_file(rows: pyarrow.Table) -> writing.DataFile:
-    verbs, times = rows["verb"].to_pylist(), rows["ended_at"].cast("int64").to_pylist()
+    verbs = rows["verb"].to_pylist()
+    times = rows["ended_at"].cast("int64").to_pylist()
     statistics: dict[str, Any] = {"numRecords": rows.num_rows, "nullCount": {"verb": 0, "ended_at": 0}}
     for side, pick in (("minValues", min), ("maxValues", max)):
         time = as_datetime(pick(times) // 1000).isoformat(timespec="milliseconds").replace("+00:00", "Z")

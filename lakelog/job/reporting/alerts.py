@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 TIMEOUT_SECONDS = 10.0
 # After a failed delivery, a continuous run waits this long before it sends what has changed by then.
 RETRY_SECONDS = 60.0
-MAX_LINES, MAX_MESSAGE_LENGTH = 20, 500
+MAX_LINES = 20
+MAX_MESSAGE_LENGTH = 500
 # These errors say nothing about the health of a topic.
 IGNORED_ERRORS = (lease.RUN_IN_PROGRESS, Interrupted.name)
 

@@ -41,7 +41,8 @@ MAX_BACKOFF_SECONDS = 120.0
 # A table that has not changed is audited again after this many seconds, because expectations can depend on the time.
 AUDIT_INTERVAL_SECONDS = 3600.0
 # Delta lists a local log for each commit. With this many files, about a week of cycles, that takes seconds per cycle.
-MAX_LOG_FILES, LOG_CHECK_SECONDS = 250_000, 86_400.0
+MAX_LOG_FILES = 250_000
+LOG_CHECK_SECONDS = 86_400.0
 
 # Busy cycles between full JVM collections. Spark's own run on a timer, so fast cycles would pile up garbage in between.
 COLLECTION_CYCLES = 8

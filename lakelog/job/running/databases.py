@@ -48,7 +48,8 @@ def prepare_databases(
     for name in only or ():
         if error := rebuild.find_failure(name, unfinished):
             raise error
-    plans, sources = list_plans(settings, engines, only), dict(settings.sources)
+    plans = list_plans(settings, engines, only)
+    sources = dict(settings.sources)
     for plan in plans:
         prepared = plan.prepare(
             only, lambda table, topic: say(f"{topic}: created for {table}"), writes=writes, unfinished=unfinished
@@ -65,7 +66,8 @@ def apply_settings(lake: BaseLake, settings: Settings, topic: str | None, *, dry
     unfinished = {} if dry_run else rebuild.finish_interrupted(lake, engines.list_running_elsewhere)
     if error := next(iter(unfinished.values()), None) if topic is None else rebuild.find_failure(topic, unfinished):
         raise error
-    plans, declarations = list_plans(settings, engines), dict(settings.topics)
+    plans = list_plans(settings, engines)
+    declarations = dict(settings.topics)
     for plan in plans:
         plan.discover()
         declarations |= plan.declarations

@@ -122,7 +122,9 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
     With ``defers``, a signal that arrives after the last step does not change the outcome.
     """
     lake = engines.cheapest
-    state, started, start_time = _RunState(lease=request.lease), lake.clock(), time.monotonic()
+    state = _RunState(lease=request.lease)
+    started = lake.clock()
+    start_time = time.monotonic()
     error: LakelogError | None = None
     try:
         try:
@@ -133,7 +135,9 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
                 signals.defer()
     except BaseException as caught:
         error = request.as_error(caught)
-    work, after, published = state.work, {}, None
+    work = state.work
+    after = {}
+    published = None
     if work is not None and not signals.session_ended():
         after = state.before if work.is_idle and error is None else _read_state(work)
         published = _read_published(work)
@@ -175,7 +179,8 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
 
 def record(engines: Engines, results: Sequence[Run], signals: Signals) -> list[Run]:
     """Store reports in one commit, which also releases their leases. Return them with ``recorded`` filled in."""
-    lake, has_ended = engines.cheapest, signals.session_ended()
+    lake = engines.cheapest
+    has_ended = signals.session_ended()
     spark = None if has_ended else lease.get_session(lake)
     recorded = runs_table.record(lake.root, results, spark, urgent=has_ended)
     if isinstance(recorded, str) and spark is not None and signals.late is not None:
@@ -216,7 +221,9 @@ def build_unstarted(root: str, name: str, error: LakelogError, now: int, run_id:
 
 def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals: Signals) -> None:
     """Run the steps in order, and raise the error of the first one that fails."""
-    lake, watcher, lease_ms = engines.cheapest, request.watcher, request.lease_ms
+    lake = engines.cheapest
+    watcher = request.watcher
+    lease_ms = request.lease_ms
     commit_cache.watch_settings(runs_table.get_runs_table(lake.root))
     work = _open_topic(engines, request, state)
     request.on_open(work.reader)

@@ -141,12 +141,14 @@ class _Journal:
             if self._pending:
                 recorded = self._bookkeeper.record(self.engines, self._pending, self._signals)
                 self._results |= {run.topic: run for run in recorded}
-            self._pending, self._flushed = [], time.monotonic()
+            self._pending = []
+            self._flushed = time.monotonic()
 
     def close(self, requests: Sequence[RunRequest], error: LakelogError | None) -> list[Run]:
         """Record what is left, including the topics that ``error`` kept from finishing, and return all reports."""
         with self._lock:
-            lake, self._is_closed = self.engines.cheapest, True
+            lake = self.engines.cheapest
+            self._is_closed = True
             if error is not None:
                 missing = [request for request in requests if request.name not in self._results]
                 self._pending += [

@@ -135,7 +135,8 @@ def append(work: RunContext, on_progress: ProgressCallback) -> StepResult:
         reports = [source.to_dict() for source in taken]
     except LakelogError as caught:
         # Batches appended before the error stay in the log, so report them.
-        error, last = caught, caught.details.get("taken")
+        error = caught
+        last = caught.details.get("taken")
         reports = [*caught.details.get("sources", []), *([last] if last is not None else [])]
         caught.details = {name: value for name, value in caught.details.items() if name not in ("taken", "sources")}
     if any(source.DIGESTS_ITS_READ for source in work.sources):
@@ -236,7 +237,8 @@ def snapshot(work: RunContext, on_progress: ProgressCallback) -> StepResult:
         error = LakelogError(
             f"{merged.topic}: the automatic snapshot failed: {failure['message']}", name=failure["error"]
         )
-        error.exit_code, error.retryable = failure["exit_code"], failure["exit_code"] == Conflict.exit_code
+        error.exit_code = failure["exit_code"]
+        error.retryable = failure["exit_code"] == Conflict.exit_code
         return StepResult(FAILED, failure, failure["message"], error)
     if merged.snapshot is None:
         return StepResult(NOTHING, why="none was due")
@@ -254,7 +256,8 @@ def clean(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     """Clean the log if the cleaning plan has work to do."""
     idle = work.inspect(lambda topic: cleaning.confirm_clean(topic._context, horizon_ms=MAX_IDLE_MS))
     if idle is not None:
-        work.schedule["idle_until"], work.checked = idle.until, idle.versions
+        work.schedule["idle_until"] = idle.until
+        work.checked = idle.versions
         if (found := save_findings(work.reader.log, *idle.versions)) is not None:
             work.schedule["cleaning"] = found
         plan = idle.plan
@@ -336,7 +339,8 @@ def publish(work: RunContext, on_progress: ProgressCallback) -> StepResult | Non
 
 def _prove_published(work: RunContext, *, is_compared: bool) -> Published | None:
     """Extend a source's regular comparison to the published table. Return the repair, if it needed one."""
-    now, compared = work.reader.clock(), work.schedule.get("compared_at", 0)
+    now = work.reader.clock()
+    compared = work.schedule.get("compared_at", 0)
     due = [time for source in work.sources if (time := source.find_due_time(compared)) is not None]
     if not due or (compared <= now < min(due) and not is_compared):
         return None
@@ -361,7 +365,9 @@ def _count_rows(result: Published | None) -> int:
 
 def maintain(work: RunContext, on_progress: ProgressCallback) -> StepResult | None:
     """Maintain the tables every ``maintenance.interval.ms``, and compact the log's bookkeeping in between."""
-    interval, now, schedule = work.reader.config.number("maintenance.interval.ms"), work.reader.clock(), work.schedule
+    interval = work.reader.config.number("maintenance.interval.ms")
+    now = work.reader.clock()
+    schedule = work.schedule
     if not interval:
         return None
     version = work.checked[0] if work.checked else work.inspect(lambda topic: read_log_end(topic.log).version)

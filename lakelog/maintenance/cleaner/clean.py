@@ -45,7 +45,8 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 # Maximum record bytes and segments (one file each) per commit. On a local disk this bounds how long writers wait.
-MAX_COMMIT_BYTES, MAX_COMMIT_SEGMENTS = 64 << 20, 200
+MAX_COMMIT_BYTES = 64 << 20
+MAX_COMMIT_SEGMENTS = 200
 
 
 def plan(
@@ -241,7 +242,8 @@ def _mark_cleaned(log: TopicLog, planned: CleaningPlan) -> LogEnd:
         states = {}
         for index, tail in end.tails.items():
             last, deletes = _get_last_removed(planned.drops, index)
-            cleaned, deletes_from = max(tail.state.cleaned, last + 1), max(tail.state.deletes_from, deletes + 1)
+            cleaned = max(tail.state.cleaned, last + 1)
+            deletes_from = max(tail.state.deletes_from, deletes + 1)
             if (cleaned, deletes_from) != (tail.state.cleaned, tail.state.deletes_from):
                 states[index] = tail.state.next(uuid.uuid4().hex, cleaned=cleaned, deletes_from=deletes_from)
         if not states:
@@ -308,7 +310,8 @@ def _write_checkpoints(log: TopicLog, planned: CleaningPlan, errors: Mapping[int
     """
     rows = []
     for index, decision in sorted(planned.decisions.items()):
-        checkpoint, partition_log = planned.held.checkpoints[index], planned.held.logs[index]
+        checkpoint = planned.held.checkpoints[index]
+        partition_log = planned.held.logs[index]
         dirty = decision.to if decision.selected else decision.first_dirty
         sizes = {closed.base: (closed.records, closed.octets) for closed in partition_log.closed if closed.end <= dirty}
         for segment in partition_log.segments:

@@ -83,7 +83,8 @@ class CleaningPlan:
             errors: the error of each partition that failed during execution.
             blocked: the snapshots and consumer groups that block retention in each partition.
         """
-        logs, errors = self.held.logs, {**self.errors, **errors}
+        logs = self.held.logs
+        errors = {**self.errors, **errors}
         partitions = [
             PartitionCleaning(
                 index,

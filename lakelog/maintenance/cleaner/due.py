@@ -39,8 +39,10 @@ def confirm_nothing_due(
         read_dependents: Reads what can block retention. It is called only if retention would delete something.
         horizon_ms: How far to look ahead.
     """
-    silver, config = open_silver(log), log.config
-    progress, end = read_progress(log, silver=silver), read_log_end(log, pin=True)
+    silver = open_silver(log)
+    config = log.config
+    progress = read_progress(log, silver=silver)
+    end = read_log_end(log, pin=True)
     layout, errors = segments.read_available(log, end)
     if errors or progress.next != end.ends():
         return None
@@ -104,7 +106,8 @@ def _find_next_expiry(log: TopicLog, silver: TableReader) -> int | None:
                min(CASE WHEN control IS NOT NULL THEN unix_millis(delete_horizon) END) AS version_ms
         FROM t WHERE bucket > {CONTROL_BUCKET} AND delete_horizon IS NOT NULL AND tombstone
     """)  # noqa: S608
-    times, version_retention = [first["tombstone_ms"]], log.config.number("tombstone.version.retention.ms")
+    times = [first["tombstone_ms"]]
+    version_retention = log.config.number("tombstone.version.retention.ms")
     if first["version_ms"] is not None and version_retention >= 0:
         times.append(first["version_ms"] + version_retention)
     return min((int(time) for time in times if time is not None), default=None)

@@ -218,7 +218,8 @@ def compare_rules(log: TopicLog, configured: TopicLog, end: LogEnd) -> WhatIf:
             both.select("t_partition", "t_key", "from_offset", "from_tombstone", "to_offset", "to_tombstone")
         )
         changed = ~F.col("from_offset").eqNullSafe(F.col("to_offset"))
-        was_live, is_live = ~F.coalesce("from_tombstone", F.lit(True)), ~F.col("to_tombstone")
+        was_live = ~F.coalesce("from_tombstone", F.lit(True))
+        is_live = ~F.col("to_tombstone")
         counts = both.agg(
             F.count(F.lit(1)).alias("keys"),
             F.count_if(changed).alias("changed"),

@@ -46,7 +46,8 @@ def rank_records(contenders: Sequence[Candidate], *, versioned: bool, barriers: 
     """
     ranks: dict[int, Rank] = {}
     behind: dict[int, int | None] = {}
-    barrier, best = -1, None
+    barrier = -1
+    best = None
     for record in sorted(contenders, key=lambda record: record.offset):
         if barriers and record.tombstone and record.version is None:
             barrier = record.offset

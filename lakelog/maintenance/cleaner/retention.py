@@ -58,7 +58,8 @@ def apply_blockers(
     log: TopicLog, end: LogEnd, requested: Mapping[int, int], dependents: LogDependents
 ) -> RetentionPlan:
     """Accept the requested start offsets, except where a snapshot or consumer group still needs the records."""
-    starts, blocked = end.starts(), dict[int, list[str]]()
+    starts = end.starts()
+    blocked = dict[int, list[str]]()
     for index, start in sorted(requested.items()):
         if start > end.tails[index].state.start:
             blockers = truncate.find_blockers(

@@ -41,7 +41,8 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 # The word and the bit of an offset in a bitmap.
-WORD, BIT = "shiftright(offset, 6)", "shiftleft(1L, CAST(offset & 63 AS INT))"
+WORD = "shiftright(offset, 6)"
+BIT = "shiftleft(1L, CAST(offset & 63 AS INT))"
 
 
 @dataclass(frozen=True)
@@ -218,7 +219,8 @@ def _select_winners(
     The cleanable range needs every row, because unmatched records are removed. Other segments need only the expired
     tombstones.
     """
-    partition, offset = F.col("partition"), F.col("offset")
+    partition = F.col("partition")
+    offset = F.col("offset")
     inside = [
         (partition == index) & (offset >= low) & (offset < high)
         for index, segments in partition_segments.items()

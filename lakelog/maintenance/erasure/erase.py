@@ -291,7 +291,8 @@ def _erase_from_log(log: TopicLog, target: KeyDigests, intent: Intent, *, now: i
     """Mark the log as missing records and deletes, then delete the key. Batch rows are kept to preserve offsets."""
     attempts = Attempts(log.name, "could not update the log", RETRY_ADVICE)
     while attempts.start_next():
-        end, occurrences = read_log_end(log, pin=True), _count_in_log(log, target)
+        end = read_log_end(log, pin=True)
+        occurrences = _count_in_log(log, target)
         if not occurrences or end.intent is None or end.intent.id != intent.id:
             return
         states = {

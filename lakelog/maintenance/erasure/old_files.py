@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
     from pyspark.sql.types import StructType
 
-IN_CATALOG, COLUMN_MAPPING = "which a catalog manages", "which uses column mapping"
+IN_CATALOG = "which a catalog manages"
+COLUMN_MAPPING = "which uses column mapping"
 HAS_FEED = "which has a change data feed"
 
 

@@ -86,7 +86,8 @@ def describe_unreached(log: TopicLog) -> list[Holder]:
 
 def purge(log: TopicLog) -> list[str]:
     """Rewrite the files in which deletion vectors hide rows, and vacuum. Return what the catalog did not allow."""
-    table, skipped = ownership.find_owned(log), list[str]()
+    table = ownership.find_owned(log)
+    skipped = list[str]()
     if table is not None:
         with skip_if_restricted(skipped):
             purge_deleted_rows(log.spark, table)

@@ -48,7 +48,8 @@ SCRATCH_REMEDY = "The process that wrote them removes them. If it has crashed, d
 DAY_MS = 86_400_000
 # The year 9999. A table's retention can reach beyond it.
 MAX_TIME_MS = 253_370_764_800_000
-MIN_MAX_FIELDS, FILE_COLUMNS = ("minValues", "maxValues"), ("file", "written")
+MIN_MAX_FIELDS = ("minValues", "maxValues")
+FILE_COLUMNS = ("file", "written")
 # Delta statistics truncate strings to this length, and store timestamps in milliseconds with a zone.
 STATS_PREFIX_LENGTH = 32
 STATS_JSON_OPTIONS = {"timestampFormat": "yyyy-MM-dd'T'HH:mm:ss.SSS[XXX]", "timeZone": "UTC"}
@@ -127,7 +128,8 @@ def _find_holders(
     files = count_data_files(log, target) | redaction.count_files(log, target.quoted, at)
     commits = count_commit_files(log, key, at)
     purged_at = max([at, *erased.read_purge_times(log.spark, log.root, log.uuid, target.digest)])
-    holders, unsearched = [], []
+    holders = []
+    unsearched = []
 
     def report(place: str, detail: str, matches: int | None, obstacle: str, expires_at: int, remedy: str) -> None:
         until = as_datetime(min(expires_at, MAX_TIME_MS))
@@ -140,10 +142,12 @@ def _find_holders(
 
     for name, table in topic_tables.items():
         data, commit_log = describe_old_files(log.spark, table)
-        place, expires_at = f"old files of {table}", purged_at + data.retention_ms
+        place = f"old files of {table}"
+        expires_at = purged_at + data.retention_ms
         report(place, ": readable by time travel", files.get(name), data.obstacle, expires_at, OLD_FILES_REMEDY)
         if _has_keys_in_commits(log, table):
-            place, expires_at = f"commit files of {table}", purged_at + commit_log.retention_ms
+            place = f"commit files of {table}"
+            expires_at = purged_at + commit_log.retention_ms
             report(place, f": {IN_STATISTICS}", commits.get(name), commit_log.obstacle, expires_at, COMMIT_FILES_REMEDY)
     if (owned := find_owned(log)) is None:
         holders.extend(published.describe_unreached(log))
@@ -151,10 +155,12 @@ def _find_holders(
         data, commit_log = published.describe_files(log, owned)
         if published.count_rows(log, owned, target.digest):
             holders.append(Holder(f"the published table {owned}", None, None, PUBLISHED_REMEDY))
-        place, expires_at = f"old files and change files of {owned}", purged_at + data.retention_ms
+        place = f"old files and change files of {owned}"
+        expires_at = purged_at + data.retention_ms
         matches = published.count_files(log, owned, target.digest)
         report(place, "", matches, data.obstacle, expires_at, OLD_FILES_REMEDY)
-        place, expires_at = f"commit files of {owned}", purged_at + commit_log.retention_ms
+        place = f"commit files of {owned}"
+        expires_at = purged_at + commit_log.retention_ms
         report(place, "", None, commit_log.obstacle, expires_at, COMMIT_FILES_REMEDY)
     holders += [
         Holder(f"the table {table}, a copy of a snapshot", files.get(name, commits.get(name)), None, COPIES_REMEDY)
@@ -302,7 +308,8 @@ def _is_min_or_max(key: ParsedKey, at: int) -> Column:
             (f".{quote_identifier(field.name)}", key.value[n], field.dataType)
             for n, field in enumerate(key.kind.fields)
         ]
-    all_match, has_statistics = F.lit(True), F.lit(False)
+    all_match = F.lit(True)
+    has_statistics = F.lit(False)
     for path, value, data_type in parts:
         # Delta has no min/max for binary and boolean columns, and lakelog requests none for nested structs.
         if value is None or data_type.typeName() in ("binary", "boolean", "struct"):
@@ -320,7 +327,8 @@ def _is_min_or_max(key: ParsedKey, at: int) -> Column:
                 hit = hit | (F.substring(statistic, 1, STATS_PREFIX_LENGTH) == value[:STATS_PREFIX_LENGTH]) & (
                     F.col("written") <= at
                 )
-        all_match, has_statistics = all_match & F.coalesce(hit, F.lit(False)), F.lit(True)
+        all_match = all_match & F.coalesce(hit, F.lit(False))
+        has_statistics = F.lit(True)
     return all_match & has_statistics
 
 

@@ -56,7 +56,8 @@ def get_runs_table(root: str) -> TableRef:
 def find(log: TopicLog, quoted: Sequence[str]) -> Redactions:
     """Find the verdicts and reports that may quote a key. ``quoted`` holds the digests of its text forms."""
     stored = verdicts.read_rows(log)
-    verdict_rows, run_rows = [], []
+    verdict_rows = []
+    run_rows = []
     if stored is not None:
         with tables.translate_errors(verdicts.locate_table(log.root)), small_statement(log.spark):
             verdict_rows = _select_rule_results(stored, log).collect()

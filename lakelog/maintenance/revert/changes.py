@@ -40,7 +40,8 @@ if TYPE_CHECKING:
 KEY = ["partition", "key"]
 ROW = ("value", "headers", "timestamp", "version", "offset", "epoch", "tombstone", "delete_horizon", "control")
 KINDS = ("added", "changed", "removed")
-MAX_SAMPLES, MAX_DERIVED_KEYS = 20, 10_000
+MAX_SAMPLES = 20
+MAX_DERIVED_KEYS = 10_000
 VISIBLE_CHANGE = """CASE
     WHEN NOT replaces THEN NULL
     WHEN old.tombstone <=> false THEN if(new.tombstone <=> false, 'changed', 'removed')
@@ -70,7 +71,8 @@ class Changes:
     def collect_samples(self, log: TopicLog) -> list[dict[str, Any]]:
         """Collect the first changes in key order, for a preview."""
         rows = self.keys.filter("change IS NOT NULL").orderBy("key", "partition").limit(MAX_SAMPLES)
-        before, after = "if(change = 'added', NULL, was.value)", "if(change = 'removed', NULL, new.value)"
+        before = "if(change = 'added', NULL, was.value)"
+        after = "if(change = 'removed', NULL, new.value)"
         rows = rows.selectExpr("key", "change", f"{before} AS before", f"{after} AS after")
         return [
             {
@@ -191,7 +193,8 @@ def _list_later_dumps(target: Target) -> list[str]:
 
 def _was_compared_later(target: Target) -> bool:
     """Return whether a dump or a corrected file came after the load, and may have left out records because of it."""
-    order, chosen = LoadOrder(target.appends), {(part.batch, part.partition, part.first) for part in target.ranges}
+    order = LoadOrder(target.appends)
+    chosen = {(part.batch, part.partition, part.first) for part in target.ranges}
     first = next(
         part for part in order.parts if any((span.batch, span.partition, span.first) in chosen for span in part.ranges)
     )

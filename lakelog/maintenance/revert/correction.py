@@ -40,7 +40,10 @@ if TYPE_CHECKING:
 KEY = ["partition", "key"]
 # What happens to a record: it is left out, sets only some columns, or is appended. `BLENDED` is left out although a
 # later partial update still has the reverted values. `UNCERTAIN` is appended, but its key may have been deleted.
-SUPERSEDED, NARROWED, BLENDED, UNCERTAIN = "superseded", "narrowed", "blended", "uncertain"
+SUPERSEDED = "superseded"
+NARROWED = "narrowed"
+BLENDED = "blended"
+UNCERTAIN = "uncertain"
 WARNINGS = {
     SUPERSEDED: "The corrected file took the place of the reverted one, so records of keys that later loads changed"
     " were skipped. To load a file as the newest, append it under another name.",
@@ -256,7 +259,9 @@ def _decide_fates(
         _wins_by_arrival(log).alias("by_arrival"),
     )
     candidates, is_complete = _read_candidates(log, correction, current, end)
-    version, own_version, is_later = F.col("version"), F.col("own_version"), F.col("is_later")
+    version = F.col("version")
+    own_version = F.col("own_version")
+    is_later = F.col("is_later")
     # A later record with a higher version wins anyway, unless it is a delete that has been forgotten.
     ties = F.col("by_arrival") | version.eqNullSafe(own_version)
     is_barrier = F.col("tombstone") & version.isNull() & F.lit(log.rule.barriers)

@@ -105,7 +105,8 @@ def use_whole_log(state: TopicState, target: Target) -> Evidence:
 
 def _is_on_history(progress: Progress, end: LogEnd, index: int) -> bool:
     """Return whether a state has no records of a partition that a restore or revert has removed since."""
-    state, mark = end.tails[index].state, progress.marks[index]
+    state = end.tails[index].state
+    mark = progress.marks[index]
     return is_on_epoch_history(state.epochs, mark.epoch, mark.offset + 1, forgotten=state.forgotten)
 
 
@@ -115,7 +116,8 @@ def require_not_rewound(log: TopicLog, state: TopicState, target: Target) -> Non
     Raises:
         Refused: It was, and has not caught up yet (MERGE_NEEDED).
     """
-    progress, end = state.progress, state.end
+    progress = state.progress
+    end = state.end
     behind = [index for index in target.firsts if index in state.tail_starts and not end.tails[index].state.is_complete]
     if not behind or not (progress.restore or progress.external):
         return
@@ -169,7 +171,8 @@ def recover(log: TopicLog, end: LogEnd, evidence: Evidence, needed: Sequence[Off
             # VACUUM has removed the files of this version.
             continue
         if remaining < missing:
-            evidence, missing = wider, remaining
+            evidence = wider
+            missing = remaining
         if not missing:
             break
     return evidence, missing
@@ -200,7 +203,8 @@ def _list_compacted_ranges(
     state: TopicState, target: Target, evidence: Evidence, ends: Mapping[int, int]
 ) -> tuple[list[OffsetRange], list[OffsetRange]]:
     """List the ranges after the base that may have lost records, and those of them that must be complete."""
-    compacted, needed = [], []
+    compacted = []
+    needed = []
     for row in target.appends.rows:
         index = row.partition
         if row.end <= evidence.starts.get(index, row.end):

@@ -99,7 +99,8 @@ class LoadOrder:
 
     def _corrects(self, part: Part, earlier: Part) -> bool:
         """Return whether a file was appended after the revert of an earlier one."""
-        new, old = self.appends.batches[part.load.id][0], self.appends.batches[earlier.load.id]
+        new = self.appends.batches[part.load.id][0]
+        old = self.appends.batches[earlier.load.id]
         reverted_at = min((revert["at"] for row in old for revert in row.reverts), default=0)
         return earlier.is_reverted and new.epoch > old[0].epoch and new.appended_ms >= reverted_at
 

@@ -71,7 +71,8 @@ def finish(log: TopicLog, intent: Intent, *, now: int, planned: Changes | None =
 
 
 def _run_steps(log: TopicLog, intent: Intent, planned: Changes | None, now: int) -> Changes | None:
-    committed, abandoned = None, f"{intent.id} abandoned"
+    committed = None
+    abandoned = f"{intent.id} abandoned"
     attempts = Attempts(log.name, "could not finish the revert", "Try again; the next write will resume it.")
     while attempts.start_next():
         try:
@@ -130,7 +131,8 @@ def _snapshot_if_needed(log: TopicLog, intent: Intent, end: LogEnd, *, now: int)
 
 def _update_log(log: TopicLog, intent: Intent, end: LogEnd, target: Target, *, now: int) -> bool:
     """Commit the last step. Return False if the log state has changed."""
-    at, identity = intent.arguments["at"], uuid.uuid4().hex
+    at = intent.arguments["at"]
+    identity = uuid.uuid4().hex
     returning, refilled = _find_returning_records(log, end, target, at)
     states = {
         index: _start_epoch(tail.state, identity, end.epoch + 1, target.firsts.get(index, tail.end), index in refilled)

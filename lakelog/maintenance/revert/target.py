@@ -55,7 +55,8 @@ class Target:
 
     def contains(self) -> Column:
         """Test whether a row's ``partition`` and ``offset`` are in the ranges."""
-        partition, offset = F.col("partition"), F.col("offset")
+        partition = F.col("partition")
+        offset = F.col("offset")
         exact = any_of([(partition == p.partition) & offset.between(p.first, p.end - 1) for p in self.ranges])
         # The overall bounds are for data skipping.
         return offset.between(min(self.firsts.values()), max(part.end for part in self.ranges) - 1) & exact

@@ -69,12 +69,14 @@ def copy_log(
         validate: Called with the planned topic, before any record is read.
     """
     selected = reshape.select_columns(old, _read_records(old, state), reshaping.mapping)
-    types, rule = reshape.choose_types(old, selected, reshaping), OrderingRule.from_config(settings)
+    types = reshape.choose_types(old, selected, reshaping)
+    rule = OrderingRule.from_config(settings)
     rule.version_type(types.value)
     table, silver = create.get_topic_tables(old.root, name)
     new = TopicLog(name, old.root, str(uuid.uuid4()), old.spark, table, silver, types, partitions, settings, rule)
     validate(new)
-    original, mirror = F.col(ORIGINAL), next(iter(state.end.tails.values())).state.mirror
+    original = F.col(ORIGINAL)
+    mirror = next(iter(state.end.tails.values())).state.mirror
 
     with translate_mapping_errors(reshaping.mapping), tables.translate_errors(old.name):
         rows = frames.checkpoint_lazily(reshape.convert_records(selected, new), ordered=False)

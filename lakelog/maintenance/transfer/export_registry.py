@@ -90,7 +90,8 @@ def _find_originals(log: TopicLog) -> dict[str, str]:
 
 def _visit_exports(log: TopicLog, action: Callable[[str, Manifest], int]) -> ExportOccurrences:
     """Sum ``action`` over the existing exports. Report incomplete or unreadable ones, which may contain any key."""
-    rows, unsearched = 0, []
+    rows = 0
+    unsearched = []
     originals = _find_originals(log)
     for directory in _list_directories(log):
         if directory in originals:

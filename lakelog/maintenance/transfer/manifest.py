@@ -14,7 +14,8 @@ from lakelog.storage.filesystem import open_filesystem
 
 NAME = "manifest.json"
 FORMAT = 1
-SILVER, LOG = "silver", "log"
+SILVER = "silver"
+LOG = "log"
 CHUNK = 1 << 20
 
 
@@ -166,7 +167,8 @@ def remove(directory: str, data_files: Sequence[File]) -> None:
 
 def verify_files(directory: str, manifest: Manifest) -> None:
     """Compare the data files with the manifest, and raise `Damaged` if any is missing, modified or unlisted."""
-    expected, actual = {file.path: file for file in manifest.files}, {file.path: file for file in list_files(directory)}
+    expected = {file.path: file for file in manifest.files}
+    actual = {file.path: file for file in list_files(directory)}
     problems = [f"{path} is missing" for path in expected.keys() - actual.keys()] + [
         f"{path} is not in the manifest" for path in actual.keys() - expected.keys()
     ]

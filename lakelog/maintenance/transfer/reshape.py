@@ -139,13 +139,15 @@ def choose_types(old: TopicLog, selected: DataFrame, reshaping: Reshaping) -> Ty
 
 def convert_records(selected: DataFrame, new: TopicLog) -> DataFrame:
     """Return the new ``key``, ``value`` and ``version`` of each record, its ``problem``, and `ORIGINAL`."""
-    sources, problems = {field.name.lower(): field for field in selected.schema}, []
+    sources = {field.name.lower(): field for field in selected.schema}
+    problems = []
 
     def convert(name: str, target: DataType) -> Column:
         if name.lower() not in sources:
             return F.lit(None).cast(target)
         field = sources[name.lower()]
-        column, source = F.col(quote_identifier(field.name)), field.dataType.simpleString()
+        column = F.col(quote_identifier(field.name))
+        source = field.dataType.simpleString()
         if target.simpleString() == "string" and (is_number(source) or source in ("boolean", "date")):
             return column.cast("string")
         try:
@@ -162,7 +164,8 @@ def convert_records(selected: DataFrame, new: TopicLog) -> DataFrame:
         fields = [convert(name, kind).alias(name) for name, kind in flatten_type(side, data_type).items()]
         return F.struct(*fields) if data_type.typeName() == "struct" else fields[0]
 
-    key, value = build("key", new.types.key), build("value", new.types.value)
+    key = build("key", new.types.key)
+    value = build("value", new.types.value)
     original = F.col(ORIGINAL)
     rows = selected.select(
         F.when(original["key"].isNotNull(), key).alias("key"),

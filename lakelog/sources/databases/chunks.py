@@ -36,8 +36,11 @@ class Chunk:
 
         passed = ("string", "integer", "long", "long", "long", HEADERS, "binary", "binary")
         schema = build_schema(**dict(zip(routing.PASSED_COLUMNS, passed, strict=True)), **routing.ROUTE_COLUMNS)
-        arrow_schema, form, lines = to_arrow_schema(schema), messages.decoding.value_format, bool(messages.files)
-        options, known = DecodeOptions(messages.decoding.settings), frozenset(known)
+        arrow_schema = to_arrow_schema(schema)
+        form = messages.decoding.value_format
+        lines = bool(messages.files)
+        options = DecodeOptions(messages.decoding.settings)
+        known = frozenset(known)
         ship_decoder()
         with tables.translate_errors("the messages"), tables.translate_input_errors():
             rows = messages.read_json("topic").mapInArrow(

@@ -121,7 +121,8 @@ class Database:
     def build_jdbc_source(self, table: TableName) -> JdbcSource:
         """Return the source that reads a table through `connection`."""
         assert self.connection is not None
-        options, name = self.resolve(table), ".".join(filter(None, (table.schema or table.database, table.name)))
+        options = self.resolve(table)
+        name = ".".join(filter(None, (table.schema or table.database, table.name)))
         fields = parse_read_settings(options, f"databases.{self.name}")
         mapping = RowMapping.of(where=options.get("where"))
         replica = Replica(self.format_section(table), options.get("types", {}))

@@ -51,7 +51,10 @@ class FileFeed(Feed[FileDemand]):
     UNIT = "file"
 
     def __init__(self, source: DirectorySource, index: StreamIndex, lakes: Lakes, warn: Callable[[str], None]) -> None:
-        self._source, self._scanned, self._lakes, self._warn = source, index["file"], lakes, warn
+        self._source = source
+        self._scanned = index["file"]
+        self._lakes = lakes
+        self._warn = warn
         files = {file.name: file for file in source.list_finished()}
         self._files = source.select_complete([files[name] for name in directory.sort_names(files, source)])
         for name in self._scanned.keys() - files.keys():
@@ -79,7 +82,8 @@ class FileFeed(Feed[FileDemand]):
 
     def read_chunk(self, demands: Sequence[FileDemand], known: Collection[str]) -> Chunk:
         """Read as many files as one append of a directory source would."""
-        wanted, batch = {file for demand in demands for file in demand.files}, list[File]()
+        wanted = {file for demand in demands for file in demand.files}
+        batch = list[File]()
         limit = BatchLimit(self._lakes.start_spark().spark)
         for file in self._files:
             if file in wanted or not self._is_scanned(file):

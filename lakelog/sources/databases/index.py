@@ -23,7 +23,8 @@ class StreamIndex:
     """One stream's rows. Each has a kind (``table``, ``file`` or ``kafka``), a name, and a JSON object."""
 
     def __init__(self, lake: BaseLake, stream: str) -> None:
-        self._table, self._stream = TableRef.of(lake.root, "_lakelog", "streams"), stream
+        self._table = TableRef.of(lake.root, "_lakelog", "streams")
+        self._stream = stream
         query = "SELECT kind, name, content FROM t WHERE stream = :stream"
         rows = select_if_exists(lake._context.session, self._table, query, stream=stream) if lake.is_lake() else []
         self._stored = {(row["kind"], row["name"]): row["content"] for row in rows}

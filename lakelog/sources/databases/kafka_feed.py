@@ -65,8 +65,12 @@ class KafkaFeed(Feed[KafkaDemand]):
     def __init__(
         self, source: KafkaSource, index: StreamIndex, lakes: Lakes, warn: Callable[[str], None], *, accepts_loss: bool
     ) -> None:
-        self._source, self._index, self._warn, self._accepts_loss = source, index["kafka"], warn, accepts_loss
-        self._spark, resolved = lakes.start_spark().spark, secrets.resolve_options(source.options, str(source))
+        self._source = source
+        self._index = index["kafka"]
+        self._warn = warn
+        self._accepts_loss = accepts_loss
+        self._spark = lakes.start_spark().spark
+        resolved = secrets.resolve_options(source.options, str(source))
         self._connection = kafka_reader.Connection(
             source.bootstrap_servers, source.topic, resolved.options, resolved.secrets
         )
@@ -137,14 +141,18 @@ class KafkaFeed(Feed[KafkaDemand]):
 
     def find_demand(self, topic: Topic, source: str, origin: str) -> KafkaDemand | None:
         """Compare the ledger with the origin's ranges. Raise `Refused` if Kafka has deleted a part of the demand."""
-        epoch, identity = read_log_end(topic.log).epoch, f"kafka {source}"
-        entries, loaded, spans = ledger.read_entries(topic.log, identity), dict[Partition, int](), Spans()
+        epoch = read_log_end(topic.log).epoch
+        identity = f"kafka {source}"
+        entries = ledger.read_entries(topic.log, identity)
+        loaded = dict[Partition, int]()
+        spans = Spans()
         for entry in entries.values():
             for name, index, offset in (entry.more or {})["offsets"]:
                 loaded[name, index] = max(offset, loaded.get((name, index), 0))
         for name, partitions in self._index.items():
             for index, state in partitions.items() if fnmatch.fnmatchcase(name, self._source.topic) else ():
-                partition, ranges = (name, int(index)), state["tables"].get(origin, [])
+                partition = (name, int(index))
+                ranges = state["tables"].get(origin, [])
                 start = loaded.get(partition, 0)
                 pending = [(max(first, start), end) for first, end in ranges if end > start]
                 floor = self._floors.get(partition, 0) if partition in self._ends else state["end"]
@@ -197,11 +205,14 @@ class KafkaFeed(Feed[KafkaDemand]):
         """Find the log start of the partitions that have lost messages of the current chunk."""
         before = dict(self._floors)
         for partition, (first, _) in self._spans.items():
-            connection, index, end = replace(self._connection, topic=partition[0]), partition[1], self._ends[partition]
+            connection = replace(self._connection, topic=partition[0])
+            index = partition[1]
+            end = self._ends[partition]
             floor = kafka_reader.fetch_first_offsets(self._spark, connection, [index], {index: end})[index]
             # A gap that compaction has left is no loss.
             if floor > first and kafka_reader.is_lost(self._spark, connection, index, (first, floor)):
-                self._floors[partition], state = floor, self._get(partition)
+                self._floors[partition] = floor
+                state = self._get(partition)
                 if state["end"] < floor:
                     self._report_loss(str(self._source), partition, state["end"], floor)
                     state["end"] = floor

@@ -113,8 +113,12 @@ class DatabasePlan:
         declared: Collection[str],
         defaults: Mapping[str, Any],
     ) -> None:
-        self.database, self._lakes, self._owners, self._declared = database, lakes, owners, declared
-        self._defaults, self._reader = defaults, READERS[database.kind](database, lakes)
+        self.database = database
+        self._lakes = lakes
+        self._owners = owners
+        self._declared = declared
+        self._defaults = defaults
+        self._reader = READERS[database.kind](database, lakes)
         self.topics: dict[TableName, str] = {}
         self.declarations: dict[str, TopicDeclaration] = {}
         self._created: list[str] = []
@@ -211,7 +215,8 @@ class DatabasePlan:
 
     def _assign_topics(self, only: Collection[str] | None) -> None:
         """Give a topic to each table that has none yet, or note why it cannot have one."""
-        database, reader = self.database, self._reader
+        database = self.database
+        reader = self._reader
         tables = sorted(filter(database.includes, reader.list_tables()), key=str)
         names = {table: database.name_topic(table, is_default=reader.is_default(table)) for table in tables}
         for table, name in names.items():
@@ -244,7 +249,8 @@ class DatabasePlan:
             raise self._unreadable[name] from None
 
     def _require_free(self, table: TableName, name: str, rivals: list[TableName]) -> None:
-        label, owner = self.database.label(table), self._owners.get(name)
+        label = self.database.label(table)
+        owner = self._owners.get(name)
         remedy = f'Set topic = "NAME" under {self.database.format_section(table)}'
         try:
             check_topic_name(name)
@@ -278,8 +284,12 @@ class DatabasePlan:
 
     def _declare(self, table: TableName, name: str) -> TopicDeclaration:
         """Derive a new topic, and make the checks of its creation."""
-        derived, options, lake = self._reader.describe(table), self.database.resolve(table), self._lakes.start_spark()
-        overrides, sides, columns = options.get("types", {}), {}, list[str]()
+        derived = self._reader.describe(table)
+        options = self.database.resolve(table)
+        lake = self._lakes.start_spark()
+        overrides = options.get("types", {})
+        sides = {}
+        columns = list[str]()
         comments = {
             column: f" COMMENT {quote_literal(text)}" for column, text in self._reader.list_comments(table).items()
         }
@@ -367,7 +377,8 @@ class DatabasePlan:
 
     def _warn_of_leftovers(self) -> None:
         """Warn of topics whose tables are gone, and of names that match no table."""
-        tables, warnings = self._reader.list_tables(), self._reader.warnings
+        tables = self._reader.list_tables()
+        warnings = self._reader.warnings
         labels = set(map(self.database.label, tables))
         if not tables:
             warnings["No table was found."] = None

@@ -82,7 +82,8 @@ class DatabaseReader(ABC):
     SETTINGS: ClassVar[Mapping[str, str]] = {}
 
     def __init__(self, database: Database, lakes: Lakes) -> None:
-        self.database, self.lakes = database, lakes
+        self.database = database
+        self.lakes = lakes
         self.warnings: dict[str, None] = {}
 
     @abstractmethod
@@ -128,7 +129,8 @@ class DatabaseReader(ABC):
         """Return the configured key columns, or else the source's, or else those that JDBC reports."""
         key = self.database.resolve(table).get("key_columns") or primary_key
         if not key and self.database.stream is not None and self.database.connection is not None:
-            spark, source = self.lakes.start_spark().spark, self.database.build_jdbc_source(table)
+            spark = self.lakes.start_spark().spark
+            source = self.database.build_jdbc_source(table)
             key = catalog.find_table(spark, source.connection, source.table).key
         if not key:
             lacking = "key in its source" if self.database.stream else "primary key or unique index on NOT NULL columns"
@@ -147,7 +149,8 @@ class JdbcReader(DatabaseReader):
 
     @cached_property
     def _tables(self) -> dict[TableName, catalog.SourceTable]:
-        spark, connection = self.lakes.start_spark().spark, self.database.connection
+        spark = self.lakes.start_spark().spark
+        connection = self.database.connection
         assert connection is not None
         found = catalog.list_tables(spark, connection)
         if found is None:
@@ -241,7 +244,8 @@ class JdbcReader(DatabaseReader):
 
     def open_table(self, table: TableName) -> JdbcSource:
         """Return a JDBC source. A table without the database's cursor column is read whole."""
-        source, described = self.database.build_jdbc_source(table), self._tables[table]
+        source = self.database.build_jdbc_source(table)
+        described = self._tables[table]
         is_shared = not any("cursor" in section for section in self.database.find_overrides(table))
         if is_shared and all(column.name != source.cursor for column in described.columns):
             source = replace(source, cursor=None)
@@ -254,7 +258,8 @@ class DmsReader(DatabaseReader):
     @cached_property
     def _folders(self) -> dict[TableName, tuple[str, list[str]]]:
         """The folder and the file names of each table."""
-        root, folders = self._root, dict[TableName, tuple[str, list[str]]]()
+        root = self._root
+        folders = dict[TableName, tuple[str, list[str]]]()
         for file in replace(root, recursive=True).list_finished():
             parts = file.name.split("/")[:-1]
             # DMS may partition the change files by date.
@@ -278,7 +283,9 @@ class DmsReader(DatabaseReader):
 
     def describe(self, table: TableName) -> DerivedTopic:
         """Derive the topic from the files of the full load, or else from the first change file."""
-        key, source, spark = self.choose_key(table), self.open_source(table, ""), self.lakes.start_spark().spark
+        key = self.choose_key(table)
+        source = self.open_source(table, "")
+        spark = self.lakes.start_spark().spark
         paths = sort_names(self._folders[table][1], source)
         paths = list(filter(source.mapping.is_full_load, paths)) or paths[:1]
         options: dict[str, Any] = dict(source.files)

@@ -49,7 +49,9 @@ class Check:
 
     def __init__(self, topic: Topic, reader: JdbcTableReader, entry: dict[str, Any], rows: int, share: float) -> None:
         self.progress: dict[str, Any] = {}
-        self._share, self._now, self._period = share, topic.clock(), reader.source.period_ms
+        self._share = share
+        self._now = topic.clock()
+        self._period = reader.source.period_ms
         self._next = entry.get("next")
         scope = self._choose_range(topic, reader, round(rows * (share - entry.get("done", 0))))
         if scope != digests.NO_KEYS:

@@ -232,7 +232,8 @@ class SlotReader(PostgreSQLReader):
 
     def _open_slot(self, server: Server) -> Server:
         """Create the slot if necessary. Start over if it is not where the index expects it, or was not there before."""
-        state, name = self._state, self._slot.name
+        state = self._state
+        name = self._slot.name
         is_missing = not server.has_slot or server.is_lost
         is_known = (state.get("name"), state.get("publication")) == (name, server.publication)
         if not is_missing and is_known and server.confirmed <= state["scanned"] <= server.end:
@@ -371,7 +372,8 @@ class SlotReader(PostgreSQLReader):
 
     def _follow(self, server: Server, topics: set[str]) -> bool:
         """Append the changes to the given topics, and advance the slot. Return whether the log was read to its end."""
-        confirmed, advanced = server.confirmed, server
+        confirmed = server.confirmed
+        advanced = server
         while True:
             chunk = self._read_chunk(server.end, confirmed)
             if self._look_up_moved_rows(chunk):
@@ -492,10 +494,12 @@ class SlotReader(PostgreSQLReader):
         if unread and self.lakes.list_running_elsewhere([load.topic for load in unread]):
             return confirmed
         for load in self._loads.values():
-            entry, changed = load.entry, chunk.changed.get(load.logged.oid, Changed())
+            entry = load.entry
+            changed = chunk.changed.get(load.logged.oid, Changed())
             if load.position is not None and load.position <= changed.last:
                 if self._can_wait(load, chunk, confirmed, is_left_out=load.topic not in topics):
-                    entry["released"], load.waiting = load.position - 1, changed.changes
+                    entry["released"] = load.position - 1
+                    load.waiting = changed.changes
                     target = min(target, load.position)
                     continue
                 self._warn(f"{load.topic} is too far behind for the slot to wait. It will compare its whole table.")
@@ -564,12 +568,14 @@ class SlotReader(PostgreSQLReader):
         last = read_last_state(topic.log, source.identity)
         is_new = last is None or last.log is None or last.log["stamp"] != load.stamp
         position = LogPosition(load.stamp, checkpoint.position, checkpoint.open_transaction if is_new else None)
-        reader, summary = JdbcTableReader(topic.spark, source), self._survey.find(source)
+        reader = JdbcTableReader(topic.spark, source)
+        summary = self._survey.find(source)
         reader.plain_rows = None if summary is None or summary.unusual else summary.rows
         whole = load_table(topic, source, log=position._asdict(), reader=reader)
         load.position = checkpoint.position
         load.batches = [*taken.batches, *whole.batches]
-        taken, load.batches = replace(self.report(load), compared=whole.compared), []
+        taken = replace(self.report(load), compared=whole.compared)
+        load.batches = []
         return taken
 
 

@@ -75,7 +75,8 @@ class StreamReader(DatabaseReader):
 
     @cached_property
     def _feed(self) -> Feed[Any]:
-        stream, warn = self.database.stream, lambda text: self.warnings.setdefault(text)
+        stream = self.database.stream
+        warn = lambda text: self.warnings.setdefault(text)
         assert stream is not None
         if isinstance(stream, KafkaSource):
             accepts_loss = not self.database.section.get("fail_on_data_loss", True)
@@ -119,7 +120,8 @@ class StreamReader(DatabaseReader):
     def _refresh(self, load: _Load) -> None:
         if not load.is_known and load.error is None:
             try:
-                load.demand, load.is_known = self._find_demand(load), True
+                load.demand = self._find_demand(load)
+                load.is_known = True
             except LakelogError as error:
                 load.error = error
 
@@ -193,7 +195,8 @@ class StreamReader(DatabaseReader):
                     return
                 if (share := self._feed.find_share(load.demand)) is None:
                     return
-            facts, load.is_known = self._index["table"][load.origin], False
+            facts = self._index["table"][load.origin]
+            load.is_known = False
             # Each of these options makes every append dearer, so only the tables that need them get them.
             settings = {"truncate.handling.mode": "delete"} if facts.get("truncates") else {}
             settings |= {"table": str(load.table)} if facts.get("shared") else {}

@@ -19,9 +19,11 @@ if TYPE_CHECKING:
 
 Keys = Sequence[tuple[str, ...]]
 # A dump repeats at least this share of the keys of the one before, and at least this many.
-MIN_SHARE, MIN_KEYS = 0.8, 10
+MIN_SHARE = 0.8
+MIN_KEYS = 10
 # The number of rows that are compared, and of a source's first files among which a run looks for the pattern.
-MAX_ROWS, FIRST_FILES = 20_000, 5
+MAX_ROWS = 20_000
+FIRST_FILES = 5
 ADVICE = "If each file holds the whole table, rows that leave it stay live."
 
 

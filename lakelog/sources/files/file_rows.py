@@ -93,7 +93,8 @@ def _read_csv(path: str, stream: SampledStream, settings: CsvSettings, limit: in
     layout = detect_csv_layout(stream.sample, stream.complete, path, settings)
     if layout is None:
         return FileRows("csv", (), [])
-    rows, notes = [], list(layout.notes)
+    rows = []
+    notes = list(layout.notes)
     records = itertools.islice(csv.parse_records(stream, layout, settings), limit)
     for batch in csv.build_batches(path, records, layout, settings):
         for _, line, problem, _, _, *fields, note in zip(*batch.to_pydict().values(), strict=True):
@@ -125,7 +126,8 @@ def _read_parquet(data: Any, limit: int | None) -> FileRows:
     from pyarrow import parquet, types
 
     file = parquet.ParquetFile(data)
-    schema, columns = arrow.convert_schema(file.schema_arrow).remove_metadata(), {}
+    schema = arrow.convert_schema(file.schema_arrow).remove_metadata()
+    columns = {}
     for batch in itertools.islice(file.iter_batches(limit or file.metadata.num_rows or 1), 1):
         for name, column in zip(batch.schema.names, batch.columns, strict=True):
             if not types.is_nested(column.type):

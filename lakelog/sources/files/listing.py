@@ -139,7 +139,8 @@ def _list_local_files(directory: str, path: str, recursive: bool) -> list[File]:
         prefix = "" if relative == os.curdir else relative + os.sep
         base = os.path.join(folder, "")
         for file in names:
-            full_path, name = base + file, prefix + file
+            full_path = base + file
+            name = prefix + file
             if not is_text(name):
                 raise InvalidRequest(
                     f"{full_path!r}: the file name is not valid UTF-8. Nothing was written. Rename the file."

@@ -56,7 +56,9 @@ class Comparison:
     """
 
     def __init__(self, topic: Topic, source: JdbcSettings, *, is_direct: bool, scope: Scope = ALL_KEYS) -> None:
-        self.topic, self._source, self._scope = topic, source, scope
+        self.topic = topic
+        self._source = source
+        self._scope = scope
         self._reader = reader = JdbcTableReader(topic.spark, replace(source, cursor=None))
         require_exclusions(reader, read_last_state(topic.log, source.identity) if reader.missing_exclusions else None)
         reader.require_unique_keys(topic.name, list_names("key", topic.types.key))
@@ -73,7 +75,8 @@ class Comparison:
         self._skipped = [] if is_direct else [name for name in self._nulls if name != UNUSED_FIELD]
         # The topic is pinned first, so that it cannot have a change that the read of the table lacks.
         end = topic._context.prepare_operation(dry_run=True)
-        self._log, self._rows = topic.log, 0
+        self._log = topic.log
+        self._rows = 0
         with self._source.connection.translate_errors(), tables.translate_errors(topic.name):
             current = append.read_current_rows(topic._context, topic.log, end).filter(scope.topic)
             self._suspects = frames.checkpoint_lazily(self._find_suspects(self._read_table(), current))
@@ -95,7 +98,8 @@ class Comparison:
 
     def _read_table(self) -> DataFrame:
         """Read the table as records. Under ``unknown.columns=add``, `_log` gets the columns that the topic lacks."""
-        topic, mapping = self.topic, self._source.mapping
+        topic = self.topic
+        mapping = self._source.mapping
         extent = self._reader.measure(list_names("key", topic.types.key), condition=self._scope.source)
         targets = {} if mapping.select else flatten_types(topic.types)
         rows = add_nulls(topic, self._reader.read(extent, targets, self._unread), self._nulls)
@@ -170,11 +174,13 @@ class Comparison:
 
     def finish(self) -> Compared:
         """Read the table again if there are suspects, and report those that are unchanged in it."""
-        counts, examples = dict.fromkeys(KINDS, 0), list[dict[str, Any]]()
+        counts = dict.fromkeys(KINDS, 0)
+        examples = list[dict[str, Any]]()
         erased = self._drop_erased() if self.count else 0
         if self.count:
             with self._source.connection.translate_errors(), tables.translate_errors(self.topic.name):
-                types, keys = self._log.types, self._hint(self._suspects.select("key"))
+                types = self._log.types
+                keys = self._hint(self._suspects.select("key"))
                 again = self._read_table().join(keys, "key", "left_semi")
                 self._log = replace(self._log, types=types)
                 again = again.selectExpr("key", "value AS later", "in_source AS still_in_source")
@@ -221,7 +227,8 @@ class Comparison:
         Raises:
             Refused: It would delete more than ``sync.max.delete.ratio`` of the rows, without ``confirm``.
         """
-        topic, limit = self.topic, self.topic.config.share(sync.MAX_DELETE_RATIO)
+        topic = self.topic
+        limit = self.topic.config.share(sync.MAX_DELETE_RATIO)
         if not self.count:
             return result
         if result.extra and not confirm:

@@ -173,7 +173,8 @@ class JdbcConnection:
     def _translate(self, text: str) -> LakelogError | None:
         reasons = failures.DATABASE_ERROR.findall(text)
         if failures.MISSING_DRIVER.search(text) and (not reasons or "No suitable driver" in text):
-            driver, package = self.driver or self.dialect.DRIVER, self.dialect.PACKAGE or "GROUP:ARTIFACT:VERSION"
+            driver = self.driver or self.dialect.DRIVER
+            package = self.dialect.PACKAGE or "GROUP:ARTIFACT:VERSION"
             return NotReady(
                 f"{self}: Spark has no JDBC driver {driver or 'for this URL'}.",
                 effect=NOTHING_WRITTEN,

@@ -77,7 +77,8 @@ def _cast_text(ddl: str, select: str) -> ColumnType:
 
 
 def _read_decimal(precision: int, scale: int, select: str) -> ColumnType:
-    digits, scale = max(precision - scale, 0), max(scale, 0)
+    digits = max(precision - scale, 0)
+    scale = max(scale, 0)
     if digits + scale > 38:
         return ColumnType("string", select)
     return _cast_text(f"decimal({digits + scale},{scale})", select)
@@ -149,13 +150,15 @@ class Dialect:
 class PostgreSQL(Dialect):
     """PostgreSQL 12 or newer. Any type can be read, because each has a text form."""
 
-    DRIVER, PACKAGE = "org.postgresql.Driver", "org.postgresql:postgresql:42.7.15"
+    DRIVER = "org.postgresql.Driver"
+    PACKAGE = "org.postgresql:postgresql:42.7.15"
     OPTIONS: ClassVar[Mapping[str, str]] = {
         "connectTimeout": str(CONNECT_SECONDS),
         "socketTimeout": str(SILENCE_SECONDS),
         "tcpKeepAlive": "true",
     }
-    TEXT, HASH = "@::text", "(hashtext(@::text) & 2147483647)"
+    TEXT = "@::text"
+    HASH = "(hashtext(@::text) & 2147483647)"
     HEX = "encode(@, 'hex')"
     AVOID_SORTS = "SET enable_sort = off"
     NATIVE: ClassVar[Mapping[str, str]] = {
@@ -212,7 +215,8 @@ class PostgreSQL(Dialect):
             return self._choose_scalar(declared)
         element = self._choose_scalar(declared.removesuffix("[]"))
         plain = "unhex(substr(@, 3))" if element.ddl == "binary" else f"try_cast(@ AS {element.ddl})"
-        texts, parsed = "from_json(@, 'array<string>')", fill(element.parse or plain, "item")
+        texts = "from_json(@, 'array<string>')"
+        parsed = fill(element.parse or plain, "item")
         has_misfit = f"@ LIKE '[[%' OR exists({texts}, item -> item IS NOT NULL AND {parsed} IS NULL)"
         substitution = element.substitution
         if substitution is not None:
@@ -260,14 +264,17 @@ class PostgreSQL(Dialect):
 class MySQL(Dialect):
     """MySQL 5.7 or newer. A URL without a database covers all of the server's databases."""
 
-    DRIVER, PACKAGE = "com.mysql.cj.jdbc.Driver", "com.mysql:mysql-connector-j:9.7.0"
+    DRIVER = "com.mysql.cj.jdbc.Driver"
+    PACKAGE = "com.mysql:mysql-connector-j:9.7.0"
     OPTIONS: ClassVar[Mapping[str, str]] = {
         "connectTimeout": str(1000 * CONNECT_SECONDS),
         "socketTimeout": str(1000 * SILENCE_SECONDS),
         # The server would drop a streaming read that Spark pauses for a minute.
         "sessionVariables": f"lock_wait_timeout={LOCK_SECONDS},net_write_timeout=600",
     }
-    TEXT, HASH, EXACT = "CAST(@ AS CHAR)", "CRC32(@)", "CAST(@ AS BINARY)"
+    TEXT = "CAST(@ AS CHAR)"
+    HASH = "CRC32(@)"
+    EXACT = "CAST(@ AS BINARY)"
     HEX = "lower(hex(@))"
     DIVIDE = "DIV"
     # The Spark type of each integer type, if signed and if unsigned.
@@ -347,7 +354,8 @@ class MySQL(Dialect):
 class MariaDB(MySQL):
     """MariaDB, with its own driver."""
 
-    DRIVER, PACKAGE = "org.mariadb.jdbc.Driver", "org.mariadb.jdbc:mariadb-java-client:3.5.11"
+    DRIVER = "org.mariadb.jdbc.Driver"
+    PACKAGE = "org.mariadb.jdbc:mariadb-java-client:3.5.11"
 
 
 DIALECTS: Mapping[str, type[Dialect]] = {"postgresql": PostgreSQL, "mysql": MySQL, "mariadb": MariaDB}

@@ -77,8 +77,11 @@ def is_integer(pair: Pair) -> bool:
 
 def build_text_sql(reader: JdbcTableReader, column: JdbcColumn, stored: DataType | None = None) -> str:
     """Return the database's SQL for a column as text. A decimal gets at least the digits of its ``stored`` type."""
-    dialect, kind, declared = reader.source.connection.dialect, column.type, column.described.declared
-    name, scale = dialect.quote(column.source), getattr(stored, "scale", 0)
+    dialect = reader.source.connection.dialect
+    kind = column.type
+    declared = column.described.declared
+    name = dialect.quote(column.source)
+    scale = getattr(stored, "scale", 0)
     if kind.ddl == "binary":
         return fill(dialect.HEX, name)
     is_decimal = declared.startswith(("numeric", "decimal")) and kind.ddl.startswith("decimal")
@@ -123,8 +126,11 @@ def _build_hashes(reader: JdbcTableReader, pairs: Sequence[Pair]) -> tuple[str, 
 
 def _build_term(reader: JdbcTableReader, pair: Pair) -> tuple[str, str] | None:
     """Return PostgreSQL's SQL for a column's hash, and Spark's for what to hash. None if its text is costly."""
-    dialect, kind, declared = reader.source.connection.dialect, pair.column.type, pair.column.described.declared
-    name, stored = dialect.quote(pair.column.source), format_ddl(pair.stored)
+    dialect = reader.source.connection.dialect
+    kind = pair.column.type
+    declared = pair.column.described.declared
+    name = dialect.quote(pair.column.source)
+    stored = format_ddl(pair.stored)
     if is_integer(pair):
         return f"hashint8({name}::bigint)", f"bigint({pair.path})"
     if kind.ddl in FLOATS and stored in FLOATS:
@@ -174,7 +180,8 @@ def find_differing(topic: Topic, reader: JdbcTableReader, scope: Scope, max_shar
     """
     from pyspark.errors import PythonException
 
-    connection, key = reader.source.connection, pair_columns(topic, reader, "key")
+    connection = reader.source.connection
+    key = pair_columns(topic, reader, "key")
     dialect = connection.dialect
     if not dialect.HEX or reader.source.mapping or len(key) != len(flatten_type("key", topic.types.key)):
         return scope

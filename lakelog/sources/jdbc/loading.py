@@ -237,7 +237,8 @@ def _build_result(
     if compared.get("missed"):
         warnings[MISSED_ROWS] = compared["missed"]
     batch = build_batch([plan.state.label], replace(appended, warnings=warnings))
-    batches, verified_at = [] if appended.repeated else [batch], as_datetime(plan.state.compared)
+    batches = [] if appended.repeated else [batch]
+    verified_at = as_datetime(plan.state.compared)
     return build_result(topic.name, source, batches, kind="read", compared=compared, verified_at=verified_at)
 
 

@@ -31,7 +31,8 @@ if TYPE_CHECKING:
 # One more connection is opened for each this many rows.
 ROWS_PER_CONNECTION = 100_000
 SAMPLED_KEYS = 25_000
-DEFAULT_TIME_OVERLAP, DEFAULT_INTEGER_OVERLAP = "10 minutes", 1000
+DEFAULT_TIME_OVERLAP = "10 minutes"
+DEFAULT_INTEGER_OVERLAP = 1000
 # The most bytes that a connection fetches at once. Rows up to the second size fit at any fetch size.
 FETCH_BYTES = 64 << 20
 NARROW_ROW_BYTES = FETCH_BYTES // MAX_FETCH_ROWS
@@ -100,7 +101,9 @@ class JdbcTableReader:
     """
 
     def __init__(self, spark: SparkSession, source: JdbcSettings) -> None:
-        self.spark, self.source, self._dialect = spark, source, source.connection.dialect
+        self.spark = spark
+        self.source = source
+        self._dialect = source.connection.dialect
         self.table = source.described or catalog.find_table(spark, source.connection, source.table)
         require_access(source, self.table)
         self.table_sql = catalog.build_table_sql(source.connection, self.table.table)
@@ -131,8 +134,10 @@ class JdbcTableReader:
         for column in self.table.columns:
             if column.name in self.source.exclude_columns:
                 continue
-            name, quoted = clean_name(self.source.rename_columns.get(column.name, column.name)), _quote(column.name)
-            exclude, rename = f"exclude_columns = [{quoted}]", f'rename_columns = {{{quoted} = "NEW_NAME"}}'
+            name = clean_name(self.source.rename_columns.get(column.name, column.name))
+            quoted = _quote(column.name)
+            exclude = f"exclude_columns = [{quoted}]"
+            rename = f'rename_columns = {{{quoted} = "NEW_NAME"}}'
             subject = f"The column {column.name} of {self.table.table}"
             if column.type is None:
                 raise InvalidRequest(f"{subject} has the unsupported type {column.declared}.", fix=f"Set {exclude}.")
@@ -156,7 +161,8 @@ class JdbcTableReader:
                 fix="Choose a timestamp, date or integer column, or set cursor = false.",
                 setting="cursor",
             )
-        overlap, is_time = self.source.overlap, column.type.ddl in TIMES
+        overlap = self.source.overlap
+        is_time = column.type.ddl in TIMES
         if overlap is not None and is_time != isinstance(overlap, str):
             example = _quote(DEFAULT_TIME_OVERLAP) if is_time else DEFAULT_INTEGER_OVERLAP
             raise InvalidConfig(
@@ -355,7 +361,8 @@ class JdbcTableReader:
 
     def find_key_after(self, column: JdbcColumn, condition: str, rows: int) -> str | None:
         """Return the text of an indexed column's value after about this many rows, or None. Needs PostgreSQL."""
-        name, sampled = self._dialect.quote(column.source), min(rows, SAMPLED_KEYS)
+        name = self._dialect.quote(column.source)
+        sampled = min(rows, SAMPLED_KEYS)
         sample = f"{self.table_sql} TABLESAMPLE SYSTEM ({100 * sampled / max(rows, 1)})"
         row = f"SELECT {name} AS k FROM {sample} WHERE {condition} ORDER BY 1 LIMIT 1 OFFSET {sampled}"
         with self.source.connection.translate_errors():

@@ -253,7 +253,9 @@ class Slot:
     """The statements for one slot. Its name has only lower-case letters, digits and underscores."""
 
     def __init__(self, spark: SparkSession, connection: JdbcConnection, name: str) -> None:
-        self._spark, self._connection, self.name = spark, connection, name
+        self._spark = spark
+        self._connection = connection
+        self.name = name
 
     def read_server(self, after: str = "") -> Server:
         """Describe the server, the slot and the publication, after running some statements."""

@@ -60,7 +60,8 @@ class Survey:
         """Return a table's summary, or None if it is large or unreadable. Ask about all tables that were added."""
         with self._lock:
             if source.identity in self._pending:
-                sources, self._pending = list(self._pending.values()), {}
+                sources = list(self._pending.values())
+                self._pending = {}
                 try:
                     self._ask(sources)
                 except LakelogError as error:
@@ -97,7 +98,8 @@ def _build_row_hash_sql(reader: JdbcTableReader) -> str:
 
 def _build_query(index: int, reader: JdbcTableReader) -> str:
     """Select a table's `Summary` as text, or NULL. Of a large table, the server reads only the first rows."""
-    dialect, table = reader.source.connection.dialect, reader.table_sql
+    dialect = reader.source.connection.dialect
+    table = reader.table_sql
     limit = ROWS_PER_CONNECTION if reader.cursor is None else MAX_ROWS_WITH_CURSOR
     unusual = " OR ".join(
         fill(condition, dialect.quote(column.source))

@@ -185,8 +185,10 @@ def ingest(topic: Topic, source: KafkaSettings, *, on_progress: ProgressCallback
     done: list[TakenBatch] = []
     conflicts = 0
     position = find_position(topic, source)
-    at, known = position.at, position.known
-    total, count = sum(position.ends[index] - offset for index, offset in at.items()), 0
+    at = position.at
+    known = position.known
+    total = sum(position.ends[index] - offset for index, offset in at.items())
+    count = 0
     try:
         last = _require_same_topic(topic, source, position) if total else {}
         resynced = _check_tombstones(topic, source, position, last)
@@ -205,7 +207,8 @@ def ingest(topic: Topic, source: KafkaSettings, *, on_progress: ProgressCallback
                         " Retry later."
                     )
                 position = find_position(topic, source)
-                at, known = position.at, position.known
+                at = position.at
+                known = position.known
                 continue
             done.append(build_batch(step.names(source.topic), replace(result, warnings=warnings | result.warnings)))
             warnings = {}
@@ -260,7 +263,8 @@ def _check_tombstones(
     topic: Topic, source: KafkaSettings, position: KafkaPosition, last: offsets.LastMessages
 ) -> Resynced:
     """Compare the topic's keys with Kafka's on request, or if Kafka may have removed unread tombstones."""
-    connection, cleanup = position.connection, None
+    connection = position.connection
+    cleanup = None
     if not source.resync:
         has_read = bool(last or position.caught_up_ms or (source.mirror and source.mapping.select))
         if not has_read or source.missing_keys == "keep":
@@ -278,7 +282,8 @@ def _append_step(
     topic: Topic, source: KafkaSettings, position: KafkaPosition, known: Mapping[int, int], step: OffsetBatch
 ) -> Appended | None:
     """Append one step. Return None if another process appended it first, or if the log was restored."""
-    mirrored, token = None, None
+    mirrored = None
+    token = None
     if source.mirror:
         mirrored = MirroredRanges(source.identity, step.spans, known)
     else:

@@ -138,7 +138,8 @@ def _fetch_ends(spark: SparkSession, connection: Connection, topics: Mapping[str
 
 def _report_end_offsets(stream: DataFrame) -> Any:
     """Run a stream once and return its end offsets. Use the scratch space if temporary checkpoints are rejected."""
-    spark, writer = stream.sparkSession, stream.writeStream.format("noop").trigger(availableNow=True)
+    spark = stream.sparkSession
+    writer = stream.writeStream.format("noop").trigger(availableNow=True)
     with contextlib.ExitStack() as cleanup:
         try:
             query = writer.start()

@@ -148,7 +148,8 @@ def _poll_last_messages(consumer: Any, spans: Spans) -> offsets.LastMessages:
         message = consumer.poll(TIMEOUT_SECONDS)
         if message is None:
             raise TimeoutError
-        index, error = message.partition(), message.error()
+        index = message.partition()
+        error = message.error()
         if error is not None and error.code() != KafkaError._PARTITION_EOF:
             raise KafkaException(error)
         end = unfinished.get(index, 0)

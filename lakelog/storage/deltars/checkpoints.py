@@ -14,7 +14,8 @@ from lakelog.storage.deltars import mirror
 from lakelog.storage.deltars.opening import open_mirror, open_table
 from lakelog.storage.deltars.time_travel import DEFAULT_RETENTION, RETENTION
 
-LOG_RETENTION, DEFAULT_LOG_RETENTION = "delta.logRetentionDuration", "interval 30 days"
+LOG_RETENTION = "delta.logRetentionDuration"
+DEFAULT_LOG_RETENTION = "interval 30 days"
 # The only form of an interval that delta-rs understands. It silently uses its default for others, such as "30 days".
 PORTABLE_INTERVAL = re.compile(r"interval \d+ (week|day|hour|minute|second|millisecond|microsecond)s?")
 # A commit, checksum or classic checkpoint, or the hidden file in which Hadoop keeps the checksum of one.

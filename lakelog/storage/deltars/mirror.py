@@ -33,7 +33,9 @@ LOG = "_delta_log"
 LISTED_NAME = re.compile(rf"{LOG}/(\d{{20}})\.(json|checkpoint\..+)")
 PARALLEL_READS = 16
 # A long-lived process starts a new copy at these limits. The time limits how long erased rows stay in the old one.
-MAX_FILES, MAX_BYTES, MAX_SECONDS = 1000, 256 << 20, 3600
+MAX_FILES = 1000
+MAX_BYTES = 256 << 20
+MAX_SECONDS = 3600
 FOLDER_PREFIX = "lakelog-mirror-"
 # A killed process leaves its copies behind. Later ones remove those to which nothing was added for this long.
 ABANDONED_SECONDS = 86_400
@@ -72,7 +74,8 @@ class Mirror:
     """
 
     def __init__(self, store: Any, prefix: str) -> None:
-        self.store, self.prefix = store, prefix
+        self.store = store
+        self.prefix = prefix
         self.commits: dict[int, StoredFile] = {}
         # By version, whether the checkpoint is a single file with the classic name. Others are not copied.
         self._checkpoints: dict[int, bool] = {}
@@ -113,7 +116,8 @@ class Mirror:
                 # The hint is left over from a deleted table.
                 commits, checkpoints = self._list(0)
             # Readers in other threads keep the objects that they have.
-            self.commits, self._checkpoints = self.commits | commits, self._checkpoints | checkpoints
+            self.commits = self.commits | commits
+            self._checkpoints = self._checkpoints | checkpoints
             self._listed_at = time.monotonic()
             return True
 
@@ -168,7 +172,8 @@ class Mirror:
 
     def keep(self, name: str, content: bytes) -> None:
         """Add a file whose content is known, such as one that this process has written."""
-        target, staged = self.folder / name, self.folder / f".{uuid.uuid4().hex}"
+        target = self.folder / name
+        staged = self.folder / f".{uuid.uuid4().hex}"
         if os.path.isabs(name) or os.pardir in Path(name).parts:
             raise FileNotFoundError(f"{name} is outside the table")
         # A cleaner of temporary files may have removed the copy of a table that rarely changes.

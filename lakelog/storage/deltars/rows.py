@@ -213,7 +213,8 @@ def sort_batches(
         kept.append(simplify_table(batch))
         count += batch.num_rows
         if limit is not None and count >= 2 * limit:
-            kept, count = select_first(), limit
+            kept = select_first()
+            count = limit
             if not order_by:
                 break
     if kept:
@@ -227,7 +228,8 @@ def sort_table(rows: pyarrow.Table, order_by: Sequence[str]) -> pyarrow.Table:
 
     if not order_by:
         return rows
-    rows, keys = simplify_table(rows), []
+    rows = simplify_table(rows)
+    keys = []
     for column in (rows.column(name) for name in order_by):
         if not pyarrow.types.is_null(column.type):
             # Arrow sorts NULL and NaN to the same end, so sort by validity first.

@@ -218,7 +218,8 @@ def explain_unconditional(root: str, name: str = PROBE_FILE) -> str:
     """
     from obstore.exceptions import AlreadyExistsError
 
-    store, key = connect(None, root), f"{get_key(root)}/{name}".lstrip("/")
+    store = connect(None, root)
+    key = f"{get_key(root)}/{name}".lstrip("/")
     try:
         for _ in range(2):
             store.put(key, b"", mode="create")

@@ -31,15 +31,14 @@ if TYPE_CHECKING:
     from deltalake import DeltaTable
 
 # Table properties for in-commit timestamps. The second is set only if they were enabled after version 0.
-IN_COMMIT_TIMESTAMPS, IN_COMMIT_TIMESTAMPS_VERSION = (
-    "delta.enableInCommitTimestamps",
-    "delta.inCommitTimestampEnablementVersion",
-)
+IN_COMMIT_TIMESTAMPS = "delta.enableInCommitTimestamps"
+IN_COMMIT_TIMESTAMPS_VERSION = "delta.inCommitTimestampEnablementVersion"
 # Spark writes INT96 timestamps by default, for example in a manual OPTIMIZE. DataFusion would read them as
 # nanoseconds, which overflow silently before 1677 and after 2262.
 INT96_AS_MICROSECONDS = "SET datafusion.execution.parquet.coerce_int96 = 'us'"
 # A query on an object store copies at most this many data files and bytes. One that needs more reads them in place.
-MAX_COPIED_FILES, MAX_COPIED_BYTES = 64, 16 << 20
+MAX_COPIED_FILES = 64
+MAX_COPIED_BYTES = 16 << 20
 # In a table without partitions, files up to this size are copied in parallel, before the query asks for them.
 TINY_FILE_BYTES = 256 << 10
 
@@ -175,7 +174,8 @@ class Table:
         """Return the paths of the data files that are known to have no deletion vector."""
         with translate_deltars_errors(self.ref, self.at):
             actions = self._read_actions()
-        paths, column = actions["path"].to_pylist(), "deletion_vector.storageType"
+        paths = actions["path"].to_pylist()
+        column = "deletion_vector.storageType"
         if column not in actions.schema.names:
             return set()
         return {path for path, kind in zip(paths, actions[column].to_pylist(), strict=True) if kind is None}
@@ -186,7 +186,8 @@ class Table:
 
         with translate_deltars_errors(self.ref, self.at):
             vectors = pyarrow.table(self._original.deletion_vectors())
-        uris, masks = vectors["filepath"].to_pylist(), vectors["selection_vector"]
+        uris = vectors["filepath"].to_pylist()
+        masks = vectors["selection_vector"]
         return {uri: mask.values for uri, mask in zip(uris, masks, strict=True)}
 
     def list_record_files(self) -> list[tuple[int, int, int, int]]:
@@ -287,7 +288,8 @@ class Table:
 
     def aged_history(self) -> list[dict[str, Any]]:
         """Return all commits, newest first, each with its ``age`` in milliseconds by the system clock."""
-        times, now = dict(self._read_commit_times()), time.time_ns() // 1_000_000
+        times = dict(self._read_commit_times())
+        now = time.time_ns() // 1_000_000
         return [{**commit, "age": now - times[commit["version"]]} for commit in self.history(self.version + 1)]
 
     def _read_commit_times(self) -> list[tuple[int, int]]:
@@ -306,7 +308,8 @@ class Table:
                     for commit in reversed(commits.read_recent_commits(self.ref, self.version, self.version + 1))
                 ]
         times: list[tuple[int, int]] = []
-        folder, enabled_from = os.path.join(path, "_delta_log"), self._find_in_commit_timestamps_start()
+        folder = os.path.join(path, "_delta_log")
+        enabled_from = self._find_in_commit_timestamps_start()
         for name in sorted(
             name for name in os.listdir(folder) if re.fullmatch(r"\d{20}\.json", name) and int(name[:20]) < enabled_from
         ):

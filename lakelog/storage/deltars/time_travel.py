@@ -10,7 +10,8 @@ from lakelog.model.names import TableRef
 from lakelog.storage.deltars.table import Table
 
 # The table property for the retention of removed files, and Delta's default.
-RETENTION, DEFAULT_RETENTION = "delta.deletedFileRetentionDuration", "interval 1 week"
+RETENTION = "delta.deletedFileRetentionDuration"
+DEFAULT_RETENTION = "interval 1 week"
 
 
 def open_table_at(ref: TableRef, point: int | datetime.datetime, *, now: int) -> Table:

@@ -27,7 +27,8 @@ def upload_commit(ref: TableRef, version: int, files: Mapping[str, bytes], commi
     """
     from obstore.exceptions import BaseError
 
-    copy, name = mirror.require(ref), mirror.get_commit_name(version)
+    copy = mirror.require(ref)
+    name = mirror.get_commit_name(version)
     try:
         for path, content in files.items():
             copy.store.put(copy.locate(path), content)

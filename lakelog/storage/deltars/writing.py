@@ -62,7 +62,8 @@ def get_file(ref: TableRef, path: str) -> Path:
 
 def find_unsupported_feature(table: Table) -> str | None:
     """Name a feature of the table that `commit_files` would violate, or return None."""
-    protocol, properties = table.protocol, table.properties
+    protocol = table.protocol
+    properties = table.properties
     features = sorted(set(protocol.writer_features or ()) - SUPPORTED_FEATURES)
     features += [name for name in properties if name.startswith("delta.constraints.")]
     if protocol.min_writer_version not in (1, 2, 3, 4, 7):
@@ -138,7 +139,8 @@ def commit_files(
 
 
 def _store_commit(ref: TableRef, version: int, contents: Mapping[str, bytes], commit: bytes) -> bool:
-    directory, target = get_directory(ref), _get_commit_path(ref, version)
+    directory = get_directory(ref)
+    target = _get_commit_path(ref, version)
     staged = target.with_name(f".{target.name}.{uuid.uuid4()}.tmp")
     leftovers = [staged, *(directory / path for path in contents)]
     try:
@@ -196,7 +198,8 @@ def _encode_file(file: DataFile) -> bytes:
     import pyarrow
     from pyarrow import parquet
 
-    sink, indexed = pyarrow.BufferOutputStream(), list(file.statistics["nullCount"])
+    sink = pyarrow.BufferOutputStream()
+    indexed = list(file.statistics["nullCount"])
     options = {"compression": "zstd", "store_schema": False, "write_statistics": indexed}
     with parquet.ParquetWriter(sink, file.rows.schema, **options) as writer:
         writer.write_table(file.rows)

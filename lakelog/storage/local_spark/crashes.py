@@ -27,7 +27,8 @@ def translate_crash(error: BaseException) -> LakelogError | None:
     chain = [error]
     while (cause := chain[-1].__cause__ or chain[-1].__context__) and cause not in chain:
         chain.append(cause)
-    disconnected, text = any(map(_is_disconnect, chain)), ""
+    disconnected = any(map(_is_disconnect, chain))
+    text = ""
     try:
         for link in reversed(chain):
             text += str(link) if type(link).__module__.startswith(("py4j", "pyspark")) else ""

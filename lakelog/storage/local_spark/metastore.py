@@ -12,7 +12,8 @@ from pathlib import Path
 from lakelog.errors import NotReady
 from lakelog.model.names import resolve_folder
 
-DATABASE_DIRECTORY, WAREHOUSE_DIRECTORY = "metastore_db", "spark-warehouse"
+DATABASE_DIRECTORY = "metastore_db"
+WAREHOUSE_DIRECTORY = "spark-warehouse"
 WAREHOUSE = ".warehouse.dir"
 SERVER_SETTINGS = ("hive.metastore.uris", "javax.jdo.option.ConnectionURL")
 ATTEMPTS = "hive.hmshandler.retry.attempts"

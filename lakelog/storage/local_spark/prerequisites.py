@@ -130,7 +130,8 @@ def has_connector(scheme: str, settings: Mapping[str, str]) -> bool:
     configured_jars = " ".join(
         text for name, text in settings.items() if name.startswith(("spark.jars", "spark.driver.extraClassPath"))
     )
-    artifact, folder = CONNECTORS[scheme].partition(":")[2], get_spark_jar_dir()
+    artifact = CONNECTORS[scheme].partition(":")[2]
+    folder = get_spark_jar_dir()
     return artifact in configured_jars or (folder is not None and any(folder.glob(f"{artifact}*.jar")))
 
 

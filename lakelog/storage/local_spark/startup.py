@@ -263,7 +263,8 @@ def local_session(
     log4j = folder / "log4j2.properties"
     if not log4j.exists() or log4j.read_text() != LOG4J:
         log4j.write_text(LOG4J)
-    cores, tuning = os.cpu_count() or 2, BRIEF_JAVA_OPTIONS if brief else JAVA_OPTIONS
+    cores = os.cpu_count() or 2
+    tuning = BRIEF_JAVA_OPTIONS if brief else JAVA_OPTIONS
     settings = {
         **DELTA_CONF,
         **_build_class_path_conf(first_jars, master, config, f"-Dlog4j2.configurationFile={log4j.as_uri()} {tuning}"),

@@ -52,7 +52,8 @@ class DebeziumFormat(MessageFormat):
         warn: Callable[[str], None],
     ) -> None:
         super().__init__(options, key_columns, columns, warn)
-        self._schema, self._row_schema = NO_SCHEMA, NO_SCHEMA
+        self._schema = NO_SCHEMA
+        self._row_schema = NO_SCHEMA
         self._defaults: dict[str, Any] = {}
         # The nullable columns whose default may stand for NULL.
         self._doubtful_defaults: list[tuple[str, Any]] = []
@@ -76,8 +77,10 @@ class DebeziumFormat(MessageFormat):
             if envelopes.is_cloud_event(envelope):
                 envelope, schema = envelopes.unwrap_cloud_event(envelope)
             else:
-                envelope, flattened = envelopes.restore_envelope(envelope, self.columns), True
-        op, source = envelope.get("op"), envelope.get("source")
+                envelope = envelopes.restore_envelope(envelope, self.columns)
+                flattened = True
+        op = envelope.get("op")
+        source = envelope.get("source")
         operation = OPERATIONS.get(op) if type(op) is str else None
         if operation is None:
             return (_read_other_operation(op),)
@@ -109,7 +112,8 @@ class DebeziumFormat(MessageFormat):
         if flattened:
             self._warn_of_flattening(source, op)
         if operation == DELETE:
-            event.row, event.previous = event.previous, None
+            event.row = event.previous
+            event.previous = None
             if flattened or source.get("connector") == "postgresql":
                 self._remove_made_up_values(event)
         elif operation != TRUNCATE:
@@ -164,7 +168,9 @@ class DebeziumFormat(MessageFormat):
                     if default is not None and fields[name].get("optional") and self._may_replace_nulls
                 ]
             except (AttributeError, KeyError, TypeError):
-                self._schema, self._row_schema, self._defaults = NO_SCHEMA, NO_SCHEMA, {}
+                self._schema = NO_SCHEMA
+                self._row_schema = NO_SCHEMA
+                self._defaults = {}
                 raise InvalidMessage("value has an invalid Kafka Connect schema") from None
         self._schema = schema
 

@@ -33,7 +33,8 @@ def read_position(source: dict[str, Any]) -> tuple[int | None, int | None, bool]
 
 def _read_other_position(source: dict[str, Any]) -> int | None:
     sequence = source.get("sequence")
-    file, offset = source.get("file"), parse_position(source.get("pos"))
+    file = source.get("file")
+    offset = parse_position(source.get("pos"))
     if type(file) is str and offset is not None and (number := parse_position(file.rpartition(".")[2])) is not None:
         # MySQL's source.row restarts with every event, so changes that share a position are ordered by offset.
         return pack_binlog_position(number, offset)

@@ -47,8 +47,10 @@ INFINITIES = {
     -(2**63): "-infinity",
 }
 # The years 1 to 9999, in days and in microseconds since the epoch.
-MIN_DAY, MAX_DAY = -719162, 2932896
-MIN_MICROS, MAX_MICROS = MIN_DAY * MICROS_PER_DAY, (MAX_DAY + 1) * MICROS_PER_DAY - 1
+MIN_DAY = -719162
+MAX_DAY = 2932896
+MIN_MICROS = MIN_DAY * MICROS_PER_DAY
+MAX_MICROS = (MAX_DAY + 1) * MICROS_PER_DAY - 1
 
 NUMBER = re.compile(r"\s*[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?\s*", re.ASCII)
 HEX = re.compile(r"(?:[0-9A-Fa-f]{2})+")
@@ -110,17 +112,20 @@ class DebeziumConverters(ColumnConverters):
         convert = super().build_integer(field)
         if field.schema and field.schema.get("name") not in (DECIMAL, VARIABLE_DECIMAL):
             return convert
-        unwrap, limit = self._build_number(field), INTEGER_LIMITS[field.data_type.simpleString()]
+        unwrap = self._build_number(field)
+        limit = INTEGER_LIMITS[field.data_type.simpleString()]
         return lambda value: value if type(value) is int and -limit <= value < limit else convert(unwrap(value))
 
     def build_float(self, field: Field) -> Converter:
         """Decode a decimal column."""
-        convert, unwrap = super().build_float(field), self._build_number(field)
+        convert = super().build_float(field)
+        unwrap = self._build_number(field)
         return lambda value: convert(value if type(value) is Decimal else unwrap(value))
 
     def _build_number(self, field: Field) -> Converter:
         """Decode a decimal for a type that has no scale, so that only the schema can supply one."""
-        is_decimal, scale = field.schema.get("name") in (DECIMAL, VARIABLE_DECIMAL), read_scale(field.schema)
+        is_decimal = field.schema.get("name") in (DECIMAL, VARIABLE_DECIMAL)
+        scale = read_scale(field.schema)
         mode = "string" if field.schema else self.options.settings.get("decimal.handling.mode", "precise")
 
         def unwrap(value: Any) -> Any:
@@ -138,9 +143,11 @@ class DebeziumConverters(ColumnConverters):
     def build_decimal(self, field: Field) -> Converter:
         """Decode base64. Without a schema, its scale is that of the declared type."""
         convert = Converters.build_decimal(self, field)
-        mode, scale = self.options.settings.get("decimal.handling.mode"), field.data_type.scale
+        mode = self.options.settings.get("decimal.handling.mode")
+        scale = field.data_type.scale
         if field.schema:
-            mode, scale = "precise" if field.schema.get("name") == DECIMAL else "string", read_scale(field.schema)
+            mode = "precise" if field.schema.get("name") == DECIMAL else "string"
+            scale = read_scale(field.schema)
         ambiguous = (
             f"{field.path} has text that is valid both as a number and as base64, and was read as a number. Set the"
             " decode option decimal.handling.mode to the connector's value: precise (Debezium's default) or string."
@@ -148,7 +155,8 @@ class DebeziumConverters(ColumnConverters):
 
         # An unscaled integer that is within the precision needs no further check, if the scales are the same.
         limit = 10**field.data_type.precision if scale == field.data_type.scale else 0
-        rescale, exponent = build_exact_context(field.data_type.precision).scaleb, Decimal(-scale)
+        rescale = build_exact_context(field.data_type.precision).scaleb
+        exponent = Decimal(-scale)
 
         def convert_decimal(value: Any) -> Any:
             if mode == "precise" and type(value) is str and (data := decode_base64(value)):
@@ -171,7 +179,9 @@ class DebeziumConverters(ColumnConverters):
 
     def build_string(self, field: Field) -> Converter:
         """Format encoded decimals, dates and times."""
-        convert, logical_type, placeholders = super().build_string(field), field.schema.get("name"), self._placeholders
+        convert = super().build_string(field)
+        logical_type = field.schema.get("name")
+        placeholders = self._placeholders
         if logical_type in (DECIMAL, VARIABLE_DECIMAL):
             scale = read_scale(field.schema)
             return self._reject_placeholder(lambda value: format(decode_decimal(value, scale), "f"))
@@ -225,7 +235,8 @@ class DebeziumConverters(ColumnConverters):
 
     def build_binary(self, field: Field) -> Converter:
         """Decode text as ``binary.handling.mode`` says."""
-        convert, is_bytes = super().build_binary(field), field.schema.get("type") == "bytes"
+        convert = super().build_binary(field)
+        is_bytes = field.schema.get("type") == "bytes"
         mode = "bytes" if is_bytes else self.options.settings.get("binary.handling.mode")
         advice = "Set the decode option binary.handling.mode to the connector's value (Debezium's default is bytes)."
 
@@ -255,7 +266,8 @@ class DebeziumConverters(ColumnConverters):
 
     def build_time(self, field: Field) -> Converter:
         """Read an integer as days, or in the unit that the schema or the options give."""
-        convert, logical_type = super().build_time(field), field.schema.get("name")
+        convert = super().build_time(field)
+        logical_type = field.schema.get("name")
         if field.data_type.typeName() == "date":
             counts_days = logical_type in DATES or not field.schema
 

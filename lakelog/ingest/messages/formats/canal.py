@@ -46,7 +46,9 @@ class CanalConverters(ColumnConverters):
 
     def build_string(self, field: Field) -> Converter:
         """Replace the number of an ENUM or a SET by its labels."""
-        convert, labels, is_set = super().build_string(field), field.schema.get("labels"), field.schema.get("is_set")
+        convert = super().build_string(field)
+        labels = field.schema.get("labels")
+        is_set = field.schema.get("is_set")
         if not labels:
             return convert
 
@@ -77,9 +79,12 @@ class CanalFormat(ToolFormat):
 
     def read_object(self, key: Any, message: dict[str, Any]) -> Sequence[ChangeEvent]:
         """Return an event for each row, in the order in which MySQL changed them."""
-        kind, rows, names = message.get("type"), message.get("data"), message.get("pkNames")
+        kind = message.get("type")
+        rows = message.get("data")
+        names = message.get("pkNames")
         table = self.find_table(message.get("database"), None, message.get("table"))
-        position, millis = self.parse_position(read_field(message, "_tidb.commitTs")), message.get("es") or None
+        position = self.parse_position(read_field(message, "_tidb.commitTs"))
+        millis = message.get("es") or None
         if kind == "TRUNCATE":
             return (ChangeEvent(TRUNCATE, table, position=position, timestamp=millis),)
         if "isDdl" in message and (message["isDdl"] is True or not rows):
@@ -117,7 +122,8 @@ class CanalFormat(ToolFormat):
             fields = {name: {"field": name, **_describe_column(str(text))} for name, text in types.items()}
             key_fields = select_key(fields, key_names) or {}
             row, key = ({"type": "struct", "fields": list(part.values())} for part in (fields, key_fields))
-            self._types, self._schemas = (types, key_names), (row, key)
+            self._types = (types, key_names)
+            self._schemas = (row, key)
         return self._schemas
 
 
@@ -125,9 +131,12 @@ def _describe_column(text: str) -> Schema:
     """Return the Connect schema of a MySQL type, such as ``decimal(10,2) unsigned``."""
     match = COLUMN_TYPE.fullmatch(text)
     assert match is not None
-    name, arguments, is_unsigned = match[1].lower(), match[2] or "", "unsigned" in match[3].lower()
+    name = match[1].lower()
+    arguments = match[2] or ""
+    is_unsigned = "unsigned" in match[3].lower()
     if name == "bigint" and is_unsigned:
-        name, arguments = "decimal", "20"
+        name = "decimal"
+        arguments = "20"
     if name in NUMBER_TYPES:
         return {"type": NUMBER_TYPES[name][is_unsigned]}
     if name in ("decimal", "numeric"):

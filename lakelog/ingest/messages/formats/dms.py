@@ -64,5 +64,6 @@ class DmsFormat(ToolFormat):
             row = {name: value for name, value in row.items() if name not in added or name in self.columns}
         event = ChangeEvent(operation, table, row, timestamp=millis)
         if metadata["operation"] == "update":
-            event.previous, event.partial = previous, self.keeps_absent("null")
+            event.previous = previous
+            event.partial = self.keeps_absent("null")
         return (event,)

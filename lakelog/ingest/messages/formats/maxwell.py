@@ -41,7 +41,9 @@ class MaxwellFormat(ToolFormat):
         operation = self.find_operation(message, "type", OPERATIONS)
         if "reason" in message and operation is not DELETE:
             raise InvalidMessage("value is one of Maxwell's dead letters, which have only the key; bootstrap the row")
-        row, old, seconds = self.require_object(message.get("data"), "data"), message.get("old"), message.get("ts")
+        row = self.require_object(message.get("data"), "data")
+        old = message.get("old")
+        seconds = message.get("ts")
         event = ChangeEvent(operation, self.find_table(message.get("database"), None, message.get("table")), row)
         event.key = select_key(row, message.get("primary_key_columns") or _list_key_columns(key, row))
         event.timestamp = seconds * 1000 if type(seconds) is int else None
@@ -60,7 +62,8 @@ class MaxwellFormat(ToolFormat):
     def _locate(self, event: ChangeEvent, message: dict[str, Any]) -> None:
         """Set the position (``binlog.000007:4711``), and the server and times that reveal its restart."""
         file, _, digits = str(message.get("position")).rpartition(":")
-        number, offset = self.parse_position(file.rpartition(".")[2]), self.parse_position(digits)
+        number = self.parse_position(file.rpartition(".")[2])
+        offset = self.parse_position(digits)
         if number is not None and offset is not None:
             event.position = pack_binlog_position(number, offset)
         if server_id := message.get("server_id"):
@@ -68,7 +71,8 @@ class MaxwellFormat(ToolFormat):
         # ts is the start of the statement, which is comparable only with the time at which Maxwell read a change.
         pushed = message.get("push_ts")
         if isinstance(pushed, (int, Decimal)) and 0 < pushed < 10**11:
-            event.committed_at, event.timestamp = event.timestamp, int(pushed * 1000)
+            event.committed_at = event.timestamp
+            event.timestamp = int(pushed * 1000)
         elif event.timestamp:
             event.committed_at = event.timestamp - COMMIT_MARGIN_MS
 

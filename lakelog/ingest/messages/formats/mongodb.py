@@ -49,7 +49,8 @@ class MongoDbFormat(ToolFormat):
         source = self.require_object(message.get("source"), "source")
         table = self.find_table(source.get("db"), None, source.get("collection"))
         event = ChangeEvent(operation, table, key=self._read_key(key), timestamp=message.get("ts_ms"))
-        millis, count = source.get("ts_ms"), source.get("ord")
+        millis = source.get("ts_ms")
+        count = source.get("ord")
         if type(millis) is int and type(count) is int and millis > 0 and count >= 0:
             event.position = self.parse_position(millis // 1000 << OPERATION_BITS | min(count, 2**OPERATION_BITS - 1))
         side = "before" if operation is DELETE else "after"
@@ -58,7 +59,8 @@ class MongoDbFormat(ToolFormat):
             name = self._find_id_name()
             event.key = {name: event.row[name]} if name in event.row else event.key
         elif operation is not DELETE:
-            event.row, event.partial = {**(event.key or {}), **self._read_update(message)}, True
+            event.row = {**(event.key or {}), **self._read_update(message)}
+            event.partial = True
         if event.key is None:
             raise InvalidMessage("value has no _id, which this event has only in the message key; include the keys")
         if operation is SNAPSHOT and source.get("snapshot") in ("last", "last_in_data_collection"):

@@ -46,8 +46,10 @@ class GoldenGateFormat(ToolFormat):
         table = self.find_table(*[None, None, *str(message.get("table") or "").split(".")][-3:])
         if table is not None and table.name.upper() in HEARTBEAT_TABLES:
             return (ChangeEvent(SKIPPED, subject="heartbeats"),)
-        operation, before = self.find_operation(message, "op_type", OPERATIONS), message.get("before")
-        position, millis = self.parse_position(message.get("pos")), parse_millis(message.get("op_ts"))
+        operation = self.find_operation(message, "op_type", OPERATIONS)
+        before = message.get("before")
+        position = self.parse_position(message.get("pos"))
+        millis = parse_millis(message.get("op_ts"))
         event = ChangeEvent(operation, table, position=position, timestamp=millis)
         event.committed_at = millis and millis - COMMIT_MARGIN_MS
         if operation is TRUNCATE:
@@ -62,6 +64,7 @@ class GoldenGateFormat(ToolFormat):
                     event.row = {**before, **event.row}
         elif operation is CHANGE and "pos" in message and not position:
             # An initial load has not been through a trail.
-            event.operation, event.position = SNAPSHOT, None
+            event.operation = SNAPSHOT
+            event.position = None
         event.key = select_key(event.row, message.get("primary_keys"))
         return (event,)
