@@ -27,7 +27,6 @@ where one fits. Names are stable; messages are not. Add a class only if a caller
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
@@ -41,8 +40,6 @@ TABLE_LOCKED = "TABLE_LOCKED"
 CATALOG_RESTRICTED = "CATALOG_RESTRICTED"
 # The most common effect of an error.
 NOTHING_WRITTEN = "Nothing was written."
-# The effect in a message that was given as one text. It separates the problem from the fix.
-EFFECT = re.compile(r"\s(Nothing was [a-z]+\.)(?:\s|$)")
 
 
 class LakelogError(Exception):
@@ -58,40 +55,32 @@ class LakelogError(Exception):
     def __init__(
         self, message: str, *, name: str | None = None, effect: str = "", fix: str = "", **details: Any
     ) -> None:
-        super().__init__(join_sentences(message, effect, fix))
+        super().__init__()
         if name is not None:
             self.name = name
         self.details: Mapping[str, Any] = details
+        self._set_parts(message, effect, fix)
+
+    def _set_parts(self, problem: str, effect: str, fix: str) -> None:
+        self._problem = problem
         self._effect = effect
         self._fix = fix
+        self.args = (join_sentences(problem, effect, fix),)
 
     @property
     def problem(self) -> str:
         """What is wrong: the message up to its effect or fix, or all of it if it states neither."""
-        return self._split_message()[0]
+        return self._problem
 
     @property
     def effect(self) -> str:
         """The sentence that says what was written, usually nothing, or an empty string."""
-        return self._split_message()[1]
+        return self._effect
 
     @property
     def fix(self) -> str:
         """What the message advises, or an empty string."""
-        return self._split_message()[2]
-
-    def _split_message(self) -> list[str]:
-        """Split the message where the given effect and fix begin, or else at `EFFECT`.
-
-        The parts are taken from the message, so that they include what `extend_message` has added.
-        """
-        message = str(self)
-        ending = join_sentences(self._effect, self._fix)
-        if ending and ending in message:
-            problem, _, added = message.rpartition(ending)
-            return [problem.rstrip(), self._effect, (self._fix + added).strip()]
-        parts = EFFECT.split(message, maxsplit=1)
-        return parts if len(parts) > 1 else [message, "", ""]
+        return self._fix
 
     def to_dict(self) -> dict[str, Any]:
         """Return the error as ``--json`` and the jobs print it."""
@@ -99,15 +88,13 @@ class LakelogError(Exception):
 
 
 def edit_message(error: LakelogError, edit: Callable[[str], str]) -> None:
-    """Replace text in an error's message and its parts, so that it keeps its class, details and traceback."""
-    error.args = (edit(str(error)),)
-    error._effect = error._effect and edit(error._effect)
-    error._fix = error._fix and edit(error._fix)
+    """Replace text, such as a secret, in an error's message. It keeps its class, details and traceback."""
+    error._set_parts(edit(error.problem), edit(error.effect), edit(error.fix))
 
 
 def extend_message(error: LakelogError, *, before: str = "", after: str = "") -> None:
     """Put what a caller knows, such as the work already done, before or after an error's message."""
-    error.args = (join_sentences(before, str(error), after),)
+    error._set_parts(join_sentences(before, error.problem), error.effect, join_sentences(error.fix, after))
 
 
 def join_sentences(*sentences: str) -> str:
@@ -142,10 +129,19 @@ class InvalidRecords(Invalid):
     name = "INVALID_RECORD"
 
     def __init__(
-        self, message: str, *, name: str = "INVALID_RECORD", problems: Sequence[Mapping[str, Any]], count: int
+        self,
+        message: str,
+        *,
+        name: str = "INVALID_RECORD",
+        problems: Sequence[Mapping[str, Any]],
+        count: int,
+        effect: str = "",
+        fix: str = "",
     ) -> None:
         records = [problem["record"] for problem in problems]
-        super().__init__(message, name=name, records=records, count=count, problems=list(problems))
+        super().__init__(
+            message, name=name, effect=effect, fix=fix, records=records, count=count, problems=list(problems)
+        )
         self.records = records
         self.problems = list(problems)
         self.count = count
@@ -184,10 +180,26 @@ class ExpectedOffsetMismatch(Refused):
     name = "EXPECTED_OFFSET_MISMATCH"
 
     def __init__(
-        self, message: str, *, partition: int, record: int, expected: int, actual: int, duplicate_of: int | None
+        self,
+        message: str,
+        *,
+        partition: int,
+        record: int,
+        expected: int,
+        actual: int,
+        duplicate_of: int | None,
+        effect: str = "",
+        fix: str = "",
     ) -> None:
         super().__init__(
-            message, expected=expected, actual=actual, partition=partition, record=record, duplicate_of=duplicate_of
+            message,
+            effect=effect,
+            fix=fix,
+            expected=expected,
+            actual=actual,
+            partition=partition,
+            record=record,
+            duplicate_of=duplicate_of,
         )
         self.partition = partition
         self.record = record
@@ -240,7 +252,12 @@ class Conflict(LakelogError):
 
 
 class LakelogWarning(UserWarning):
-    """Something needs attention, although the operation continued. The base class of lakelog's warnings."""
+    """Something needs attention, although the operation continued. The base class of lakelog's warnings.
+
+    ``subject`` is the topic or setting that the warning is about, if it names one.
+    """
+
+    subject: str | None = None
 
 
 class IncompleteHistoryWarning(LakelogWarning):

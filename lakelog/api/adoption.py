@@ -128,7 +128,9 @@ def _validate_topic(
         rule = OrderingRule.from_config(effective)
         rule.version_type(types.value)
     except InvalidConfig as error:
-        raise InvalidConfig(f"{existing.table} cannot be adopted. {error} {UNCHANGED}", **error.details) from error
+        raise InvalidConfig(
+            f"{existing.table} cannot be adopted. {error}", effect=UNCHANGED, **error.details
+        ) from error
     return types, rule
 
 
@@ -138,8 +140,9 @@ def _open_resumable(context: LakeContext, name: str, table: TableRef, types: Typ
     for other in topics:
         if other.name != name and target.is_same(table, target.locate(other.log)):
             raise Refused(
-                f"{table} is the published table of the topic {other.name}. {UNCHANGED} Set that topic's {SETTING} to"
-                " false first.",
+                f"{table} is the published table of the topic {other.name}.",
+                effect=UNCHANGED,
+                fix=f"Set that topic's {SETTING} to false first.",
                 name=ownership.NOT_MANAGED,
             )
     topic = next((topic for topic in topics if topic.name == name), None)
@@ -148,8 +151,9 @@ def _open_resumable(context: LakeContext, name: str, table: TableRef, types: Typ
     is_alike = (topic.types.key, topic.types.value, topic.rule) == (types.key, types.value, rule)
     if not is_alike or not target.is_same(table, target.locate(topic.log)):
         raise InvalidRequest(
-            f"The topic {name} already exists in {context.root}, and is not an adoption of {table} with these columns."
-            f" {UNCHANGED} Choose another name.",
+            f"The topic {name} already exists in {context.root}, and is not an adoption of {table} with these columns.",
+            effect=UNCHANGED,
+            fix="Choose another name.",
             name="TOPIC_ALREADY_EXISTS",
         )
     return topic

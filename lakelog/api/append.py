@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api.configuration import require_publishable
 from lakelog.api.context import TopicContext
-from lakelog.errors import Conflict, InvalidConfig, InvalidRecords, InvalidRequest, LakelogError
+from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidConfig, InvalidRecords, InvalidRequest, LakelogError
 from lakelog.ingest.columns import list_awaited, list_names
 from lakelog.ingest.inputs import fitting
 from lakelog.ingest.inputs.drift import parse_with_drift
@@ -142,8 +142,9 @@ def _append_opened(
 ) -> Appended:
     """Parse an input and commit its records. ``is_plain`` means that the caller has no rewrite of its own."""
     exhausted = Conflict(
-        f"{context.name}: other writers changed the log during each of {MAX_ATTEMPTS} attempts. Nothing was"
-        " written. Retry when the topic is less busy.",
+        f"{context.name}: other writers changed the log during each of {MAX_ATTEMPTS} attempts.",
+        effect=NOTHING_WRITTEN,
+        fix="Retry when the topic is less busy.",
         name=LOG_MOVED,
     )
 
@@ -427,7 +428,7 @@ def _add_columns(
         list_flat_columns(log.types.key, frames.parse_type(context.spark, format_ddl(value), what="value"))
     except InvalidConfig as error:
         raise InvalidRequest(
-            f"Cannot add {added}: {error} Nothing was written. Rename, cast or drop the column with select."
+            f"Cannot add {added}: {error}", effect=NOTHING_WRITTEN, fix="Rename, cast or drop the column with select."
         ) from error
     require_publishable(log, log.config, value)
     append.validate(wider, request, options, captured.end, now)

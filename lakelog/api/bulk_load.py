@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from lakelog.api.append import build_opener, create_append_gate, flag_undone_deletes, parse_and_evolve
 from lakelog.api.context import TopicContext
-from lakelog.errors import Refused
+from lakelog.errors import NOTHING_WRITTEN, Refused
 from lakelog.ingest.files.file_order import BY_CHARACTER, sort_paths
 from lakelog.ingest.identity import InputIdentity
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
@@ -86,8 +86,10 @@ def _reject_correction(context: TopicContext, source: str | Sequence[str], end: 
     """Raise `Refused` for a corrected file, whose chunks would undo the loads that came after the reverted one."""
     if found := find_correction(context.log, end, list_paths(source), None):
         raise Refused(
-            f"{context.name}: {found.paths[0]} was reverted, and a bulk load of it would undo the loads that came after"
-            " it. Nothing was written. Append it in one batch, or rename it to load it as the newest.",
+            f"{context.name}: {found.paths[0]} was reverted, and a bulk load of it would undo the loads that came"
+            " after it.",
+            effect=NOTHING_WRITTEN,
+            fix="Append it in one batch, or rename it to load it as the newest.",
             name="WOULD_OVERWRITE",
         )
 

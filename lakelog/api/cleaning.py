@@ -16,7 +16,7 @@ from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import Cleaned, still_overdue_ms
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.warning import IN_RESULT
+from lakelog.model.warning import log_warning
 from lakelog.storage.lost_executors import repeat_if_lost, survives_lost_executors
 
 LOGGER = logging.getLogger("lakelog")
@@ -83,11 +83,11 @@ def clean_log(context: TopicContext, *, force: bool, max_bytes: int | None, roll
     message = "%s: cleaned; records: %d dropped, %d past retention; tombstones: %d expired, %d stamped"
     LOGGER.info(message, context.name, result.records, result.past_retention, result.expired, result.stamped)
     for index, error in errors.items():
-        LOGGER.warning("%s: partition %d was not cleaned: %s", context.name, index, error, extra=IN_RESULT)
+        LOGGER.warning("%s: partition %d was not cleaned: %s", context.name, index, error)
     for outcome in result.partitions:
         if overdue := still_overdue_ms(vars(outcome)):
             message = "%s: compaction of partition %d is overdue by %d s (max.compaction.lag.ms) and did not run: %s"
-            LOGGER.warning(message, context.name, outcome.partition, overdue // 1000, outcome.error or outcome.reason)
+            log_warning(message, context.name, outcome.partition, overdue // 1000, outcome.error or outcome.reason)
     return result
 
 

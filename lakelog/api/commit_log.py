@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, cast
 from lakelog.api.append import append_prepared, create_append_gate
 from lakelog.api.inspection import list_snapshot_positions
 from lakelog.api.topic import Topic
-from lakelog.errors import ExpectedOffsetMismatch, FencedEpoch, InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, ExpectedOffsetMismatch, FencedEpoch, InvalidRequest
 from lakelog.ingest.columns import list_known_names, match_names
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.values.native import is_flat_record
@@ -103,7 +103,7 @@ class CommitLog:
             raise InvalidRequest(f"{self.topic.name}: nothing was read yet: call bootstrap() first.")
         if not isinstance(records, Sequence) or not all(isinstance(record, Mapping) for record in records):
             raise InvalidRequest(
-                f"{self.topic.name}: a commit log takes a list of records, each a dict. Nothing was written."
+                f"{self.topic.name}: a commit log takes a list of records, each a dict.", effect=NOTHING_WRITTEN
             )
         with self._in_flight:
             placed = [self._place(record) for record in records]
@@ -112,8 +112,9 @@ class CommitLog:
             except ExpectedOffsetMismatch as mismatch:
                 missed = f"offsets [{self.position}, {mismatch.actual}) of partition {self.partition}"
                 raise ExpectedOffsetMismatch(
-                    f"{self.topic.name}: {missed} were written by another writer. Nothing was written. Call catch_up()"
-                    " to read them, then decide again.",
+                    f"{self.topic.name}: {missed} were written by another writer.",
+                    effect=NOTHING_WRITTEN,
+                    fix="Call catch_up() to read them, then decide again.",
                     partition=self.partition,
                     record=0,
                     expected=self.position,
@@ -186,8 +187,9 @@ class CommitLog:
         """Raise `FencedEpoch` if the topic was recreated since it was read."""
         if uuid != self._uuid:
             raise FencedEpoch(
-                f"{self.topic.name}: the topic was deleted and recreated since it was read. Nothing was"
-                " written. Call bootstrap() and decide again.",
+                f"{self.topic.name}: the topic was deleted and recreated since it was read.",
+                effect=NOTHING_WRITTEN,
+                fix="Call bootstrap() and decide again.",
                 expected=self._uuid,
                 actual=uuid,
             )
@@ -200,6 +202,7 @@ def _require_checks(topic: Topic | TopicLog) -> None:
         or topic.config.text("check.expected.offsets.scope") != "partition"
     ):
         raise InvalidRequest(
-            f"{topic.name}: a commit log needs check.expected.offsets=true with check.expected.offsets.scope=partition."
-            " Nothing was written."
+            f"{topic.name}: a commit log needs check.expected.offsets=true with"
+            " check.expected.offsets.scope=partition.",
+            effect=NOTHING_WRITTEN,
         )

@@ -15,6 +15,7 @@ from lakelog.api.lifecycle import validate_partitions
 from lakelog.api.read_state import read_fresh_state
 from lakelog.api.topic import Topic
 from lakelog.errors import (
+    NOTHING_WRITTEN,
     GateFailed,
     InvalidConfig,
     InvalidRequest,
@@ -88,8 +89,10 @@ def copy_topic(
             )
         elif json.loads(stored.get(COPIED, "{}")).get("request") != request:
             raise InvalidRequest(
-                f"The topic {name} already exists in {context.root}. Nothing was written. Copy to another name, or"
-                f" delete it with {choose_hint(f'delete_topic({name!r})', f'`lakelog topic delete {name}`')}.",
+                f"The topic {name} already exists in {context.root}.",
+                effect=NOTHING_WRITTEN,
+                fix="Copy to another name, or delete it with"
+                f" {choose_hint(f'delete_topic({name!r})', f'`lakelog topic delete {name}`')}.",
                 name="TOPIC_ALREADY_EXISTS",
             )
     topic = context.open_topic(name)
@@ -98,7 +101,7 @@ def copy_topic(
         topic.merge()
         context.table.register_topic(name, topic.uuid)
     for warning in _list_warnings(old, topic._context):
-        warn(f"{old_name}: {warning}")
+        warn(warning, subject=old_name)
     if take_published:
         version = _require_audited_rows(old, topic._context, audited)
         publishing.take_over(topic._context, old, reshaping.trace_renames(old.log), version=version)
@@ -162,8 +165,8 @@ def _create_log(
     state = read_fresh_state(old)
     if partitions != old.partitions and any(tail.state.mirror for tail in state.end.tails.values()):
         raise InvalidRequest(
-            f"{old.name} mirrors a Kafka topic, so its copy must keep the {format_count(old.partitions, 'partition')}."
-            " Nothing was written.",
+            f"{old.name} mirrors a Kafka topic, so its copy must keep the {format_count(old.partitions, 'partition')}.",
+            effect=NOTHING_WRITTEN,
             name="MIRROR_PARTITIONS",
         )
     stored = {**old.settings, **reshape.rename_ordering_columns(old.log, reshaping)}
@@ -178,8 +181,9 @@ def _create_log(
     rule = OrderingRule.from_config(settings)
     if replace(rule, columns=old.rule.columns) != old.rule:
         raise InvalidConfig(
-            f"A copy keeps the ordering rule {old.rule} of {old.name}, but the settings change it. Nothing was written."
-            " Copy the topic first, and then configure the new rule."
+            f"A copy keeps the ordering rule {old.rule} of {old.name}, but the settings change it.",
+            effect=NOTHING_WRITTEN,
+            fix="Copy the topic first, and then configure the new rule.",
         )
     marker = {"request": request, "end": _describe_end(state.end)}
     properties = {PREFIX + setting: text for setting, text in stored.items()} | {COPIED: json.dumps(marker)}

@@ -16,6 +16,7 @@ from lakelog.maintenance.transfer import export_registry
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import Erased
 from lakelog.model.retry import Attempts
+from lakelog.model.warning import log_warning
 from lakelog.snapshots import retention
 
 LOGGER = logging.getLogger("lakelog")
@@ -37,9 +38,9 @@ def erase_key(context: TopicContext, key: Any, *, dry_run: bool) -> Erased:
     if dry_run:
         return report(export_registry.find_key(context.log, target.digest), restrictions)
     if restrictions:
-        LOGGER.warning("%s The key will leave query results, but not the files. %s", restrictions[0], RESTRICTED_REMEDY)
+        log_warning("%s The key will leave query results, but not the files. %s", restrictions[0], RESTRICTED_REMEDY)
     erased_digests = {erasure.digest for erasure in erased.read_erasures(context.spark, context.root, context.uuid)}
-    attempts = Attempts(context.name, "could not start the erasure", "Nothing was erased. Try again later.")
+    attempts = Attempts(context.name, "could not start the erasure", effect="Nothing was erased.")
     while attempts.start_next():
         if attempts.is_retry:
             end = context.prepare_write(pin=True)

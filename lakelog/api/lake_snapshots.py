@@ -3,30 +3,29 @@
 from __future__ import annotations
 
 import datetime
-import logging
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from lakelog.api.inspection import describe_snapshots
 from lakelog.api.lake_context import LakeContext
 from lakelog.api.topic import Topic
-from lakelog.errors import Damaged, InvalidRequest, NotFound, Refused
+from lakelog.errors import NOTHING_WRITTEN, Damaged, InvalidRequest, NotFound, Refused
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.progress import read_progress
 from lakelog.model.durations import parse_duration_ms
 from lakelog.model.point_in_time import EXAMPLE_TIMESTAMP, At, is_snapshot_reference, parse_version_or_time
 from lakelog.model.results import Restored, Snapshot
 from lakelog.model.snapshot_id import Keep, check_name
+from lakelog.model.warning import log_warning
 from lakelog.snapshots import plan, time_travel
 
-LOGGER = logging.getLogger("lakelog")
 # Called with the name of a topic that is left out, and the reason.
 OnSkip = Callable[[str, str], None]
 
 
 def log_skipped(topic: str, reason: str) -> None:
     """Warn that a topic was left out."""
-    LOGGER.warning("%s: skipped, because %s", topic, reason)
+    log_warning("%s: skipped, because %s", topic, reason)
 
 
 def parse_time(point: At) -> datetime.datetime:
@@ -35,7 +34,8 @@ def parse_time(point: At) -> datetime.datetime:
     if not isinstance(when, datetime.datetime):
         raise InvalidRequest(
             f"{point!r} is not a time, and each topic has its own versions. For all topics, give a time such as"
-            f" {EXAMPLE_TIMESTAMP}. Nothing was written."
+            f" {EXAMPLE_TIMESTAMP}.",
+            effect=NOTHING_WRITTEN,
         )
     return when
 
@@ -53,8 +53,9 @@ def snapshot_lake(
     topics = context.open_all(context.open_registered)
     if topics and all(topic.uuid in existing for topic in topics):
         raise Refused(
-            f"{context.root}: every topic already has a snapshot named {name}. Nothing was written."
-            " Choose another name, or delete those snapshots first.",
+            f"{context.root}: every topic already has a snapshot named {name}.",
+            effect=NOTHING_WRITTEN,
+            fix="Choose another name, or delete those snapshots first.",
             name="SNAPSHOT_EXISTS",
         )
     points = {topic.name: None for topic in topics} if when is None else _find_versions(context, topics, when, on_skip)
@@ -72,7 +73,7 @@ def restore_lake(
 ) -> list[Restored]:
     """Restore every topic to a named snapshot or a time. A topic that has not changed since is left alone."""
     if log not in (plan.TRUNCATE, plan.KEEP):
-        raise InvalidRequest(f"log must be truncate or keep, not {log!r}. Nothing was changed.")
+        raise InvalidRequest(f"log must be truncate or keep, not {log!r}.", effect="Nothing was changed.")
     when = None if is_snapshot_reference(to) else parse_time(to)
     topics = context.open_all(context.open_registered)
     points = (
@@ -94,7 +95,7 @@ def _find_snapshots(context: LakeContext, topics: list[Topic], name: str, on_ski
     uuids = {entry.uuid for entry in snapshot_registry.read_entries(context.spark, context.root) if entry.name == name}
     if not any(topic.uuid in uuids for topic in topics):
         raise NotFound(
-            f"{context.root}: no topic has a snapshot named {name}. Nothing was written.", name="SNAPSHOT_NOT_FOUND"
+            f"{context.root}: no topic has a snapshot named {name}.", effect=NOTHING_WRITTEN, name="SNAPSHOT_NOT_FOUND"
         )
     for topic in topics:
         if topic.uuid not in uuids:
@@ -116,7 +117,9 @@ def _find_versions(
             on_skip(topic.name, f"it did not exist at {when.isoformat()}, or that version has expired.")
     if not versions:
         raise NotFound(
-            f"{context.root}: no topic has a version from {when.isoformat()}. Nothing was written. Give a later time.",
+            f"{context.root}: no topic has a version from {when.isoformat()}.",
+            effect=NOTHING_WRITTEN,
+            fix="Give a later time.",
             name="SNAPSHOT_NOT_FOUND",
         )
     return versions

@@ -111,13 +111,13 @@ def create_topic(
         hint = choose_hint(f"Open it with topic({name!r}), or choose another name.", "Choose another name.")
         raise InvalidRequest(f"The topic {name} already exists in {context.root}. {hint}", name="TOPIC_ALREADY_EXISTS")
     for setting, warning in settings.warnings().items():
-        warn(f"{setting}: {warning}")
+        warn(warning, subject=setting)
     return topic
 
 
 def omit_setting_warnings() -> AbstractContextManager[None]:
     """Drop the warnings of `create_topic` about settings, for a caller that shows the topic's description or plan."""
-    return omit_warnings(starting_with=tuple(f"{setting}: " for setting in SETTINGS))
+    return omit_warnings(about=SETTINGS)
 
 
 def validate_partitions(partitions: int) -> None:

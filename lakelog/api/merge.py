@@ -51,7 +51,7 @@ def merge_topic(
     attempts = Attempts(
         context.name,
         "the merge failed",
-        "Nothing was changed. Retry later.",
+        effect="Nothing was changed.",
         reason="commit conflict with another merge",
     )
     while attempts.start_next():

@@ -14,7 +14,7 @@ from typing import Any, cast
 
 from lakelog.api.context import TopicContext
 from lakelog.api.lake_table import LakeTable
-from lakelog.errors import Conflict, NotFound, TopicNotFound, build_needs_spark_error
+from lakelog.errors import NOTHING_WRITTEN, Conflict, NotFound, TopicNotFound, build_needs_spark_error
 from lakelog.ingest.columns import list_awaited
 from lakelog.ingest.staging.native import NativeBatch, collect_input, stage_input
 from lakelog.latest import adopted_keys, known_keys, redelivery
@@ -92,13 +92,15 @@ class NativeWriter:
         records = collect_input(log, source)
         stage = functools.partial(stage_input, listed=options.problems, look_up=known_keys.look_up_keys, file=file)
         batch = stage(log, records, now)
-        attempts = Attempts(log.table, "the append failed", "Nothing was written. Retry later.", limit=bronze.ATTEMPTS)
+        attempts = Attempts(log.table, "the append failed", effect=NOTHING_WRITTEN, limit=bronze.ATTEMPTS)
         while attempts.start_next():
             with table_lock(None, log.table), self.current_view() as view:
                 if is_local and not is_locked(log.table):
                     raise build_needs_spark_error("Appending on a file system without locks", log.root)
                 if view.log.uuid != log.uuid:
-                    raise TopicNotFound(f"{log.table}: the topic was deleted during the append. Nothing was written.")
+                    raise TopicNotFound(
+                        f"{log.table}: the topic was deleted during the append.", effect=NOTHING_WRITTEN
+                    )
                 if original := _admit(view, options, check, now):
                     return original
                 if view.log is not log:
@@ -125,8 +127,9 @@ def _admit(
     table_properties.require_writable(log.name, view.table.properties)
     if view.end.intent is not None:
         raise Conflict(
-            f"{log.name}: the operation {view.end.intent.operation} is in progress or was interrupted. Nothing was"
-            " written. Retry. If it was interrupted, any write through Spark, such as a merge, completes it."
+            f"{log.name}: the operation {view.end.intent.operation} is in progress or was interrupted.",
+            effect=NOTHING_WRITTEN,
+            fix="Retry. If it was interrupted, any write through Spark, such as a merge, completes it.",
         )
     state.require_writable(log, view.end)
     if check is not None:

@@ -25,7 +25,7 @@ LOGGER = logging.getLogger("lakelog")
 
 def restore_topic(context: TopicContext, to: Point, *, log: str, dry_run: bool, unless_there: bool) -> Restored:
     """Restore the latest table to a snapshot, version or time."""
-    attempts = Attempts(context.name, "could not start the restore", "Nothing was changed. Try again later.")
+    attempts = Attempts(context.name, "could not start the restore", effect="Nothing was changed.")
     while attempts.start_next():
         end, damaged = _prepare_restore(context, log, dry_run=dry_run)
         target = plan.resolve_target(context.log, to)

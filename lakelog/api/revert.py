@@ -25,7 +25,6 @@ from lakelog.model.results import Appended
 from lakelog.model.retry import Attempts
 from lakelog.model.snapshot_id import is_on_epoch_history
 from lakelog.model.text import format_count
-from lakelog.model.warning import IN_RESULT
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -33,10 +32,10 @@ LOGGER = logging.getLogger("lakelog")
 def revert_loads(context: TopicContext, loads: Sequence[Any], *, dry_run: bool) -> Reverted:
     """Compute the table without the loads, and only then write."""
     if not isinstance(dry_run, bool):
-        raise InvalidRequest(f"dry_run must be True or False, got {dry_run!r}. Nothing was changed.")
+        raise InvalidRequest(f"dry_run must be True or False, got {dry_run!r}.", effect="Nothing was changed.")
     names = _parse_names(loads)
     choice = None
-    attempts = Attempts(context.name, "could not start the revert", "Nothing was changed. Try again later.")
+    attempts = Attempts(context.name, "could not start the revert", effect="Nothing was changed.")
     while attempts.start_next():
         known = context.prepare_operation(dry_run=dry_run)
         log = context.log
@@ -64,7 +63,7 @@ def revert_loads(context: TopicContext, loads: Sequence[Any], *, dry_run: bool) 
         LOGGER.info("%s: reverted %s of %s", log.name, format_count(result.records, "record"), ", ".join(result.loads))
         if result.derived:
             message = "%s: later partial updates or dumps relied on the load for %s. See Reverted.derived_keys."
-            LOGGER.warning(message, log.name, format_count(result.derived, "key"), extra=IN_RESULT)
+            LOGGER.warning(message, log.name, format_count(result.derived, "key"))
         return replace(result, source=steps.format_source(intent))
 
 
@@ -75,12 +74,15 @@ def _parse_names(loads: Sequence[Any]) -> list[str]:
         name = os.fspath(name) if isinstance(name, os.PathLike) else name
         if not isinstance(name, str) or not name:
             raise InvalidRequest(
-                f"{load!r} does not name a load. Nothing was changed. Give an id, a file name, a Load, or the result of"
-                " an append that wrote records."
+                f"{load!r} does not name a load.",
+                effect="Nothing was changed.",
+                fix="Give an id, a file name, a Load, or the result of an append that wrote records.",
             )
         names.append(name)
     if not names:
-        raise InvalidRequest("No load was given. Nothing was changed. Give the id of a load, or the name of a file.")
+        raise InvalidRequest(
+            "No load was given.", effect="Nothing was changed.", fix="Give the id of a load, or the name of a file."
+        )
     return names
 
 

@@ -35,7 +35,9 @@ def take_snapshot(
         context.prepare_write()  # Reloads context.log if the topic was recreated.
         entries = read_snapshot_entries(context.log)
         take.require_name_available(context.log, name, entries, context.prepare_write)
-    exhausted = Conflict(f"{context.name}: concurrent merges prevented the snapshot. Nothing was created. Try again.")
+    exhausted = Conflict(
+        f"{context.name}: concurrent merges prevented the snapshot.", effect="Nothing was created.", fix="Try again."
+    )
     attempts = Attempts(context.name, error=exhausted)
     while attempts.start_next():
         if at is None:
@@ -51,8 +53,9 @@ def take_snapshot(
             version = state.version if version is None else version
             if state.uuid != context.log.uuid:
                 raise Damaged(
-                    f"{context.name}: version {version} of {context.log.silver} is the latest table of another log."
-                    " Nothing was created. Specify a later version, or omit it to snapshot the current state.",
+                    f"{context.name}: version {version} of {context.log.silver} is the latest table of another log.",
+                    effect="Nothing was created.",
+                    fix="Specify a later version, or omit it to snapshot the current state.",
                     expected=context.log.uuid,
                     actual=state.uuid,
                 )

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api import append
 from lakelog.api.context import TopicContext
-from lakelog.errors import Conflict, InvalidRequest, Refused
+from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidRequest, Refused
 from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, detect_format, list_paths
@@ -59,9 +59,9 @@ def sync_dump(
     """Append the differences between a dump and the fresh table in one commit."""
     for name, flag in (("confirm", confirm), ("dry_run", dry_run)):
         if not isinstance(flag, bool):
-            raise InvalidRequest(f"{name} must be True or False, got {flag!r}. Nothing was written.")
+            raise InvalidRequest(f"{name} must be True or False, got {flag!r}.", effect=NOTHING_WRITTEN)
     if files.decode:
-        raise InvalidRequest("sync reads rows, not messages. Nothing was written. Use append with decode.")
+        raise InvalidRequest("sync reads rows, not messages.", effect=NOTHING_WRITTEN, fix="Use append with decode.")
     if isinstance(token, SourceToken):
         advice = _advise_on_source_file(context.name, list_paths(source), files, mapping)
     else:
@@ -186,7 +186,9 @@ class _DumpComparer:
         if not self.confirm and (risk := (self.describe_risk or _describe_risk)(log, self.difference)):
             if not self.dry_run:
                 raise Refused(
-                    f"{log.name}: {risk} Nothing was written. {self.advice}",
+                    f"{log.name}: {risk}",
+                    effect=NOTHING_WRITTEN,
+                    fix=self.advice,
                     name="SYNC_UNCONFIRMED",
                     counts=self.counts,
                 )

@@ -1345,7 +1345,7 @@ class Topic(Discoverable):
         short a retention (rows are rewritten), or in a dry run (keys are compared).
         """
         if log not in (TRUNCATE, KEEP):
-            raise InvalidRequest(f"log must be truncate or keep, not {log!r}. Nothing was changed.")
+            raise InvalidRequest(f"log must be truncate or keep, not {log!r}.", effect="Nothing was changed.")
         return restore.restore_topic(self._context, to, log=log, dry_run=dry_run, unless_there=unless_there)
 
     # ---- cleaning and retention ----

@@ -35,7 +35,9 @@ def truncate_log(context: TopicContext, to_snapshot: str, *, dry_run: bool) -> T
         raise Refused(
             f"{context.name}: the snapshot {entry.name or entry.id.text} was made under the rule"
             f" {OrderingRule.from_json(entry.rule)}, but the topic now uses {context.log.rule}, so it cannot replace"
-            " the log. Nothing was changed. Take a new snapshot and truncate to that.",
+            " the log.",
+            effect="Nothing was changed.",
+            fix="Take a new snapshot and truncate to that.",
             name="RULE_CHANGED",
             expected=str(context.log.rule),
             actual=str(OrderingRule.from_json(entry.rule)),

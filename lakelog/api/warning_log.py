@@ -13,7 +13,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from lakelog.errors import LakelogWarning
-from lakelog.model.warning import IN_RESULT, follow_logged_warnings, redirect_warnings
+from lakelog.model.warning import follow_logged_warnings, redirect_warnings
 
 if TYPE_CHECKING:
     from lakelog.model.results import Run
@@ -90,7 +90,7 @@ def _wrap(method: Callable[..., Any]) -> Callable[..., Any]:
         finally:
             _is_reported.reset(token)
         for line in _list_warnings(result):
-            LOGGER.warning("%s", line, extra=IN_RESULT)
+            LOGGER.warning("%s", line)
         return result
 
     return call

@@ -17,10 +17,9 @@ from lakelog.cli.console import output
 from lakelog.cli.console import root as lake_root
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, NotFound, NotReady
 from lakelog.job.config.settings import Settings
-from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.model.checks import Check, build_report, list_failed
 from lakelog.model.names import get_scheme
-from lakelog.model.text import format_count, format_size
+from lakelog.model.text import format_count, format_size, hints_for_topic
 from lakelog.storage import databricks_connect, object_store
 from lakelog.storage.deltars import stores
 from lakelog.storage.local_spark import class_archive, log_store, prerequisites
@@ -98,9 +97,9 @@ def _check_blocked(name: str, earlier: Sequence[Check]) -> Check | None:
     return Check(name, "fail", f"not tried: fix {', '.join(failed)} first", "See above.") if failed else None
 
 
-def _to_failed_check(name: str, error: LakelogError, topic: str | None = None) -> Check:
+def _to_failed_check(name: str, error: LakelogError) -> Check:
     """Convert an error to a failed check. Its first sentence is the finding and the rest is the fix."""
-    finding, _, fix = str(fill_topic_in_error(error, topic)).partition(". ")
+    finding, _, fix = str(error).partition(". ")
     return Check(name, "fail", finding, fix)
 
 
@@ -303,10 +302,11 @@ def check_topics(settings: Settings) -> Iterator[Check]:
     failures = []
     for name in names:
         try:
-            opened.topic(name).require_whole()
+            with hints_for_topic(name):
+                opened.topic(name).require_whole()
         except LakelogError as error:
             if error.name != UNSUPPORTED_FEATURE:
-                failures.append(_to_failed_check(f"topic {name}", error, name))
+                failures.append(_to_failed_check(f"topic {name}", error))
     yield from failures or [Check("topics", "ok", format_count(len(names), "topic"))]
 
 

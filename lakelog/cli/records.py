@@ -17,7 +17,7 @@ from lakelog.cli.console.context import CommandContext, Inputs, TopicArgument, r
 from lakelog.cli.console.input import STDIN, require_files, resolve_files, write_problems
 from lakelog.cli.console.progress import show_progress
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.identity import identify_files
 from lakelog.ingest.options import FILE_OPTIONS, INPUT_OPTIONS, KAFKA_OPTIONS
 from lakelog.job.commands.flags import MergeFlags
@@ -64,7 +64,7 @@ def append(
     """
     if not TOPIC_NAME.match(topic) and os.path.isfile(topic):
         raise InvalidRequest(
-            f"{topic} is a file, not a topic. Nothing was written. Put the topic name before the files."
+            f"{topic} is a file, not a topic.", effect=NOTHING_WRITTEN, fix="Put the topic name before the files."
         )
     expected = _parse_offsets(expected_offset or [])
     if source or not files or inputs.keys() & KAFKA_OPTIONS:
@@ -84,7 +84,7 @@ def append(
     call.require_stdin_available(files)
     format = inputs.pop("format", None)
     require_files(files, format, messages="decode" in inputs)
-    with write_problems(problems, topic) as listed:
+    with write_problems(problems) as listed:
         lake = call.lake([topic], files=files, writing=True)
         target = lake.topic(topic)
         activity = f"{topic}: appending {format_count(len(files), 'file')}"

@@ -110,7 +110,8 @@ class Shell:
         if misplaced is not None:
             raise InvalidRequest(
                 f"A line that starts with {misplaced['option']} is an SQL comment. Start the line with"
-                f" {misplaced['verb'].lower()} and put the options after it. Nothing was run."
+                f" {misplaced['verb'].lower()} and put the options after it.",
+                effect="Nothing was run.",
             )
         text = strip_leading_comments(statement).strip().rstrip(";").strip()
         if not text:
@@ -134,8 +135,9 @@ class Shell:
         if unknown is not None:
             known = [*self.verbs, *SHELL_COMMANDS, *(word.lower() for word in ALLOWED_KEYWORDS)]
             raise InvalidRequest(
-                f"{unknown} is not a command or the start of a query.{did_you_mean(unknown.lower(), known)}"
-                f" A query starts with {ALLOWED_STATEMENTS}. Type help to list the commands. Nothing was run.",
+                f"{unknown} is not a command or the start of a query.{did_you_mean(unknown.lower(), known)} A query"
+                f" starts with {ALLOWED_STATEMENTS}. Type help to list the commands.",
+                effect="Nothing was run.",
                 name="NOT_A_QUERY",
             )
         try:

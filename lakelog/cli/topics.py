@@ -14,7 +14,6 @@ from lakelog.cli.console.context import CommandContext, Engine, Inputs, TopicArg
 from lakelog.cli.console.input import parse_settings, require_files, resolve_files
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.options import FILE_OPTIONS
-from lakelog.job.placeholders import fill_topic
 from lakelog.model.config import parse
 from lakelog.model.names import check_topic_name
 from lakelog.model.ordering import add_order_by
@@ -148,9 +147,8 @@ def configure(
         raise InvalidRequest("Nothing to configure: give NAME=VALUE, --unset NAME or --value TYPE.")
     parse({name: text for name, text in changes.items() if text is not None})
     changed = call.lake([topic], writing=True).topic(topic).configure(changes, value=value)
-    filled = {name: fill_topic(sentence, topic) for name, sentence in changed.warnings.items()}
     shown = changed.config if call.json else [entry for entry in changed.config if entry["name"] in changes]
-    call.print_result(replace(changed, config=shown, warnings=filled), output.print_topic_description)
+    call.print_result(replace(changed, config=shown), output.print_topic_description)
 
 
 @register_command(

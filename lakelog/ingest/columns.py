@@ -54,8 +54,9 @@ def match_names(names: Collection[str], known: Collection[str]) -> dict[str, str
             continue
         if sources.setdefault(target, name) != name:
             raise InvalidRequest(
-                f"The columns {sources[target]!r} and {name!r} both match {target}. Nothing was written. Rename or"
-                " drop one of them.",
+                f"The columns {sources[target]!r} and {name!r} both match {target}.",
+                effect=NOTHING_WRITTEN,
+                fix="Rename or drop one of them.",
                 columns=[sources[target], name],
             )
     return {name: target for target, name in sources.items()}

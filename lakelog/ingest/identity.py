@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from lakelog.errors import NotFound, Refused
+from lakelog.errors import NOTHING_WRITTEN, NotFound, Refused
 from lakelog.model.names import to_local_path
 from lakelog.storage.filesystem import open_filesystem
 
@@ -75,8 +75,13 @@ class InputIdentity:
 
 def build_changed_error(file: str) -> Refused:
     """Build the error for an input file that changed during an append."""
-    message = f"{file} changed while it was being read. Nothing was written. Retry when the file is complete."
-    return Refused(message, name="SOURCE_CHANGED", file=file)
+    return Refused(
+        f"{file} changed while it was being read.",
+        effect=NOTHING_WRITTEN,
+        fix="Retry when the file is complete.",
+        name="SOURCE_CHANGED",
+        file=file,
+    )
 
 
 @dataclass(frozen=True)

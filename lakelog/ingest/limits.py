@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 
@@ -63,11 +63,13 @@ def drop_if_too_deep(name: str) -> Column:
 def _check_shape(columns: int, depth: int) -> None:
     if depth > MAX_NESTING:
         raise InvalidRequest(
-            f"The input is nested {depth:,} levels deep, and the limit is {MAX_NESTING}. Nothing was written. Flatten"
-            " it, or write the deep part as a string."
+            f"The input is nested {depth:,} levels deep, and the limit is {MAX_NESTING}.",
+            effect=NOTHING_WRITTEN,
+            fix="Flatten it, or write the deep part as a string.",
         )
     if columns > MAX_COLUMNS:
         raise InvalidRequest(
-            f"The input has {columns:,} columns, and the limit is {MAX_COLUMNS:,}. Nothing was written. Leave out"
-            " columns, or store them in a MAP."
+            f"The input has {columns:,} columns, and the limit is {MAX_COLUMNS:,}.",
+            effect=NOTHING_WRITTEN,
+            fix="Leave out columns, or store them in a MAP.",
         )

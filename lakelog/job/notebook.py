@@ -22,6 +22,7 @@ from lakelog.job.running.start import list_runs, start_run
 from lakelog.model.databases import Compared
 from lakelog.model.declarations import Applied
 from lakelog.model.results import Run
+from lakelog.model.warning import log_warning
 
 Config = str | os.PathLike[str] | Mapping[str, Any] | None
 
@@ -45,7 +46,7 @@ class _PythonCaller(Caller):
         if line := cycle.describe():
             logger.info("%s", line)
         for name, message in cycle.list_errors():
-            logger.warning("%s: %s", name, message)
+            log_warning("%s: %s", name, message)
 
     def should_stop(self) -> bool:
         return self._stop is not None and self._stop.is_set()

@@ -127,8 +127,9 @@ def _list_fields_with_statistics(log: TopicLog) -> list[KeyField]:
 def build_duplicate_keys_error(log: TopicLog, detail: str) -> Damaged:
     """Build the error for a latest table with duplicate keys."""
     return Damaged(
-        f"{log.name}: the latest table has duplicate keys ({detail}), so another writer changed it. Nothing was"
-        f" changed. {format_rebuild_advice()}"
+        f"{log.name}: the latest table has duplicate keys ({detail}), so another writer changed it.",
+        effect="Nothing was changed.",
+        fix=f"{format_rebuild_advice()}",
     )
 
 

@@ -6,7 +6,7 @@ import contextlib
 import re
 from typing import TYPE_CHECKING
 
-from lakelog.errors import Conflict, Damaged, InvalidConfig
+from lakelog.errors import NOTHING_WRITTEN, Conflict, Damaged, InvalidConfig
 from lakelog.latest import silver
 from lakelog.model import delta_types
 from lakelog.model.hints import repair_hint
@@ -113,7 +113,9 @@ def require_same_types(log: TopicLog) -> None:
     """Raise `Conflict` if the topic was widened since ``log`` was loaded. Its reads would drop the new columns."""
     stored = (table_properties.read(log.spark, log.table) or {}).get(table_properties.TYPES)
     if stored and delta_types.from_json(stored)["value"].dataType != delta_types.from_json(log.types.value.json()):
-        raise Conflict(f"{log.name}: its columns changed during the operation. Nothing was written. Try again.")
+        raise Conflict(
+            f"{log.name}: its columns changed during the operation.", effect=NOTHING_WRITTEN, fix="Try again."
+        )
 
 
 def serialize_types(key: DataType, value: DataType) -> str:

@@ -124,7 +124,9 @@ def plan_merge(
     if state is not None and options.expected_version is not None and state.version != options.expected_version:
         raise VersionMismatch(
             f"{log.name}: the latest table is at version {state.version}, not the expected version"
-            f" {options.expected_version}. Nothing was changed. Review its current state before retrying.",
+            f" {options.expected_version}.",
+            effect="Nothing was changed.",
+            fix="Review its current state before retrying.",
             expected=options.expected_version,
             actual=state.version,
         )
@@ -198,7 +200,9 @@ def _require_span(log: TopicLog, options: MergeOptions, actual: MergeRange) -> N
         difference = "the log has since been restored and has different records there"
     raise Refused(
         f"{log.name}: the run you are accepting checked offsets {dict(expected.start)} to {dict(expected.ends)}, but"
-        f" {difference}. Nothing was changed. Merge again to validate the current records.",
+        f" {difference}.",
+        effect="Nothing was changed.",
+        fix="Merge again to validate the current records.",
         name="RUN_OUTDATED",
         expected=dict(expected.ends),
         actual=dict(actual.ends),

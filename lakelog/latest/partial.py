@@ -12,7 +12,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.inputs.opening import ORDER
 from lakelog.ingest.inputs.tabular import get_column
 from lakelog.ingest.staging.screening import is_accepted
@@ -100,7 +100,9 @@ def _list_fields(log: TopicLog) -> list[str]:
     if not isinstance(log.types.value, StructType):
         raise InvalidRequest(
             f"{log.name}: a partial update needs a value with columns, but the value is a single"
-            f" {log.types.value.simpleString()}. Nothing was written. Append complete records."
+            f" {log.types.value.simpleString()}.",
+            effect=NOTHING_WRITTEN,
+            fix="Append complete records.",
         )
     return log.types.value.names
 

@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRecords
+from lakelog.errors import NOTHING_WRITTEN, InvalidRecords
 from lakelog.ingest.inputs.tabular import get_column
 from lakelog.ingest.request import Request, list_warning_columns
 from lakelog.ingest.staging import spark as staging
@@ -78,8 +78,9 @@ def compare_dump(
         (key,) = rows.filter("outcome = 'invalid'").selectExpr(f"min({key_text})").collect()[0]
         problem = "a row without a key" if key is None else f"the key {key} more than once"
         raise InvalidRecords(
-            f"{log.name}: the dump has {problem}. Nothing was written. A dump needs exactly one row per key; use"
-            " append for a list of changes.",
+            f"{log.name}: the dump has {problem}.",
+            effect=NOTHING_WRITTEN,
+            fix="A dump needs exactly one row per key; use append for a list of changes.",
             name="INVALID_RECORD",
             problems=[],
             count=counts["invalid"],

@@ -9,7 +9,6 @@ the same name.
 
 from __future__ import annotations
 
-import logging
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from typing import TYPE_CHECKING, TypeVar
@@ -21,6 +20,7 @@ from lakelog.model.names import TableRef, quote_identifier, quote_schema
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import log_warning
 from lakelog.model.widening import build_widening_sql
 from lakelog.storage import tables
 from lakelog.storage.catalog import skip_if_restricted
@@ -145,7 +145,7 @@ def create(log: TopicLog) -> None:
             if name != log.name or not is_table(log.spark, log.root, name):
                 log.spark.sql(f"CREATE OR REPLACE VIEW {quote_schema(log.root)}.{quote_identifier(name)} AS {select}")
     if skipped:
-        logging.getLogger("lakelog").warning("%s Query the topic with `lakelog sql` or Lake.sql().", skipped[0])
+        log_warning("%s Query the topic with `lakelog sql` or Lake.sql().", skipped[0])
 
 
 def list_view_names(topic: str) -> tuple[str, str, str]:

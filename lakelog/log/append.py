@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
 from lakelog.errors import (
+    NOTHING_WRITTEN,
     OUTCOME_UNKNOWN,
     Conflict,
     ExpectedOffsetMismatch,
@@ -101,7 +102,7 @@ class AppendOptions:
         validate_int("epoch", self.epoch)
         validate_int("problems", self.problems, least=1, needed=True)
         if not isinstance(self.token, (str, Token, type(None))):
-            raise InvalidRequest(f"token must be a string, got {self.token!r}. Nothing was written.")
+            raise InvalidRequest(f"token must be a string, got {self.token!r}.", effect=NOTHING_WRITTEN)
 
     @property
     def parsed_token(self) -> Token | None:
@@ -293,7 +294,7 @@ def fence_batch(log: TopicLog, batch: str, *, now: int) -> bool:
         False if the batch is already committed.
     """
     exhausted = Conflict(
-        f"{log.table}: gave up after {bronze.ATTEMPTS} commit conflicts. Nothing was written. Retry later."
+        f"{log.table}: gave up after {bronze.ATTEMPTS} commit conflicts.", effect=NOTHING_WRITTEN, fix="Retry later."
     )
     attempts = Attempts(log.name, limit=bronze.ATTEMPTS, error=exhausted)
     while attempts.start_next():
@@ -350,7 +351,9 @@ def _lock_log(log: TopicLog, captured: LogEnd) -> Iterator[LogEnd]:
         if current.epoch != captured.epoch:
             raise FencedEpoch(
                 f"{log.table}: the log was restored while the append ran: epoch {current.epoch} instead of"
-                f" {captured.epoch}. Nothing was written. Read the log again before retrying.",
+                f" {captured.epoch}.",
+                effect=NOTHING_WRITTEN,
+                fix="Read the log again before retrying.",
                 expected=captured.epoch,
                 actual=current.epoch,
             )
@@ -364,8 +367,9 @@ def check_epoch(name: str, epoch: int | None, current: int) -> None:
     if epoch > current:
         raise InvalidRequest(f"{name}: epoch {epoch} is beyond the topic's epoch {current}.")
     raise FencedEpoch(
-        f"{name}: the writer expects epoch {epoch}, but the log was restored and is in epoch {current}."
-        " Nothing was written. Read the log again before retrying.",
+        f"{name}: the writer expects epoch {epoch}, but the log was restored and is in epoch {current}.",
+        effect=NOTHING_WRITTEN,
+        fix="Read the log again before retrying.",
         expected=epoch,
         actual=current,
     )

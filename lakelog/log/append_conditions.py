@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
-from lakelog.errors import Conflict
+from lakelog.errors import NOTHING_WRITTEN, Conflict
 from lakelog.log.tokens import Token
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.config import SETTINGS
@@ -71,8 +71,9 @@ class AppendConditions:
         ):
             return
         raise Conflict(
-            "Another writer appended to the log or changed its state after it was read. Nothing was written. Try"
-            " again.",
+            "Another writer appended to the log or changed its state after it was read.",
+            effect=NOTHING_WRITTEN,
+            fix="Try again.",
             name=LOG_MOVED,
             expected=self.as_of.ends(),
             actual=current.ends(),
@@ -103,6 +104,7 @@ def require_same_settings(log: TopicLog) -> None:
     ]
     if changed:
         raise Conflict(
-            f"{log.name}: record validation settings changed during the append: {', '.join(changed)}. Nothing was"
-            " written. Try again."
+            f"{log.name}: record validation settings changed during the append: {', '.join(changed)}.",
+            effect=NOTHING_WRITTEN,
+            fix="Try again.",
         )

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import Conflict, Damaged, FencedEpoch, TopicNotFound
+from lakelog.errors import NOTHING_WRITTEN, Conflict, Damaged, FencedEpoch, TopicNotFound
 from lakelog.ingest.staging.spark import Batch
 from lakelog.log import direct_insert, guard, ledger
 from lakelog.log.append_conditions import AppendConditions as AppendConditions
@@ -168,7 +168,7 @@ def append(
     touched = conditions.list_guarded_partitions(batch.shares)
     epoch = captured.epoch
     current = captured
-    attempts = Attempts(log.table, "the append failed", "Nothing was written. Retry later.", limit=ATTEMPTS)
+    attempts = Attempts(log.table, "the append failed", effect=NOTHING_WRITTEN, limit=ATTEMPTS)
     while attempts.start_next():
         if attempts.is_retry:
             if conditions.token is not None:
@@ -181,7 +181,9 @@ def append(
             if current.tails[index].epoch != epoch:
                 raise FencedEpoch(
                     f"{log.table}: the log was restored during the append (expected epoch {epoch}, found"
-                    f" {current.tails[index].epoch}). Nothing was written. Read the topic again before retrying.",
+                    f" {current.tails[index].epoch}).",
+                    effect=NOTHING_WRITTEN,
+                    fix="Read the topic again before retrying.",
                     expected=epoch,
                     actual=current.tails[index].epoch,
                 )

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from lakelog.errors import Conflict, FencedEpoch, InvalidRequest, Refused, join_sentences
+from lakelog.errors import NOTHING_WRITTEN, Conflict, FencedEpoch, InvalidRequest, Refused, join_sentences
 from lakelog.ingest.identity import InputIdentity
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging import spark as staging
@@ -92,8 +92,10 @@ def load(
     if batch.conditional and log.config.flag("check.expected.offsets"):
         raise InvalidRequest(
             f"The input has {format_count(batch.conditional, 'record')} with an expected offset, but a bulk load sets"
-            " expected offsets itself. Nothing was written. Remove the expected offsets, or"
-            f" {choose_hint('use append() instead of load()', 'append without --bulk')}."
+            " expected offsets itself.",
+            effect=NOTHING_WRITTEN,
+            fix="Remove the expected offsets, or"
+            f" {choose_hint('use append() instead of load()', 'append without --bulk')}.",
         )
     finished = _read_load_progress(log, name, load_id, batch.records, now)
     done = finished.records
@@ -172,7 +174,9 @@ def _read_load_progress(log: TopicLog, name: str, identity: str, records: int, n
     if committed > records:
         raise Refused(
             f"{name}: the log has {format_count(committed, 'record')} from bulk load {identity}, but this input has"
-            f" only {records:,}, so it is a different input. Nothing was written. Give it its own identity.",
+            f" only {records:,}, so it is a different input.",
+            effect=NOTHING_WRITTEN,
+            fix="Give it its own identity.",
             name="LOAD_DIFFERS",
             expected=committed,
             actual=records,
@@ -181,8 +185,10 @@ def _read_load_progress(log: TopicLog, name: str, identity: str, records: int, n
         if row.content["first"] != done or row.appended_ms <= compute_expiry_cutoff(log, now):
             raise Refused(
                 f"{name}: {committed:,} of {records:,} records of bulk load {identity} are in the log, but its tokens"
-                " have expired. Nothing was written. To resume, increase producer.id.expiration.ms and run the load"
-                " again. To write the entire input again, give it a new identity.",
+                " have expired.",
+                effect=NOTHING_WRITTEN,
+                fix="To resume, increase producer.id.expiration.ms and run the load again. To write the entire input"
+                " again, give it a new identity.",
                 name="LOAD_EXPIRED",
                 expected=done,
                 actual=committed,

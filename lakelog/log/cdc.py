@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidConfig
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging import hazards as hazard_policy
 from lakelog.ingest.staging.spark import assign_partition
@@ -89,8 +89,9 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
     by_position = rule.header == POSITION_HEADER
     if by_position and rule.encoding != "int64":
         raise InvalidConfig(
-            f"{log.name}: the header {POSITION_HEADER} is an 8-byte integer, not {rule.encoding}. Nothing was written."
-            " Set compaction.header.encoding=int64.",
+            f"{log.name}: the header {POSITION_HEADER} is an 8-byte integer, not {rule.encoding}.",
+            effect=NOTHING_WRITTEN,
+            fix="Set compaction.header.encoding=int64.",
             setting="compaction.header.encoding",
         )
     with tables.translate_errors(log.name):

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from lakelog.errors import ExpectedOffsetMismatch
+from lakelog.errors import NOTHING_WRITTEN, ExpectedOffsetMismatch
 from lakelog.ingest.staging.spark import Batch
 from lakelog.metadata.log_rows import read_log_rows
 from lakelog.model.expected_offsets import UNCONDITIONAL, ExpectedEnd
@@ -93,8 +93,9 @@ def build_offset_error(
         duplicate_hint = f" The log already has identical records starting at offset {duplicate_offset}."
     return ExpectedOffsetMismatch(
         f"{log.table}: record {record} expected offset {expected} of partition {partition}, but would get {actual}:"
-        f" the log ends at {end}.{duplicate_hint} Nothing was written. Read from the expected offset"
-        " before retrying.",
+        f" the log ends at {end}.{duplicate_hint}",
+        effect=NOTHING_WRITTEN,
+        fix="Read from the expected offset before retrying.",
         partition=partition,
         record=record,
         expected=expected,
@@ -202,9 +203,10 @@ def build_key_error(
 ) -> ExpectedOffsetMismatch:
     """Build the error for a record whose key was written at or after its expected offset."""
     return ExpectedOffsetMismatch(
-        f"{log.table}: record {record} of partition {partition} has expected offset {expected}, which must be"
-        f" greater than its key's last offset, {last_offset}. Nothing was written. Read the key again before"
-        " retrying.",
+        f"{log.table}: record {record} of partition {partition} has expected offset {expected}, which must be greater"
+        f" than its key's last offset, {last_offset}.",
+        effect=NOTHING_WRITTEN,
+        fix="Read the key again before retrying.",
         partition=partition,
         record=record,
         expected=expected,

@@ -10,7 +10,7 @@ import uuid
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from lakelog.errors import OUTCOME_UNKNOWN, Damaged, NotFound, TopicNotFound
+from lakelog.errors import NOTHING_WRITTEN, OUTCOME_UNKNOWN, Damaged, NotFound, TopicNotFound
 from lakelog.log.tokens import TOKEN_PARTITION, Token
 from lakelog.metadata.log_rows import STATE_SEGMENT, any_of, read_log_rows
 from lakelog.model.hints import repair_hint
@@ -259,4 +259,4 @@ def _write_rows(rows: DataFrame, table: TableRef, user_metadata: str) -> None:
 
 
 def _build_deleted_error(table: TableRef) -> TopicNotFound:
-    return TopicNotFound(f"{table}: the topic was deleted during the append. Nothing was written.")
+    return TopicNotFound(f"{table}: the topic was deleted during the append.", effect=NOTHING_WRITTEN)

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.spark_decoder import PROGRESS_SQL, list_progress
 from lakelog.ingest.messages.tables import TableChoice, list_tables, parse_origin
@@ -136,17 +136,19 @@ def _require_one_table(
         likely = [current] if current in found else [table for table in found if table.name.lower() == log.name]
         raise InvalidRequest(
             f"{log.name}: the messages are from several tables, which would overwrite each other's rows:"
-            f" {list_tables(found)}. Nothing was written. Choose one with the decode option"
-            f" table={likely[0] if likely else 'NAME'}. {combine}",
+            f" {list_tables(found)}.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Choose one with the decode option table={(likely[0] if likely else 'NAME')}. {combine}",
             tables=list(map(str, found)),
         )
     if not found or current is None or _is_same_table(current, found[0]):
         return request
     if not choice.is_selective or choice.matches(current):
         raise InvalidRequest(
-            f"{log.name}: the topic has the rows of {current}, but these messages are from {found[0]}. Nothing was"
-            f" written. Skip them with the decode option table={current}, or set table={found[0]} if the table was"
-            f" renamed or moved. {combine}",
+            f"{log.name}: the topic has the rows of {current}, but these messages are from {found[0]}.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Skip them with the decode option table={current}, or set table={found[0]} if the table was renamed"
+            f" or moved. {combine}",
             tables=[str(current), str(found[0])],
         )
     warning = (
@@ -182,7 +184,9 @@ def _follow_restarts(
             if restarts[-1].shift + unshifted > LONG_MAX:
                 raise InvalidRequest(
                     f"{log.name}: the source's log positions have restarted, and there is no room to rank the new ones"
-                    " above the old ones. Nothing was written. Load a snapshot into a new topic."
+                    " above the old ones.",
+                    effect=NOTHING_WRITTEN,
+                    fix="Load a snapshot into a new topic.",
                 )
             rows = _shift_positions(request.rows, restarts, origins, takes_all=takes_all)
             batch = [part for origin, parts in _summarize_batch(rows).items() if origin in origins for part in parts]

@@ -6,7 +6,7 @@ import uuid
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from lakelog.errors import Conflict, InvalidConfig, LogIncomplete
+from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidConfig, LogIncomplete
 from lakelog.log import guard
 from lakelog.metadata import inspection
 from lakelog.metadata.commit_metadata import build_metadata
@@ -93,8 +93,9 @@ def require_writable(log: TopicLog, end: LogEnd) -> None:
         )
     if end.intent is not None:
         raise Conflict(
-            f"{log.table}: the operation {end.intent.operation} is in progress or was interrupted. Nothing was"
-            " written. Retry; the next write will complete it."
+            f"{log.table}: the operation {end.intent.operation} is in progress or was interrupted.",
+            effect=NOTHING_WRITTEN,
+            fix="Retry; the next write will complete it.",
         )
 
 
@@ -113,7 +114,9 @@ def require_complete_log(log: TopicLog, end: LogEnd, *, remedy: str = "") -> Non
             raise LogIncomplete(
                 f"{log.name}: records below offset {max(state.start, state.cleaned)} were removed from partition"
                 f" {index} (original start offset {state.origin}, now {state.start}). Some of them might win under a"
-                f" different compaction strategy. Nothing was changed.{remedy}",
+                " different compaction strategy.",
+                effect="Nothing was changed.",
+                fix=remedy.strip(),
                 expected=state.origin,
                 actual=max(state.start, state.cleaned),
                 partition=index,
@@ -122,8 +125,9 @@ def require_complete_log(log: TopicLog, end: LogEnd, *, remedy: str = "") -> Non
         _, problems = inspection.check_log(log)
     if problems:
         raise LogIncomplete(
-            f"{log.name}: the log is damaged: {'; '.join(problems[:3])}. Nothing was changed."
-            f" Run {verify_hint(log.name)}."
+            f"{log.name}: the log is damaged: {'; '.join(problems[:3])}.",
+            effect="Nothing was changed.",
+            fix=f"Run {verify_hint(log.name)}.",
         )
 
 

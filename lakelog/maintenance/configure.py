@@ -117,7 +117,7 @@ def widen(log: TopicLog, value: DataType, *, now: int) -> None:
     from pyspark.sql.types import StructType
 
     arguments = {"value": StructType().add("value", value).jsonValue()}
-    attempts = Attempts(log.name, "gave up", "Nothing was changed. Retry later.")
+    attempts = Attempts(log.name, "gave up", effect="Nothing was changed.")
     while attempts.start_next():
         end = read_log_end(log)
         state.require_writable(log, end)

@@ -122,13 +122,17 @@ def _require_empty(log: TopicLog, end: LogEnd) -> None:
         delete = choose_hint("delete_topic()", f"`lakelog topic delete {log.name}`")
         raise Damaged(
             f"{log.silver}: the latest table of the imported topic {log.name} is missing, and the log does not go back"
-            f" far enough to rebuild it. Nothing was changed. Delete the topic with {delete}, then import the export"
-            " again. This loses any records appended since the import."
+            " far enough to rebuild it.",
+            effect="Nothing was changed.",
+            fix=f"Delete the topic with {delete}, then import the export again. This loses any records appended since"
+            " the import.",
         )
     if any(tail.end > tail.state.origin for tail in end.tails.values()):
         raise Damaged(
             f"{log.silver}: the latest table of the topic {log.name} is missing, but records have been appended to its"
-            f" log. Nothing was changed. Run {repair_hint(log.name)} to rebuild it."
+            " log.",
+            effect="Nothing was changed.",
+            fix=f"Run {repair_hint(log.name)} to rebuild it.",
         )
 
 
@@ -236,8 +240,10 @@ def require_no_orphaned_data(spark: SparkSession, root: str, name: str) -> None:
             delete = choose_hint("delete_topic()", f"`lakelog topic delete {name}`")
             raise Damaged(
                 f"The topic {name} is listed in {root} and the Delta log of {log} is missing, but data remains in"
-                f" {', '.join(map(str, remaining))}. Nothing was changed. Recover {log} from a backup. If a deletion"
-                f" was interrupted or the data is not needed, remove it with {delete}, then create the topic."
+                f" {', '.join(map(str, remaining))}.",
+                effect="Nothing was changed.",
+                fix=f"Recover {log} from a backup. If a deletion was interrupted or the data is not needed, remove it"
+                f" with {delete}, then create the topic.",
             )
 
 
@@ -258,7 +264,8 @@ def _find_orphaned_tables(spark: SparkSession, root: str, name: str) -> list[Tab
 
 def _build_name_error(existing: str, name: str) -> InvalidRequest:
     return InvalidRequest(
-        f"The topic {name} needs the name {existing}, which already exists and does not belong to lakelog. Nothing was"
-        " created. Choose another name for the topic.",
+        f"The topic {name} needs the name {existing}, which already exists and does not belong to lakelog.",
+        effect="Nothing was created.",
+        fix="Choose another name for the topic.",
         name="TOPIC_ALREADY_EXISTS",
     )

@@ -33,7 +33,7 @@ def begin(log: TopicLog, *, now: int) -> None:
 
     No intent is written to a log that is unreadable or in an older format.
     """
-    attempts = Attempts(log.name, "could not start the deletion", "Nothing was deleted. Try again later.")
+    attempts = Attempts(log.name, "could not start the deletion", effect="Nothing was deleted.")
     while attempts.start_next():
         try:
             end = scan_log_end(log)
@@ -63,7 +63,7 @@ def list_tables(spark: SparkSession, root: str, name: str) -> list[TableRef]:
             existing.append(table)
             continue
         if is_foreign(spark, table, properties):
-            raise Invalid(f"{table} does not belong to lakelog. Nothing was deleted.", name="NOT_A_TOPIC")
+            raise Invalid(f"{table} does not belong to lakelog.", effect="Nothing was deleted.", name="NOT_A_TOPIC")
         if properties is not None or (table.path is not None and is_leftover_directory(spark, table.path)):
             existing.append(table)
     return existing

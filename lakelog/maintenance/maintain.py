@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import logging
 import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
@@ -26,6 +25,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.results import Maintained
 from lakelog.model.retry import MAX_ATTEMPTS
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import log_warning
 from lakelog.publishing.expiry import renew_cursor
 from lakelog.publishing.ownership import find_owned
 from lakelog.publishing.vacuum import vacuum_published
@@ -191,9 +191,7 @@ def _compact_system_tables(log: TopicLog) -> dict[str, tuple[int, int]]:
             compacted[f"_lakelog/{name}"] = history.optimize(log.spark, table)
             history.vacuum(log.spark, table)
         except Conflict as error:
-            logging.getLogger("lakelog").warning(
-                "%s: skipped compacting %s because of a concurrent write: %s", log.name, table, error
-            )
+            log_warning("%s: skipped compacting %s because of a concurrent write: %s", log.name, table, error)
     return compacted
 
 
@@ -215,7 +213,7 @@ def promote(log: TopicLog, *, now: int) -> list[str]:
             if materialize_snapshot(log, entry, derive_copy_name(identity)):
                 promoted.append(entry.name or entry.id.text)
         except NotFound as error:
-            logging.getLogger("lakelog").warning("%s", error)
+            log_warning("%s", error)
     return promoted
 
 
@@ -312,7 +310,7 @@ def drop_unused_copies(log: TopicLog) -> list[str]:
             if name not in needed and drop_copy(log, name):
                 dropped.append(name)
         except Damaged as error:
-            logging.getLogger("lakelog").warning("%s: could not drop an unused snapshot copy: %s", log.name, error)
+            log_warning("%s: could not drop an unused snapshot copy: %s", log.name, error)
     return dropped
 
 

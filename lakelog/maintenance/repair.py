@@ -49,7 +49,7 @@ def start_new_epoch(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaire
         Damaged: the log contains records from an external writer.
         Conflict: every attempt hit a commit conflict.
     """
-    attempts = Attempts(log.name, "could not start the repair", "Nothing was changed. Try again later.")
+    attempts = Attempts(log.name, "could not start the repair", effect="Nothing was changed.")
     while attempts.start_next():
         try:
             read_log_end(log)
@@ -98,14 +98,15 @@ def repair(
         return _combine_results(begun, _repair_silver(log, snapshots, now=now))
     _reject_external_records(log, problems)
     all_problems = [*changed, *([unfinished] if unfinished else [])]
-    attempts = Attempts(log.name, "could not start the repair", "Nothing was changed. Try again later.")
+    attempts = Attempts(log.name, "could not start the repair", effect="Nothing was changed.")
     while attempts.start_next():
         end = scan_log_end(log)
         if end.intent is not None and not (unfinished is not None and end.intent.operation == RESTORE):
             # Replacing its intent would abandon the operation, while its process would conclude that it had finished.
             raise Conflict(
-                f"{log.name}: another process started the operation {end.intent.operation} during the repair."
-                f" Nothing was changed. Run {repair_hint(log.name)} again."
+                f"{log.name}: another process started the operation {end.intent.operation} during the repair.",
+                effect="Nothing was changed.",
+                fix=f"Run {repair_hint(log.name)} again.",
             )
         spans = missing_records.find_missing_ranges(log, end, problems) if changed else MissingRanges()
         base, loses_versions = _choose_base_snapshot(log, end, snapshots, spans)
@@ -183,9 +184,10 @@ def _reject_external_records(log: TopicLog, problems: Sequence[Problem]) -> None
     foreign = [problem.message for problem in problems if problem.kind is ProblemKind.FOREIGN_RECORDS]
     if foreign:
         raise Damaged(
-            f"{log.name}: {'; '.join(foreign[:3])}. Nothing was changed. RESTORE bronze to the version before the other"
-            " writer's commit (see DESCRIBE HISTORY), append those records with lakelog, then run"
-            f" {repair_hint(log.name)} again."
+            f"{log.name}: {'; '.join(foreign[:3])}.",
+            effect="Nothing was changed.",
+            fix="RESTORE bronze to the version before the other writer's commit (see DESCRIBE HISTORY), append those"
+            f" records with lakelog, then run {repair_hint(log.name)} again.",
         )
 
 

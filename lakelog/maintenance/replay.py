@@ -62,9 +62,10 @@ def require_rebuildable(log: TopicLog, end: LogEnd, base: RestoreTarget | None) 
     for index, tail in sorted(end.tails.items()):
         if base is None and tail.state.needs_snapshot:
             raise LogIncomplete(
-                f"{log.name}: cannot rebuild the latest table: {tail.state.missing_description},"
-                " and there is no usable snapshot to start from. Nothing was changed."
-                " Restore the topic to a snapshot or an earlier version, truncating the log. If none is readable,"
+                f"{log.name}: cannot rebuild the latest table: {tail.state.missing_description}, and there is no"
+                " usable snapshot to start from.",
+                effect="Nothing was changed.",
+                fix="Restore the topic to a snapshot or an earlier version, truncating the log. If none is readable,"
                 " import an export of the topic under another name.",
                 expected=tail.state.origin,
                 actual=tail.state.complete_from,

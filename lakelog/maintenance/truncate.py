@@ -100,8 +100,9 @@ def require_covered(log: TopicLog, end: LogEnd, dependents: LogDependents) -> No
         and not positions.find_covering_snapshots(states, end.ends(), dependents.snapshots)
     ):
         raise Damaged(
-            f"{log.name}: {incomplete.missing_description}, and no snapshot holds them. Nothing was deleted."
-            f" Check the latest table with {verify_hint(log.name)}, then take a snapshot.",
+            f"{log.name}: {incomplete.missing_description}, and no snapshot holds them.",
+            effect="Nothing was deleted.",
+            fix=f"Check the latest table with {verify_hint(log.name)}, then take a snapshot.",
             expected=incomplete.origin,
             actual=incomplete.complete_from,
         )
@@ -122,7 +123,7 @@ def truncate(
     Cost: scans the offsets below the new start and writes two small files per partition. Entire segments are dropped
     without being read; only files that span the new start are rewritten.
     """
-    attempts = Attempts(log.name, "could not start the truncation", "Nothing was changed. Try again later.")
+    attempts = Attempts(log.name, "could not start the truncation", effect="Nothing was changed.")
     while attempts.start_next():
         end = read_log_end(log, pin=True)
         if not dry_run:
@@ -135,8 +136,9 @@ def truncate(
         merged = read_progress(log, from_rows=True).next
         if any(merged[index] < start for index, start in starts.items()):
             raise Conflict(
-                f"{log.name}: another process rewound the latest table to before {snapshot}. Nothing was changed."
-                " Try again."
+                f"{log.name}: another process rewound the latest table to before {snapshot}.",
+                effect="Nothing was changed.",
+                fix="Try again.",
             )
         intent = Intent(TRUNCATE, uuid.uuid4().hex, {"snapshot": str(snapshot)})
         states = {index: tail.state.truncate_below(starts[index], intent) for index, tail in end.tails.items()}
@@ -178,8 +180,9 @@ def _plan(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, dependents: Lo
     require_covered(log, end, dependents)
     if not positions.is_on_history(end.states(), end.ends(), snapshot):
         raise OffsetOutOfRange(
-            f"{log.name}: {snapshot} contains records that a restore removed from the log. Nothing was changed."
-            " Truncate to a snapshot of the current log.",
+            f"{log.name}: {snapshot} contains records that a restore removed from the log.",
+            effect="Nothing was changed.",
+            fix="Truncate to a snapshot of the current log.",
             starts=end.starts(),
             ends=end.ends(),
             snapshot=dict(snapshot.ends),

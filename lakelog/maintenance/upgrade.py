@@ -49,7 +49,7 @@ def _read_format(log: TopicLog, table: TableRef) -> int:
 
 def _write_state_rows(log: TopicLog, *, now: int) -> bool:
     """Write a state row for every partition that has none. Return whether any was written."""
-    attempts = Attempts(log.name, "could not upgrade the log", "Nothing was changed. Try again later.")
+    attempts = Attempts(log.name, "could not upgrade the log", effect="Nothing was changed.")
     while attempts.start_next():
         end = read_log_end(log)
         old = {index: tail.state for index, tail in end.tails.items() if not tail.state.sequence}

@@ -7,7 +7,6 @@ that it describes, so an interrupted operation may have none.
 from __future__ import annotations
 
 import json
-import logging
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -17,6 +16,7 @@ from lakelog.model.records import as_datetime
 from lakelog.model.results import PASSED, Finding, Verdict
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import log_warning
 from lakelog.storage import frames, table_properties, tables
 from lakelog.storage.reader import select_if_exists
 from lakelog.storage.small_table import SmallTable
@@ -32,7 +32,6 @@ COLUMNS = (
     " at TIMESTAMP, details STRING"
 )
 
-LOGGER = logging.getLogger("lakelog")
 # Keep record content out of the file statistics in the Delta log.
 STATS_PROPERTIES = {"delta.dataSkippingStatsColumns": "uuid,version,at"}
 
@@ -89,7 +88,7 @@ def record_after_commit(log: TopicLog, verdict: Verdict, operation: str, *, now:
     try:
         record(log, verdict, now=now)
     except Exception as error:
-        LOGGER.warning("%s: the %s was written, but its verdict could not be recorded: %s", log.name, operation, error)
+        log_warning("%s: the %s was written, but its verdict could not be recorded: %s", log.name, operation, error)
         return None
     return verdict.run
 

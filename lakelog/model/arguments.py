@@ -6,7 +6,7 @@ import numbers
 from collections.abc import Mapping
 from typing import Any
 
-from lakelog.errors import InvalidConfig, InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest
 from lakelog.model.text import choose_hint
 
 
@@ -51,7 +51,7 @@ def validate_offsets(name: str, value: object) -> None:
     """Raise `InvalidRequest` unless the argument is None or maps partitions to offsets."""
     if value is not None and not (isinstance(value, Mapping) and all(map(is_int, (*value, *value.values())))):
         raise InvalidRequest(
-            f"{name}={value!r}: must be a dict of partition to offset, such as {{0: 120}}. Nothing was written."
+            f"{name}={value!r}: must be a dict of partition to offset, such as {{0: 120}}.", effect=NOTHING_WRITTEN
         )
 
 

@@ -1,10 +1,10 @@
-"""How error messages spell the recovery commands, in Python and on the command line."""
+"""How messages spell options and recovery commands, in Python and on the command line."""
 
 from __future__ import annotations
 
 import shlex
 
-from lakelog.model.text import choose_hint
+from lakelog.model.text import choose_hint, get_hinted_topic
 
 
 def quote_argument(text: str) -> str:
@@ -12,18 +12,56 @@ def quote_argument(text: str) -> str:
     return f'"{text}"' if "'" in text and not set(text) & set('"$`\\!') else shlex.quote(text)
 
 
-def verify_hint(topic: str = "TOPIC") -> str:
+def name_option(name: str) -> str:
+    """Return an option's name in the user's interface: ``order_by`` in Python, and otherwise ``--order-by``."""
+    return choose_hint(name, f"--{name.replace('_', '-')}")
+
+
+def spell_option(name: str, value: object = True) -> str:
+    """Return an option with its value in the user's interface, such as ``null='NA'`` or ``--null NA``.
+
+    On the command line, True and False are flags, and a list repeats the option.
+    """
+    flag = name.replace("_", "-")
+    if isinstance(value, bool):
+        option = f"--{flag}" if value else f"--no-{flag}"
+    else:
+        items = value if isinstance(value, (list, tuple)) else [value]
+        option = " ".join(f"--{flag} {quote_argument(str(item))}" for item in items)
+    return choose_hint(f"{name}={value!r}", option)
+
+
+def spell_options(**options: object) -> str:
+    """Return options as the user would add them to a call or a command. Those that are None are left out."""
+    spelled = [spell_option(name, value) for name, value in options.items() if value is not None]
+    return choose_hint(", ", " ").join(spelled)
+
+
+def name_invocation() -> str:
+    """Return what the user has run: "the call" or "the command"."""
+    return choose_hint("the call", "the command")
+
+
+def replace_hint() -> str:
+    """Return the advice to set a topic up again, to which the caller adds the options that must change."""
+    return f"repeat {name_invocation()} with {spell_option('replace')}"
+
+
+def verify_hint(topic: str | None = None) -> str:
     """Return the call or command that verifies a topic."""
+    topic = topic or get_hinted_topic()
     return choose_hint("verify()", f"`lakelog verify {topic}`")
 
 
-def repair_hint(topic: str = "TOPIC") -> str:
+def repair_hint(topic: str | None = None) -> str:
     """Return the call or command that repairs a topic."""
+    topic = topic or get_hinted_topic()
     return choose_hint("repair()", f"`lakelog verify {topic} --repair`")
 
 
-def rebuild_hint(topic: str = "TOPIC") -> str:
+def rebuild_hint(topic: str | None = None) -> str:
     """Return the call or command that rebuilds a topic's latest table."""
+    topic = topic or get_hinted_topic()
     return choose_hint("merge(rebuild=True)", f"`lakelog merge {topic} --rebuild`")
 
 
@@ -44,8 +82,9 @@ def configure_hint(topic: str, setting: str, value: str) -> str:
     )
 
 
-def copy_hint(topic: str = "TOPIC", **options: object) -> str:
+def copy_hint(topic: str | None = None, **options: object) -> str:
     """Return the call or command that copies a topic with these options."""
+    topic = topic or get_hinted_topic()
     arguments = "".join(f", {name}={value!r}" for name, value in options.items())
     flags = ""
     for name, value in options.items():

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from lakelog.errors import ExpectedOffsetMismatch, InvalidRequest, Refused
+from lakelog.errors import NOTHING_WRITTEN, ExpectedOffsetMismatch, InvalidRequest, Refused
 from lakelog.model.segments import OffsetAssignment, PartitionBatch, Tail, assign_offsets
 
 
@@ -46,16 +46,18 @@ class MirroredRanges:
         unexpected = sorted(set(batches) - set(self.spans))
         if unexpected:
             raise InvalidRequest(
-                f"The batch contains records for partition {unexpected[0]}, which was not requested from the source."
-                " Nothing was written."
+                f"The batch contains records for partition {unexpected[0]}, which was not requested from the source.",
+                effect=NOTHING_WRITTEN,
             )
         assignments = {}
         for partition, (first, end) in sorted(self.spans.items()):
             tail = tails[partition]
             if tail.end != first:
                 raise ExpectedOffsetMismatch(
-                    f"partition {partition} of the log ends at {tail.end}, but the source was read from offset {first}:"
-                    " another process appended first. Nothing was written. Run it again.",
+                    f"partition {partition} of the log ends at {tail.end}, but the source was read from offset"
+                    f" {first}: another process appended first.",
+                    effect=NOTHING_WRITTEN,
+                    fix="Run it again.",
                     partition=partition,
                     record=0,
                     expected=first,
@@ -84,15 +86,18 @@ def require_mirror_source(log: object, tails: Mapping[int, Tail], mirrored: Mirr
             continue
         if current_source is None:
             raise Refused(
-                f"{log}: the log is not a mirror of {mirrored.source if mirrored else ''} and assigns its own offsets."
-                " Nothing was written. Mirror the source into a new, empty topic.",
+                f"{log}: the log is not a mirror of {(mirrored.source if mirrored else '')} and assigns its own"
+                " offsets.",
+                effect=NOTHING_WRITTEN,
+                fix="Mirror the source into a new, empty topic.",
                 name="LOG_MIRRORED",
                 expected=None,
                 actual=None,
             )
         raise Refused(
-            f"{log}: the log mirrors {current_source} and keeps its offsets, so it cannot accept other records."
-            " Nothing was written. Append at the source, or to another topic.",
+            f"{log}: the log mirrors {current_source} and keeps its offsets, so it cannot accept other records.",
+            effect=NOTHING_WRITTEN,
+            fix="Append at the source, or to another topic.",
             name="LOG_MIRRORED",
             expected=current_source,
             actual=None if mirrored is None else mirrored.source,

@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidConfig
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.model.config import TopicConfig
 from lakelog.model.names import quote_identifier
 from lakelog.model.spark_functions import F
@@ -153,7 +153,9 @@ def add_order_by(settings: Mapping[str, Any], order_by: str | Sequence[str] | No
     for name, value in ordering.items():
         if settings.get(name, value) != value:
             raise InvalidConfig(
-                f"Ordering by {columns} contradicts {name}={settings[name]}. Nothing was written. Remove one of them.",
+                f"Ordering by {columns} contradicts {name}={settings[name]}.",
+                effect=NOTHING_WRITTEN,
+                fix="Remove one of them.",
                 setting=name,
             )
     return {**ordering, **settings}

@@ -64,5 +64,8 @@ def split_explain(text: str) -> tuple[str, str]:
 def build_not_a_query_error(problem: str, hint: str = "") -> InvalidRequest:
     """Build the NOT_A_QUERY error. ``problem`` is a sentence without its final period."""
     return InvalidRequest(
-        f"{problem}.{hint} Nothing was run. Use a single {ALLOWED_STATEMENTS} statement.", name="NOT_A_QUERY"
+        f"{problem}.{hint}",
+        effect="Nothing was run.",
+        fix=f"Use a single {ALLOWED_STATEMENTS} statement.",
+        name="NOT_A_QUERY",
     )

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from random import SystemRandom
 from time import sleep
 from typing import Literal, TypeVar
 
 from lakelog.errors import TABLE_LOCKED, Conflict
-from lakelog.model.warning import IN_RESULT
 
 T = TypeVar("T")
 
@@ -18,6 +19,17 @@ MAX_ATTEMPTS = 20
 INITIAL_DELAY = 0.25
 MAX_DELAY = 4.0
 LOGGER = logging.getLogger("lakelog")
+_listener: ContextVar[Callable[[str], None]] = ContextVar("retry_listener", default=lambda text: None)
+
+
+@contextmanager
+def follow_retries(listener: Callable[[str], None]) -> Iterator[None]:
+    """Pass the reason for each retry in the block to ``listener``."""
+    token = _listener.set(listener)
+    try:
+        yield
+    finally:
+        _listener.reset(token)
 
 
 class Attempts:
@@ -28,18 +40,20 @@ class Attempts:
     Args:
         subject: The topic or table to name in messages.
         failure: What failed if no attempt succeeds, such as "could not roll the log".
-        outcome: The rest of that message: whether anything was written, and what to do.
+        fix: What that error advises.
+        effect: What it says was written.
         limit: The number of attempts, including the first.
         reason: Why an attempt fails, for the warning before the next one.
-        error: An error to raise instead of the one built from ``failure`` and ``outcome``.
+        error: An error to raise instead of the one built from ``failure`` and ``fix``.
     """
 
     def __init__(
         self,
         subject: object,
         failure: str = "gave up",
-        outcome: str = "Retry later.",
+        fix: str = "Retry later.",
         *,
+        effect: str = "",
         limit: int = MAX_ATTEMPTS,
         reason: str = "commit conflict",
         error: Conflict | None = None,
@@ -47,7 +61,9 @@ class Attempts:
         self._subject = subject
         self._limit = limit
         self._reason = reason
-        self._exhausted = error or Conflict(f"{subject}: {failure} after {limit} commit conflicts. {outcome}")
+        self._exhausted = error or Conflict(
+            f"{subject}: {failure} after {limit} commit conflicts.", effect=effect, fix=fix
+        )
         self._last_error: Exception | None = None
         self._started = 0
         self._max_delay = INITIAL_DELAY
@@ -73,11 +89,9 @@ class Attempts:
         self._started += 1
         self._last_error = None
         if self.is_retry:
-            # Run reports look for the ``retry_attempt`` attribute.
-            extra = {**IN_RESULT, "retry_attempt": self._started}
-            LOGGER.warning(
-                "%s: %s; attempt %d of %d", self._subject, self._reason, self._started, self._limit, extra=extra
-            )
+            text = f"{self._subject}: {self._reason}; attempt {self._started} of {self._limit}"
+            _listener.get()(text)
+            LOGGER.warning("%s", text, extra={"retry_attempt": self._started})
             # Writers that seed the global generator identically must still get different delays.
             sleep(SystemRandom().uniform(0, self._max_delay))
             self._max_delay = min(2 * self._max_delay, MAX_DELAY)

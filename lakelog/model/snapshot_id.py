@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.model.durations import FOREVER
 
 NAME = re.compile(r"[A-Za-z][A-Za-z0-9._-]{0,199}")
@@ -48,8 +48,10 @@ def check_name(name: str) -> str:
     """Return a valid snapshot name. Raise `InvalidRequest` if it could be mistaken for a version, timestamp or ID."""
     if not isinstance(name, str) or not NAME.fullmatch(name) or name.lower() in RESERVED_NAMES:
         raise InvalidRequest(
-            f"{name!r} is not a valid snapshot name. Nothing was written. Use up to 200 letters, digits, '.', '_'"
-            f" and '-', starting with a letter. Reserved names: {', '.join(RESERVED_NAMES)}.",
+            f"{name!r} is not a valid snapshot name.",
+            effect=NOTHING_WRITTEN,
+            fix="Use up to 200 letters, digits, '.', '_' and '-', starting with a letter. Reserved names:"
+            f" {', '.join(RESERVED_NAMES)}.",
             name="INVALID_SNAPSHOT_NAME",
         )
     return name

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextvars import ContextVar
 
 _ON_COMMAND_LINE = ContextVar("lakelog_on_command_line", default=False)
+_TOPIC = ContextVar("lakelog_hinted_topic", default="TOPIC")
 
 
 @contextlib.contextmanager
@@ -19,11 +20,26 @@ def command_line_hints() -> Iterator[None]:
         _ON_COMMAND_LINE.reset(token)
 
 
+@contextlib.contextmanager
+def hints_for_topic(topic: str | None) -> Iterator[None]:
+    """Name this topic in the commands that the block's messages advise. None changes nothing."""
+    token = _TOPIC.set(topic or _TOPIC.get())
+    try:
+        yield
+    finally:
+        _TOPIC.reset(token)
+
+
+def get_hinted_topic() -> str:
+    """Return the topic that the current operation works on, or else the placeholder ``TOPIC``."""
+    return _TOPIC.get()
+
+
 def choose_hint(python: str, cli: str) -> str:
     """Return the spelling of a call or option that fits the user's interface.
 
     Call it on the driver while building the message, not at import time. Where the topic's name is not at hand,
-    write ``TOPIC`` in ``cli``; the CLI fills it in when it prints an error.
+    use `get_hinted_topic`.
     """
     return cli if _ON_COMMAND_LINE.get() else python
 

@@ -2,7 +2,8 @@
 
 A Python caller gets a `LakelogWarning`. The CLI and the jobs print it, and a run also lists it in its report. They
 listen through context variables, because `warnings.catch_warnings` would mix up topics that run in parallel.
-They treat a record that lakelog logs at WARNING in the same way, unless it is marked with `IN_RESULT`.
+They treat the text of `log_warning` in the same way, which a Python caller finds in the log. Neither depends on the
+level of the ``lakelog`` logger.
 """
 
 from __future__ import annotations
@@ -11,15 +12,16 @@ import inspect
 import logging
 import threading
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 
 from lakelog.errors import LakelogWarning
 
 Listener = Callable[[LakelogWarning], None]
-# The ``extra`` of a log record whose content the operation's result has too.
-IN_RESULT = {"is_in_result": True}
+LOGGER = logging.getLogger("lakelog")
+# Those who follow `log_warning`, in any thread.
+_followers: list[Listener] = []
 
 
 def _issue_python_warning(warning: LakelogWarning) -> None:
@@ -35,9 +37,18 @@ def _issue_python_warning(warning: LakelogWarning) -> None:
 _listener: ContextVar[Listener] = ContextVar("warning_listener", default=_issue_python_warning)
 
 
-def warn(text: str, category: type[LakelogWarning] = LakelogWarning) -> None:
-    """Warn the user. The text starts with the topic or table that it is about, and ends with what to do."""
-    _listener.get()(category(text))
+def warn(text: str, category: type[LakelogWarning] = LakelogWarning, *, subject: str | None = None) -> None:
+    """Warn the user. The message starts with its ``subject``, a topic or setting, and ends with what to do."""
+    warning = category(f"{subject}: {text}" if subject else text)
+    warning.subject = subject
+    _listener.get()(warning)
+
+
+def log_warning(template: str, *values: object) -> None:
+    """Report something that must not stop an operation, even if the caller turns Python's warnings into errors."""
+    for follow in list(_followers):
+        follow(LakelogWarning(template % values))
+    LOGGER.warning(template, *values)
 
 
 @contextmanager
@@ -52,20 +63,12 @@ def redirect_warnings(listener: Listener) -> Iterator[None]:
 
 @contextmanager
 def follow_logged_warnings(listener: Listener) -> Iterator[None]:
-    """Pass the warnings that any thread logs during the block to ``listener``. The log's handlers still get them."""
-
-    def follow(record: logging.LogRecord) -> bool:
-        if record.levelno >= logging.WARNING and not hasattr(record, "is_in_result"):
-            listener(LakelogWarning(record.getMessage()))
-        return True
-
-    # Unlike a handler, a filter does not stop Python from printing the record when logging is not configured.
-    logger = logging.getLogger("lakelog")
-    logger.addFilter(follow)
+    """Pass what any thread gives to `log_warning` during the block to ``listener``. It is still logged."""
+    _followers.append(listener)
     try:
         yield
     finally:
-        logger.removeFilter(follow)
+        _followers.remove(listener)
 
 
 @contextmanager
@@ -86,7 +89,7 @@ def record_warnings(texts: list[str]) -> Iterator[None]:
         yield
 
 
-def omit_warnings(*, starting_with: tuple[str, ...]) -> AbstractContextManager[None]:
+def omit_warnings(*, about: Collection[str]) -> AbstractContextManager[None]:
     """Drop the block's warnings about the given subjects, which the caller reports in its own way."""
     show = _listener.get()
-    return redirect_warnings(lambda warning: None if str(warning).startswith(starting_with) else show(warning))
+    return redirect_warnings(lambda warning: None if warning.subject in about else show(warning))

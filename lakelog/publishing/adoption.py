@@ -82,19 +82,22 @@ def examine(
     version = tables.read_latest_version(spark, table)
     definition = Definition.read(spark, table, version)
     if definition.is_enabled("delta.appendOnly"):
-        raise InvalidRequest(f"{table} has delta.appendOnly=true, so no row could be updated. {UNCHANGED} Unset it.")
+        raise InvalidRequest(
+            f"{table} has delta.appendOnly=true, so no row could be updated.", effect=UNCHANGED, fix="Unset it."
+        )
     names = definition.schema.names
     keys = _match_columns(table, names, key_columns, "key column")
     for name in keys:
         if name in definition.computed and not definition.computed[name].accepts_values:
             raise InvalidRequest(
-                f"{table}: the key column {name} is GENERATED ALWAYS AS IDENTITY, so no record could supply it."
-                f" {UNCHANGED} Use the columns that identify a row in your source as the key."
+                f"{table}: the key column {name} is GENERATED ALWAYS AS IDENTITY, so no record could supply it.",
+                effect=UNCHANGED,
+                fix="Use the columns that identify a row in your source as the key.",
             )
     computed = [name for name in names if name not in keys and name in definition.computed]
     values = [name for name in names if name not in keys + computed and name.lower() != time_column.lower()]
     if not values:
-        raise InvalidRequest(f"{table} has no column besides its key, but a topic needs a value. {UNCHANGED}")
+        raise InvalidRequest(f"{table} has no column besides its key, but a topic needs a value.", effect=UNCHANGED)
     ordering = _match_columns(table, values, order_by, "value column")
     return ExistingTable(definition, version, keys, values, list(map(to_topic_name, ordering)), computed)
 
@@ -109,7 +112,9 @@ def _require_delta(spark: SparkSession, table: TableRef) -> None:
         kind = "view"
     if kind != "delta":
         raise NotFound(
-            f"{table} is not a Delta table. {UNCHANGED} Convert a Parquet table with CONVERT TO DELTA first."
+            f"{table} is not a Delta table.",
+            effect=UNCHANGED,
+            fix="Convert a Parquet table with CONVERT TO DELTA first.",
         )
 
 
@@ -119,8 +124,9 @@ def _match_columns(table: TableRef, columns: Sequence[str], names: Sequence[str]
     for name in names:
         if fold_name(name) not in spellings:
             raise InvalidRequest(
-                f"{name!r} cannot be a {role} of {table}.{did_you_mean(name, columns)} {UNCHANGED} Choose from:"
-                f" {', '.join(columns)}."
+                f"{name!r} cannot be a {role} of {table}.{did_you_mean(name, columns)}",
+                effect=UNCHANGED,
+                fix=f"Choose from: {', '.join(columns)}.",
             )
     return list(dict.fromkeys(spellings[fold_name(name)] for name in names))
 
@@ -174,8 +180,9 @@ def count_rows(existing: ExistingTable) -> int:
     problems = [f"{format_count(repeated, 'repeated key')}, such as {listed}"] if repeated else []
     problems += [f"{format_count(nulls, 'row')} with NULL in the key"] if nulls else []
     raise InvalidRequest(
-        f"{existing.table} has {', and '.join(problems)}. {UNCHANGED} Correct those rows, or choose key columns that"
-        f" identify a row in place of {', '.join(existing.keys)}.",
+        f"{existing.table} has {', and '.join(problems)}.",
+        effect=UNCHANGED,
+        fix=f"Correct those rows, or choose key columns that identify a row in place of {', '.join(existing.keys)}.",
         name="INVALID_KEYS",
         repeated_keys=repeated,
         null_keys=nulls,

@@ -7,7 +7,6 @@ with it. A table that has those, or columns of its own, is altered in place. `pl
 from __future__ import annotations
 
 import json
-import logging
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
@@ -18,6 +17,7 @@ from lakelog.model.comments import walk_fields
 from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.records import format_ddl
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import log_warning
 from lakelog.model.widening import Change, plan_type_changes
 from lakelog.publishing import columns
 from lakelog.publishing.conversion import (
@@ -289,7 +289,7 @@ def return_widening(definition: Definition) -> None:
         with skip_if_restricted(skipped):
             _run_alter_table(definition, "DROP FEATURE typeWidening")
     for reason in skipped:
-        logging.getLogger("lakelog").warning("%s Its readers must now support Delta's type widening.", reason)
+        log_warning("%s Its readers must now support Delta's type widening.", reason)
     table_properties.change(spark, table, {BORROWED_WIDENING: None})
 
 

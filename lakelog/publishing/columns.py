@@ -91,14 +91,16 @@ def create(log: TopicLog, table: TableRef) -> None:
     for name in schema.names:
         if name.lower() in FEED_COLUMNS:
             raise InvalidConfig(
-                f"{log.name}: Delta's change data feed needs the column name {name}. Nothing was published. Create"
-                f" {table} yourself, empty and without the feed, and publish again."
+                f"{log.name}: Delta's change data feed needs the column name {name}.",
+                effect="Nothing was published.",
+                fix=f"Create {table} yourself, empty and without the feed, and publish again.",
             )
     entries = [] if table.path is None else list_directory(log.spark, table.path)
     if others := [entry for entry in entries if entry not in ("_delta_log", "_lakelog")]:
         raise Refused(
-            f"{table} is not a Delta table, but has files such as {others[0]}. Nothing was published. Set {SETTING} to"
-            " an empty directory.",
+            f"{table} is not a Delta table, but has files such as {others[0]}.",
+            effect="Nothing was published.",
+            fix=f"Set {SETTING} to an empty directory.",
             name="TABLE_NOT_MANAGED",
         )
     if len(table.name) > 1:

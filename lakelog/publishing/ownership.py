@@ -215,9 +215,10 @@ def build_changed_error(log: TopicLog, table: TableRef, state: TableState) -> Re
     # A topic that is taking the table over does not own it yet.
     owner = log.name if state.cursor is None else state.cursor.topic
     return Refused(
-        f"{log.name}: another writer changed the published table {table} in {listed}. Nothing was published. Stop that"
-        f" writer, append any changes that you want to keep to the topic, and run {format_overwrite_hint(owner)} to"
-        " make the table match the topic again.",
+        f"{log.name}: another writer changed the published table {table} in {listed}.",
+        effect="Nothing was published.",
+        fix="Stop that writer, append any changes that you want to keep to the topic, and run"
+        f" {format_overwrite_hint(owner)} to make the table match the topic again.",
         name=TABLE_CHANGED,
         table=str(table),
         versions=[int(commit["version"]) for commit in reversed(state.foreign)],
@@ -238,8 +239,9 @@ def build_unmanaged_error(log: TopicLog, table: TableRef, state: TableState) -> 
         problem = "was published by the topic that this one was imported from"
         advice = f"If that topic is no longer in use, take the table over with {format_overwrite_hint(log.name)}."
     return Refused(
-        f"{log.name}: {table} {problem}. Nothing was published. Set {SETTING} to another table, or drop this one."
-        f" {advice}",
+        f"{log.name}: {table} {problem}.",
+        effect="Nothing was published.",
+        fix=f"Set {SETTING} to another table, or drop this one. {advice}",
         name=NOT_MANAGED,
         table=str(table),
     )

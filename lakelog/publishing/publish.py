@@ -170,8 +170,9 @@ def _create(log: TopicLog, table: TableRef) -> TableState:
     state = read_state(log, table)
     if state is None:
         raise Refused(
-            f"{log.name}: {table} is a view or is not a Delta table. Nothing was published. Set {target.SETTING} to"
-            " another name.",
+            f"{log.name}: {table} is a view or is not a Delta table.",
+            effect="Nothing was published.",
+            fix=f"Set {target.SETTING} to another name.",
             name=ownership.NOT_MANAGED,
         )
     return state
@@ -193,8 +194,9 @@ def translate_rejections(log: TopicLog, table: TableRef) -> Iterator[None]:
             raise
         reason = (match[1] or match[2]).rstrip(".:")
         raise Refused(
-            f"{log.name}: the published table {table} rejects the rows: {reason}. Nothing was published."
-            " Correct the rows in the topic, or remove that rule from the table.",
+            f"{log.name}: the published table {table} rejects the rows: {reason}.",
+            effect="Nothing was published.",
+            fix="Correct the rows in the topic, or remove that rule from the table.",
             name=alteration.REJECTED,
         ) from error
 

@@ -84,8 +84,9 @@ def require_unique_keys(log: TopicLog, version: int) -> None:
     for key, first, last in shared.selectExpr("to_json(struct(key))", "first", "last").limit(1).collect():
         raise Refused(
             f"{log.name}: the key {format_json_key(key)} is live in partitions {first} and {last}, but a published"
-            " table has one row per key. Nothing was published. Append a delete of the key to the partition with the"
-            " outdated row, merge, and publish again.",
+            " table has one row per key.",
+            effect="Nothing was published.",
+            fix="Append a delete of the key to the partition with the outdated row, merge, and publish again.",
             name="DUPLICATE_KEY",
         )
 

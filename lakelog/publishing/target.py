@@ -76,8 +76,9 @@ def require_separate(spark: SparkSession, root: str, topic: str, setting: str) -
     else:
         return
     raise InvalidConfig(
-        f"{topic} cannot be published to {table}, which {problem}. Nothing was changed. Choose another place, or set"
-        f" {SETTING}=true for one beside the topic.",
+        f"{topic} cannot be published to {table}, which {problem}.",
+        effect="Nothing was changed.",
+        fix=f"Choose another place, or set {SETTING}=true for one beside the topic.",
         setting=SETTING,
     )
 

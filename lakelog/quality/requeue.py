@@ -14,7 +14,16 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import Conflict, FencedEpoch, GateFailed, InvalidRecords, InvalidRequest, LakelogError, Refused
+from lakelog.errors import (
+    NOTHING_WRITTEN,
+    Conflict,
+    FencedEpoch,
+    GateFailed,
+    InvalidRecords,
+    InvalidRequest,
+    LakelogError,
+    Refused,
+)
 from lakelog.ingest.inputs.opening import FileOptions, mark_partial, open_input
 from lakelog.ingest.inputs.tabular import get_column
 from lakelog.ingest.staging import spark as staging
@@ -80,11 +89,11 @@ class Correction:
         if summary["n"]:
             option = choose_hint("corrected=", "--corrected FILE")
             raise InvalidRequest(
-                f"{log.name}: {summary['n']} of the selected records could not be parsed,"
-                f" for example: {summary['reason']}."
-                f" Only their raw column is reliable. Nothing was written. Supply replacements ({option}), select other"
-                f" records by rule or key, or use a fix that sets every column ({', '.join(sorted(required))})."
-                " For INVALID_TIMESTAMP, the fix must set _timestamp.",
+                f"{log.name}: {summary['n']} of the selected records could not be parsed, for example:"
+                f" {summary['reason']}. Only their raw column is reliable.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Supply replacements ({option}), select other records by rule or key, or use a fix that sets"
+                f" every column ({', '.join(sorted(required))}). For INVALID_TIMESTAMP, the fix must set _timestamp.",
                 name="INVALID_RECORD",
             )
 
@@ -121,13 +130,16 @@ class Correction:
         if batch.conditional and log.config.flag("check.expected.offsets"):
             raise InvalidRequest(
                 f"{log.name}: {batch.conditional} of the corrected records expect an offset, but requeued records get"
-                " new offsets in listing order. Nothing was written. Remove expected_offset."
+                " new offsets in listing order.",
+                effect=NOTHING_WRITTEN,
+                fix="Remove expected_offset.",
             )
         if batch.records != count:
             raise InvalidRequest(
                 f"{log.name}: got {format_count(batch.records, 'corrected record')} for"
-                f" {format_count(count, 'selected record')}. Nothing was written."
-                " Supply one for each, in listing order."
+                f" {format_count(count, 'selected record')}.",
+                effect=NOTHING_WRITTEN,
+                fix="Supply one for each, in listing order.",
             )
         index = (F.row_number().over(frames.build_global_window(*build_sort_order())) - 1).cast("bigint")
         numbered = rows.withColumn("n", index).drop(*RECORD)
@@ -251,8 +263,9 @@ def requeue(
             raise _build_fix_error(log, error) from error
     if written.repeated and not written.records:
         raise Conflict(
-            f"{log.name}: a concurrent command treated this requeue as interrupted and canceled it."
-            " Nothing was written. Try again."
+            f"{log.name}: a concurrent command treated this requeue as interrupted and canceled it.",
+            effect=NOTHING_WRITTEN,
+            fix="Try again.",
         )
     quarantine.close(log, claimed, quarantine.REQUEUED, note=correction.describe(), token=token, now=now())
     return written.records + recovered, written.offsets, overwritten
@@ -277,7 +290,7 @@ def find_overwritten_keys(
 def _build_fix_error(log: TopicLog, error: Exception) -> InvalidRequest:
     """Build the error for a fix that failed at run time."""
     return InvalidRequest(
-        f"{log.name}: the records could not be corrected: {summarize_spark_error(error)} Nothing was written."
+        f"{log.name}: the records could not be corrected: {summarize_spark_error(error)}", effect=NOTHING_WRITTEN
     )
 
 
@@ -324,8 +337,9 @@ def _append_claimed(
             sample = f"{', '.join(keys[:20])}{', …' if len(keys) > 20 else ''}"
             option = choose_hint("overwrite=True", "--overwrite")
             raise Refused(
-                f"{log.name}: the requeue would overwrite newer records of {format_count(len(keys), 'key')}: {sample}."
-                f" Nothing was written. Select other records by rule or key, drop these, or pass {option}.",
+                f"{log.name}: the requeue would overwrite newer records of {format_count(len(keys), 'key')}: {sample}.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Select other records by rule or key, drop these, or pass {option}.",
                 name="WOULD_OVERWRITE",
                 expected=None,
                 actual=None,

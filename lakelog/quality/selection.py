@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import is_struct
 from lakelog.ingest.inputs.keys import parse_key
 from lakelog.ingest.inputs.tabular import flatten_types
@@ -173,8 +173,9 @@ def _require_lossless(wide: DataFrame, types: Mapping[str, DataType | str]) -> N
             data_type = types[name]
             type_name = (data_type if isinstance(data_type, str) else data_type.simpleString()).upper()
             raise InvalidRequest(
-                f"fix: {name} would be {row[name]}, which does not fit {type_name} without rounding or truncation."
-                " Nothing was written. Convert it explicitly, for example with round(…, 2) or CAST."
+                f"fix: {name} would be {row[name]}, which does not fit {type_name} without rounding or truncation.",
+                effect=NOTHING_WRITTEN,
+                fix="Convert it explicitly, for example with round(…, 2) or CAST.",
             )
 
 

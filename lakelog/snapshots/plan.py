@@ -75,7 +75,9 @@ def resolve_target(log: TopicLog, to: Point) -> RestoreTarget:
                 state = read_progress_from(log, place)
     except NotFound as error:
         raise NotFound(
-            f"{log.name}: {to} cannot be restored: {error} Nothing was changed. Choose another snapshot or version.",
+            f"{log.name}: {to} cannot be restored: {error}",
+            effect="Nothing was changed.",
+            fix="Choose another snapshot or version.",
             name="SNAPSHOT_NOT_FOUND",
         ) from error
     if state.uuid != log.uuid:
@@ -86,8 +88,10 @@ def resolve_target(log: TopicLog, to: Point) -> RestoreTarget:
     if state.rule != log.rule:
         raise Refused(
             f"{log.name}: the restore target was built with the ordering rule {state.rule}, but the topic now uses"
-            f" {log.rule}. Nothing was changed. Choose a snapshot taken under the current rule, or configure the"
-            f" topic to use {state.rule}, restore, and then change the rule back with a rebuild.",
+            f" {log.rule}.",
+            effect="Nothing was changed.",
+            fix=f"Choose a snapshot taken under the current rule, or configure the topic to use {state.rule}, restore,"
+            " and then change the rule back with a rebuild.",
             name="RULE_CHANGED",
             expected=str(log.rule),
             actual=str(state.rule),
@@ -179,15 +183,18 @@ def require_replayable(log: TopicLog, target: RestoreTarget, end: LogEnd) -> Non
         if tail.state.start > stop:
             raise OffsetOutOfRange(
                 f"{log.name}: cannot replay partition {index} from offset {stop}: its log starts at"
-                f" {tail.state.start}. Nothing was changed. Restore with {option}, or choose a later snapshot.",
+                f" {tail.state.start}.",
+                effect="Nothing was changed.",
+                fix=f"Restore with {option}, or choose a later snapshot.",
                 offset=stop,
                 start=tail.state.start,
                 end=tail.end,
             )
         if tail.state.records_from > stop:
             raise LogIncomplete(
-                f"{log.name}: {tail.state.missing_description}, so the log cannot be replayed from offset {stop}."
-                f" Nothing was changed. Restore with {option}, or choose a later snapshot.",
+                f"{log.name}: {tail.state.missing_description}, so the log cannot be replayed from offset {stop}.",
+                effect="Nothing was changed.",
+                fix=f"Restore with {option}, or choose a later snapshot.",
                 expected=stop,
                 actual=tail.state.records_from,
                 partition=index,
@@ -195,8 +202,9 @@ def require_replayable(log: TopicLog, target: RestoreTarget, end: LogEnd) -> Non
         if tail.state.deletes_from > stop:
             raise LogIncomplete(
                 f"{log.name}: deletes between offsets {stop} and {tail.state.deletes_from} of partition {index} were"
-                " removed from the log, so a replay would bring back deleted keys. Nothing was changed. Restore with"
-                f" {option}, or choose a later snapshot.",
+                " removed from the log, so a replay would bring back deleted keys.",
+                effect="Nothing was changed.",
+                fix=f"Restore with {option}, or choose a later snapshot.",
                 expected=stop,
                 actual=tail.state.deletes_from,
                 partition=index,
@@ -204,8 +212,10 @@ def require_replayable(log: TopicLog, target: RestoreTarget, end: LogEnd) -> Non
         shared = min(find_common_end(tail.state.epochs, mark.epoch, stop, forgotten=tail.state.forgotten), tail.end)
         if shared < stop:
             raise LogIncomplete(
-                f"{log.name}: the log of partition {index} diverges from the snapshot at offset {shared} because of"
-                f" an earlier restore or repair. Nothing was changed. Restore with {option}.",
+                f"{log.name}: the log of partition {index} diverges from the snapshot at offset {shared} because of an"
+                " earlier restore or repair.",
+                effect="Nothing was changed.",
+                fix=f"Restore with {option}.",
                 expected=stop,
                 actual=shared,
                 partition=index,

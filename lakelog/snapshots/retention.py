@@ -95,7 +95,8 @@ def require_sufficient_retention(log: TopicLog, after: TopicConfig, *, now: int)
         if compute_retention_ms(ages, [entry], now=now) - DAY_MS > silver.compute_retention(after):
             raise InvalidConfig(
                 f"snapshot.retention.ms={after.number('snapshot.retention.ms')} is too short: snapshot {entry.name} is"
-                f" kept until {as_datetime(entry.kept_until).isoformat()}. Nothing was changed. Delete that snapshot,"
-                " or run maintain, which copies old snapshots to separate tables.",
+                f" kept until {as_datetime(entry.kept_until).isoformat()}.",
+                effect="Nothing was changed.",
+                fix="Delete that snapshot, or run maintain, which copies old snapshots to separate tables.",
                 setting="snapshot.retention.ms",
             )

@@ -18,7 +18,6 @@ from lakelog.model.results import Merged, Snapshot
 from lakelog.model.retry import Attempts
 from lakelog.model.snapshot_id import SnapshotId, check_name, compute_expiry, is_due, is_on_epoch_history
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.warning import IN_RESULT
 from lakelog.snapshots import retention, time_travel
 from lakelog.storage import tables
 
@@ -82,7 +81,7 @@ def take_snapshot(
     below = [index for index, start in end.starts().items() if entry.id.ends[index] < start]
     if below:
         return _handle_below_log_start(log, entry, end, below[0])
-    attempts = Attempts(log.name, "could not register the snapshot", "Nothing was created. Try again.")
+    attempts = Attempts(log.name, "could not register the snapshot", effect="Nothing was created.")
     while attempts.start_next():
         if attempts.is_retry or entries is None:
             entries = snapshot_registry.read_entries(log.spark, log.root, log.uuid)
@@ -131,8 +130,9 @@ def require_name_available(
 def _build_name_error(existing: SnapshotEntry, requested: SnapshotId) -> Refused:
     return Refused(
         f"{existing.topic}: the name {existing.name} is taken by the snapshot {existing.id.text}, created at"
-        f" {as_datetime(existing.created).isoformat()}. Nothing was created. Choose another name, or delete that"
-        " snapshot first.",
+        f" {as_datetime(existing.created).isoformat()}.",
+        effect="Nothing was created.",
+        fix="Choose another name, or delete that snapshot first.",
         name="SNAPSHOT_EXISTS",
         expected=requested.text,
         actual=existing.id.text,
@@ -144,8 +144,9 @@ def _handle_below_log_start(log: TopicLog, entry: SnapshotEntry, end: LogEnd, pa
     if entry.name is not None:
         raise Refused(
             f"{log.name}: cannot snapshot a state that ends at offset {entry.id.ends[partition]} of partition"
-            f" {partition}, because the log now starts at offset {end.starts()[partition]}. Nothing was created."
-            " Take a snapshot of the current state instead.",
+            f" {partition}, because the log now starts at offset {end.starts()[partition]}.",
+            effect="Nothing was created.",
+            fix="Take a snapshot of the current state instead.",
             name="SNAPSHOT_BELOW_LOG_START",
             expected=entry.id.ends[partition],
             actual=end.starts()[partition],
@@ -209,9 +210,7 @@ def snapshot_if_due(log: TopicLog, merged: Merged, end: LogEnd, *, now: int) -> 
         snapshot = _take_if_due(log, merged.version, end, merged_at=now, now=now)
         return merged if snapshot is None else replace(merged, snapshot=snapshot.id)
     except LakelogError as error:
-        logging.getLogger("lakelog").warning(
-            "%s: no snapshot was taken after the merge: %s", log.name, error, extra=IN_RESULT
-        )
+        logging.getLogger("lakelog").warning("%s: no snapshot was taken after the merge: %s", log.name, error)
         return replace(
             merged, snapshot_error={"error": error.name, "message": str(error), "exit_code": error.exit_code}
         )

@@ -91,7 +91,8 @@ def find_exact_snapshot(log: TopicLog, snapshot: Snapshot) -> SnapshotEntry:
         if (entry.name, entry.id.text, as_datetime(entry.created)) == wanted:
             return entry
     raise NotFound(
-        f"{log.name}: snapshot {snapshot.name or snapshot.id} has already been deleted. Nothing was changed.",
+        f"{log.name}: snapshot {snapshot.name or snapshot.id} has already been deleted.",
+        effect="Nothing was changed.",
         name="SNAPSHOT_NOT_FOUND",
     )
 

@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 
-from lakelog.errors import Refused
+from lakelog.errors import NOTHING_WRITTEN, Refused
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry
 from lakelog.metadata.tail import LogEnd
@@ -36,8 +36,9 @@ def require_unmoved(
             continue
         if any(map(has_entry, ledger.read_entries(topic.log, identity).values())):
             raise Refused(
-                f"{topic.name}: {source} has data that was already loaded from {former}. Nothing was written. If the"
-                f" {kind} has moved, add name = {json.dumps(former, ensure_ascii=False)} to its source in"
+                f"{topic.name}: {source} has data that was already loaded from {former}.",
+                effect=NOTHING_WRITTEN,
+                fix=f"If the {kind} has moved, add name = {json.dumps(former, ensure_ascii=False)} to its source in"
                 " lakelog.toml, so that it continues where it was. To load everything again, give it any other name.",
                 name="SOURCE_REPLACED",
                 expected=former,

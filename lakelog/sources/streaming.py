@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
-from lakelog.errors import InvalidRequest, Refused
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.inputs.flattening import has_flat_columns
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.kafka import KafkaRecords
@@ -106,8 +106,10 @@ def require_not_rewound(topic: Topic, query: str, number: int) -> None:
         )
         raise Refused(
             f"{topic.name}: a restore removed batch {numbers} of {query} from the log, but the query resumes at batch"
-            f" {number}. Nothing was written. Requeue the removed records with requeue(rule='RESTORED') or drop them,"
-            " then restart the query. Alternatively, give it a new checkpoint to read its whole source again.",
+            f" {number}.",
+            effect=NOTHING_WRITTEN,
+            fix="Requeue the removed records with requeue(rule='RESTORED') or drop them, then restart the query."
+            " Alternatively, give it a new checkpoint to read its whole source again.",
             name="STREAM_REWOUND",
             expected=quarantined,
             actual=number,
@@ -169,5 +171,7 @@ def read_query_id(spark: SparkSession, checkpoint: str) -> str:
         return str(json.loads("".join(row["value"] for row in lines))["id"])
     except (PySparkException, ValueError, KeyError) as error:
         raise InvalidRequest(
-            f"{checkpoint} is not a streaming checkpoint. Nothing was written. Pass the query's checkpointLocation."
+            f"{checkpoint} is not a streaming checkpoint.",
+            effect=NOTHING_WRITTEN,
+            fix="Pass the query's checkpointLocation.",
         ) from error

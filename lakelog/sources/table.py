@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from lakelog.errors import LakelogError, NotFound, Refused
+from lakelog.errors import NOTHING_WRITTEN, LakelogError, NotFound, Refused
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.metadata.commit_effects import read_effect
@@ -179,7 +179,9 @@ def find_position(topic: Topic, source: TableSource) -> TablePosition:
         )
     elif last.content != identity:
         raise Refused(
-            f"{topic.name}: {source} was recreated since it was last read. Nothing was written. {RELOAD_ADVICE}",
+            f"{topic.name}: {source} was recreated since it was last read.",
+            effect=NOTHING_WRITTEN,
+            fix=RELOAD_ADVICE,
             name="SOURCE_REPLACED",
             expected=last.content,
             actual=identity,
@@ -191,8 +193,9 @@ def find_position(topic: Topic, source: TableSource) -> TablePosition:
         return TablePosition(identity, None, [newest], end.epoch, {})
     if consumed > newest:
         raise Refused(
-            f"{topic.name}: {source} is at version {newest}, but the next version to read is {consumed + 1}. Nothing"
-            " was written. Correct starting_version, or load the table into a new topic.",
+            f"{topic.name}: {source} is at version {newest}, but the next version to read is {consumed + 1}.",
+            effect=NOTHING_WRITTEN,
+            fix="Correct starting_version, or load the table into a new topic.",
             name="SOURCE_REPLACED",
             expected=consumed,
             actual=newest,
@@ -207,8 +210,9 @@ def find_position(topic: Topic, source: TableSource) -> TablePosition:
     wanted = range(consumed + 1, newest + 1)
     if any(version not in commits for version in wanted):
         raise Refused(
-            f"{topic.name}: the history of {source} does not reach back to version {consumed + 1}. Nothing was written."
-            f" {RELOAD_ADVICE}",
+            f"{topic.name}: the history of {source} does not reach back to version {consumed + 1}.",
+            effect=NOTHING_WRITTEN,
+            fix=RELOAD_ADVICE,
             name="SOURCE_EXPIRED",
             source=str(source),
         )

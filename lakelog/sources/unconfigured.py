@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from lakelog.api.topic import Topic
-from lakelog.errors import InvalidConfig
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.log import ledger
 from lakelog.metadata.tail import read_log_end
 from lakelog.sources.configured import SOURCE_TYPES, Lookup
@@ -28,8 +28,9 @@ def require_no_earlier_sources(topic: str, taken: Sequence[str], missing: str) -
     if taken:
         more = f" and {len(taken) - 3} more" if len(taken) > 3 else ""
         raise InvalidConfig(
-            f"{topic} has no sources configured, but was loaded from {', '.join(taken[:3])}{more}. {missing} Nothing"
-            f" was written. If the sources were removed on purpose, set [topics.{topic}] sources = [].",
+            f"{topic} has no sources configured, but was loaded from {', '.join(taken[:3])}{more}. {missing}",
+            effect=NOTHING_WRITTEN,
+            fix=f"If the sources were removed on purpose, set [topics.{topic}] sources = [].",
             setting=f"topics.{topic}.sources",
             taken=list(taken),
         )

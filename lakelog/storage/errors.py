@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from urllib.parse import unquote
 
-from lakelog.errors import Conflict, Damaged, InvalidRequest, LakelogError, NotFound, NotReady, Refused
+from lakelog.errors import NOTHING_WRITTEN, Conflict, Damaged, InvalidRequest, LakelogError, NotFound, NotReady, Refused
 from lakelog.model.hints import rebuild_hint
 from lakelog.model.names import TableRef, get_scheme, strip_file_scheme
 from lakelog.storage.catalog import is_lost_response, translate_restriction
@@ -170,13 +170,15 @@ def translate_error(error: BaseException, table: object) -> LakelogError | None:
         )
     if _is_commit_conflict(error):
         return Conflict(
-            f"{table}: another writer committed first ({condition.split('.')[0] or type(error).__name__}). Nothing was"
-            " written. Try again."
+            f"{table}: another writer committed first ({condition.split('.')[0] or type(error).__name__}).",
+            effect=NOTHING_WRITTEN,
+            fix="Try again.",
         )
     if has_error_marker(error, SOURCE_CHANGED):
         return Refused(
-            f"{table}: the source changed during the append and returned different records when read again. Nothing"
-            " was written. Try again once the input has stopped changing.",
+            f"{table}: the source changed during the append and returned different records when read again.",
+            effect=NOTHING_WRITTEN,
+            fix="Try again once the input has stopped changing.",
             name="SOURCE_CHANGED",
         )
     if condition.startswith(MISSING_CATALOG_CONDITIONS):
@@ -189,7 +191,7 @@ def translate_error(error: BaseException, table: object) -> LakelogError | None:
     if condition.startswith(NOT_FOUND_CONDITIONS) or DELTA_LOG_MISSING.search(str(error)):
         return NotFound(f"{table}: there is no Delta table or file of that name.")
     if is_schema_changed(error):
-        return Conflict(f"{table}: the schema changed during the operation. Nothing was written. Try again.")
+        return Conflict(f"{table}: the schema changed during the operation.", effect=NOTHING_WRITTEN, fix="Try again.")
     unknown = UNKNOWN_VERSION.search(str(error))
     if unknown:
         return build_unknown_version_error(table, int(unknown[1]), (int(unknown[2]), int(unknown[3])))
@@ -259,7 +261,7 @@ def translate_input_errors() -> Iterator[None]:
         raise
     except Exception as error:
         if unreadable := re.search(rf"ValueError: \[{UNREADABLE_INPUT}\] (.+)", str(error)):
-            raise InvalidRequest(f"{unquote(strip_file_scheme(unreadable[1]))}. Nothing was written.") from error
+            raise InvalidRequest(f"{unquote(strip_file_scheme(unreadable[1]))}.", effect=NOTHING_WRITTEN) from error
         # Spark Connect does not resolve a path until it is read.
         missing_path = (
             re.search(r"Path does not exist: (\S+?)\.?(?:\s|$)", str(error))
@@ -274,26 +276,28 @@ def translate_input_errors() -> Iterator[None]:
             (*NOT_FOUND_CONDITIONS, *VERSION_UNAVAILABLE_CONDITIONS)
         ) or DELTA_LOG_MISSING.search(str(error)):
             raise NotFound(
-                f"The input cannot be read: {summarize_error(error).rstrip('.')}. Nothing was written."
+                f"The input cannot be read: {summarize_error(error).rstrip('.')}.", effect=NOTHING_WRITTEN
             ) from error
         if is_schema_changed(error):
             raise InvalidRequest(
-                "The input DataFrame reads a table that was dropped or whose schema has changed. Nothing was written."
-                " Create the DataFrame again."
+                "The input DataFrame reads a table that was dropped or whose schema has changed.",
+                effect=NOTHING_WRITTEN,
+                fix="Create the DataFrame again.",
             ) from error
         if not get_condition(error).startswith("FAILED_READ_FILE"):
             raise
         if missing_file := find_missing_file(error):
             raise InvalidRequest(
                 f"An input file cannot be read: {missing_file} does not exist.",
-                effect="Nothing was written.",
+                effect=NOTHING_WRITTEN,
                 fix="Put the file back, or try again once the input has stopped changing.",
             ) from error
         match = re.search(r"\[FAILED_READ_FILE\S*\] ([^\n]{1,300})", str(error))
         cause = match[1] if match else "A file could not be read."
         raise InvalidRequest(
             f"An input file cannot be read: {cause.partition('SQLSTATE')[0].strip()} It is corrupt or not in the"
-            " expected format. Nothing was written."
+            " expected format.",
+            effect=NOTHING_WRITTEN,
         ) from error
 
 

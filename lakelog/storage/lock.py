@@ -18,7 +18,7 @@ import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from lakelog.errors import TABLE_LOCKED, Conflict, InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, TABLE_LOCKED, Conflict, InvalidRequest
 from lakelog.model.names import TableRef
 from lakelog.model.waiting import wait_in_steps
 from lakelog.model.warning import warn
@@ -154,8 +154,9 @@ class _TableLock:
                 os.close(descriptor)
                 if error.errno == errno.EBADF:
                     raise InvalidRequest(
-                        f"{self.file} cannot be locked, because NFS locks need write access. Nothing was written. Give"
-                        " every writer of this lake write access to the files in that directory."
+                        f"{self.file} cannot be locked, because NFS locks need write access.",
+                        effect=NOTHING_WRITTEN,
+                        fix="Give every writer of this lake write access to the files in that directory.",
                     ) from error
                 if error.errno not in UNSUPPORTED_ERRNOS:
                     raise self._build_access_error(error) from error
@@ -197,13 +198,15 @@ class _TableLock:
 
     def _build_timeout_error(self) -> Conflict:
         return Conflict(
-            f"Another writer has held {self.file} for {LOCK_TIMEOUT_SECONDS:.0f} seconds. Nothing was written."
-            " Try again when it has finished; run `fuser` on that file to identify the process.",
+            f"Another writer has held {self.file} for {LOCK_TIMEOUT_SECONDS:.0f} seconds.",
+            effect=NOTHING_WRITTEN,
+            fix="Try again when it has finished; run `fuser` on that file to identify the process.",
             name=TABLE_LOCKED,
         )
 
     def _build_access_error(self, error: OSError) -> InvalidRequest:
         return InvalidRequest(
-            f"{self.file} cannot be locked: {error.strerror}. Nothing was written. Give every writer of this lake"
-            " write access to that directory."
+            f"{self.file} cannot be locked: {error.strerror}.",
+            effect=NOTHING_WRITTEN,
+            fix="Give every writer of this lake write access to that directory.",
         )

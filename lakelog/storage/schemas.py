@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import logging
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
-from lakelog.errors import NotFound, NotReady
+from lakelog.errors import NOTHING_WRITTEN, NotFound, NotReady
 from lakelog.model.names import TableRef, quote_schema, to_local_path
+from lakelog.model.warning import log_warning
 from lakelog.storage.errors import translate_errors
 from lakelog.storage.filesystem import has_in_memory_catalog
 from lakelog.storage.local_spark.metastore import DATABASE_DIRECTORY, WAREHOUSE_DIRECTORY
@@ -35,8 +35,10 @@ def create_schema(spark: SparkSession, schema: str, *, error_name: str | None = 
         if catalog.lower() == "spark_catalog" and has_in_memory_catalog(spark):
             raise NotFound(
                 f"There is no schema {schema}, and Spark's catalog is in memory, so its tables would be lost when the"
-                " session ends. Nothing was written. Use a path that contains a /, or a session with a metastore. For"
-                f" temporary tables, run CREATE SCHEMA {schema} in the session.",
+                " session ends.",
+                effect=NOTHING_WRITTEN,
+                fix="Use a path that contains a /, or a session with a metastore. For temporary tables, run CREATE"
+                f" SCHEMA {schema} in the session.",
                 name=error_name,
             )
         if catalog.lower() != "spark_catalog" and get_conf(spark, f"spark.sql.catalog.{catalog}"):
@@ -55,7 +57,7 @@ def _warn_if_private(spark: SparkSession, schema: str) -> None:
     if any(get_conf(spark, f"{prefix}hive.metastore.uris") for prefix in ("", "spark.hadoop.")):
         location = locate_schema(spark, TableRef.of(schema, "any", "bronze"))
         if location.startswith("file:"):
-            logging.getLogger("lakelog").warning(
+            log_warning(
                 "The new schema %s is stored in %s. If other machines cannot reach that directory, drop the schema, set"
                 " spark.sql.warehouse.dir to shared storage, and start again.",
                 schema,
@@ -68,8 +70,9 @@ def _require_no_other_spelling(spark: SparkSession, catalog: str, name: str, err
     for (existing,) in spark.sql(f"SHOW SCHEMAS IN {quote_schema(catalog)}").collect():
         if existing.strip("`") != name and existing.strip("`").lower() == name.lower():
             raise NotFound(
-                f"There is no schema {name} in {catalog}, which distinguishes case. Nothing was written. Use"
-                f" {catalog}.{existing}.",
+                f"There is no schema {name} in {catalog}, which distinguishes case.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Use {catalog}.{existing}.",
                 name=error_name,
             )
 
@@ -86,7 +89,7 @@ def require_unmoved_warehouse(spark: SparkSession, table: TableRef, folder: Path
         raise NotReady(
             f"{schema}: the metastore has this schema's tables in {recorded}, not in {here}. The project was probably"
             " copied or moved.",
-            effect="Nothing was written.",
+            effect=NOTHING_WRITTEN,
             fix=f"After a move, make the project's former directory a symbolic link to {folder}. For a separate copy,"
             f" export and import each topic. If {here} is a leftover, rename it.",
         )

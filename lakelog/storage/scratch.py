@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import re
 import uuid
@@ -14,6 +13,7 @@ from typing import TYPE_CHECKING
 from lakelog.errors import InvalidRequest, NotReady
 from lakelog.model.names import quote_schema
 from lakelog.model.text import choose_hint
+from lakelog.model.warning import log_warning
 from lakelog.storage import filesystem
 from lakelog.storage.errors import summarize_error
 
@@ -119,4 +119,4 @@ def discard(location: str) -> None:
     except FileNotFoundError:
         pass
     except (InvalidRequest, OSError) as error:
-        logging.getLogger("lakelog").warning("could not remove the temporary directory %s: %s", location, error)
+        log_warning("could not remove the temporary directory %s: %s", location, error)

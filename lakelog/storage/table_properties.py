@@ -123,8 +123,10 @@ def require_writable(subject: str, stored: Mapping[str, str]) -> None:
     if int(stored_format) < FORMAT_VERSION:
         raise InvalidConfig(
             f"{subject} has format {stored_format} and is read-only, because this version of lakelog writes format"
-            f" {FORMAT_VERSION}. Nothing was changed. Stop all older lakelog writers, then run"
-            f" {choose_hint('Lake.upgrade()', '`lakelog lake upgrade`')} once.",
+            f" {FORMAT_VERSION}.",
+            effect="Nothing was changed.",
+            fix=f"Stop all older lakelog writers, then run {choose_hint('Lake.upgrade()', '`lakelog lake upgrade`')}"
+            " once.",
             name="UNSUPPORTED_VERSION",
         )
 

@@ -16,9 +16,9 @@ from pyspark.sql import SparkSession
 from lakelog import Lake
 from lakelog.cli.console.failure import UsageError
 from lakelog.cli.main import app
-from lakelog.job.placeholders import fill_topic
 from lakelog.model import hints
-from lakelog.model.text import command_line_hints
+from lakelog.model.hints import rebuild_hint, spell_options
+from lakelog.model.text import command_line_hints, hints_for_topic
 from tests.conftest import CliResult
 from tests.conventions.modules import get_module_name, parse_modules
 
@@ -143,12 +143,19 @@ def test_run_says_where_input_options_belong(cli: Cli) -> None:
     assert "Set delete_when on the topic's source in lakelog.toml" in answer.err
 
 
-def test_topic_placeholder_is_filled_only_in_commands() -> None:
-    text = "Run `lakelog merge TOPIC --rebuild` or `lakelog snapshot delete TOPIC NAME`."
-    assert fill_topic(text, "orders") == text.replace("TOPIC", "orders")
-    assert fill_topic(text, None) == text
-    unrelated = "kafka://HOST:PORT/TOPIC, UNKNOWN_TOPIC, key 'TOPIC', value 'run verify'"
-    assert fill_topic(unrelated, "orders") == unrelated
+def test_advice_names_the_topic_of_the_operation() -> None:
+    with command_line_hints():
+        with hints_for_topic("orders"):
+            assert rebuild_hint() == "`lakelog merge orders --rebuild`"
+        assert rebuild_hint() == "`lakelog merge TOPIC --rebuild`"
+
+
+def test_options_are_spelled_for_the_interface() -> None:
+    options = {"null": ["NA", "n a"], "sync": False, "dry_run": True, "where": "id != 'Total'", "types": None}
+
+    assert spell_options(**options) == """null=['NA', 'n a'], sync=False, dry_run=True, where="id != 'Total'\""""
+    with command_line_hints():
+        assert spell_options(**options) == """--null NA --null 'n a' --no-sync --dry-run --where "id != 'Total'\""""
 
 
 def follow(cli: Cli, call: str) -> None:

@@ -7,7 +7,6 @@ from types import MappingProxyType
 import pytest
 
 from lakelog import InvalidConfig, InvalidRequest, LakelogWarning, NotFound
-from lakelog.job.config.keywords import spell_as_keywords
 from lakelog.job.config.settings import load, parse_mapping
 from tests.api.kafka.broker import running
 from tests.api.kafka.topics import Message, create, produce
@@ -116,17 +115,12 @@ def test_mapping_means_the_same_as_the_file():
         parse_mapping({"topic": {}}, "./lake")
 
 
-@pytest.mark.parametrize(
-    ("message", "expected"),
-    [
-        ("Repeat the command with --replace and --types.", "Repeat the call with replace=True and types."),
-        ("Add --null NA.", "Add null='NA'."),
-        ("--thousands-separator . and --no-sync", "thousands_separator='.' and sync=False"),
-        ("--where \"id != 'Total'\" to skip", "where=\"id != 'Total'\" to skip"),
-        ("--order-by: no column a--types", "order_by: no column a--types"),
-        ("Use `lakelog init --recursive`.", "Use recursive=True."),
-        ("Run `lakelog revert a b --yes`.", "Run `lakelog revert a b --yes`."),
-    ],
-)
-def test_advice_is_spelled_as_keywords(message, expected):
-    assert spell_as_keywords(message) == expected
+def test_advice_names_keywords_and_leaves_the_path_alone(lake, tmp_path):
+    folder = tmp_path / "the command center --sync"
+    folder.mkdir()
+
+    with pytest.raises(InvalidRequest) as caught:
+        lake.init("orders", folder, key_columns="id", dry_run=True)
+
+    assert str(folder) in caught.value.problem
+    assert "recursive=True" in caught.value.fix

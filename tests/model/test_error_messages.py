@@ -7,18 +7,10 @@ import pytest
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, NotFound, Refused, edit_message, extend_message
 
 
-@pytest.mark.parametrize(
-    ("message", "parts"),
-    [
-        ("No key. Nothing was written. Add one.", ("No key.", "Nothing was written.", "Add one.")),
-        ("No key. Nothing was changed.", ("No key.", "Nothing was changed.", "")),
-        ("No key. Add one.", ("No key. Add one.", "", "")),
-    ],
-)
-def test_message_has_a_problem_an_effect_and_a_fix(message, parts):
-    error = InvalidRequest(message)
+def test_quoted_value_is_not_taken_for_a_part():
+    error = InvalidRequest("The key is 'a. Nothing was written. b'.")
 
-    assert (error.problem, error.effect, error.fix) == parts
+    assert (error.problem, error.effect, error.fix) == ("The key is 'a. Nothing was written. b'.", "", "")
 
 
 def test_extended_error_keeps_its_name_and_details():

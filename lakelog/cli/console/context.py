@@ -14,11 +14,11 @@ from typer.core import TyperCommand
 
 from lakelog.cli.console import output
 from lakelog.cli.console.input import require_choice
-from lakelog.errors import UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
+from lakelog.errors import NOTHING_WRITTEN, UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
 from lakelog.job.commands.flags import INPUT_FLAGS, Flag, Flags
 from lakelog.job.config.source_options import parse_inputs
 from lakelog.job.interrupt import Signals
-from lakelog.job.placeholders import fill_topic_in_error
+from lakelog.model.text import hints_for_topic
 from lakelog.storage.errors import translate_error
 from lakelog.storage.object_store import describe_concurrency_risk, get_startup_conf
 
@@ -164,10 +164,12 @@ class CommandContext:
             return
         if not sys.stdin.isatty():
             raise InvalidRequest(
-                f"{action}: cannot ask for confirmation without a terminal. Nothing was written. Pass --yes to confirm."
+                f"{action}: cannot ask for confirmation without a terminal.",
+                effect=NOTHING_WRITTEN,
+                fix="Pass --yes to confirm.",
             )
         if not typer.confirm(f"{action}?", err=True):
-            raise InvalidRequest(f"{action}: cancelled. Nothing was written.")
+            raise InvalidRequest(f"{action}: cancelled.", effect=NOTHING_WRITTEN)
 
 
 def _translate_spark_error(error: Exception, topic: object) -> LakelogError | None:
@@ -175,8 +177,7 @@ def _translate_spark_error(error: Exception, topic: object) -> LakelogError | No
     if not type(error).__module__.startswith(("pyspark", "py4j")):
         return None
     name = topic if isinstance(topic, str) else None
-    translation = translate_error(error, name or "The lake")
-    return translation and fill_topic_in_error(translation, name)
+    return translate_error(error, name or "The lake")
 
 
 class SqlCommand(TyperCommand):
@@ -234,6 +235,8 @@ def register_command(
         parameters.append(inspect.Parameter("context", keyword, annotation=typer.Context))
 
         def command(*, context: typer.Context, **arguments: Any) -> None:
+            topic = arguments.get("topic")
+            context.with_resource(hints_for_topic(topic if isinstance(topic, str) else None))
             before: CommandContext = context.find_root().obj or CommandContext()
             after = {option: arguments.pop(option) for option in common}
             options = {option: after.get(option) or getattr(before, option) for option in COMMON_OPTIONS}
@@ -250,11 +253,8 @@ def register_command(
                     if error.name != UNSUPPORTED_FEATURE or arguments.get("engine") != "auto":
                         raise
                     function(call, **{**arguments, "engine": "spark"})
-            except LakelogError as error:
-                topic = arguments.get("topic")
-                raise fill_topic_in_error(error, topic if isinstance(topic, str) else None) from error.__cause__
             except Exception as error:
-                translation = _translate_spark_error(error, arguments.get("topic"))
+                translation = _translate_spark_error(error, topic)
                 if translation is None:
                     raise
                 raise translation from error

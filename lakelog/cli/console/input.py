@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from lakelog.errors import (
+    NOTHING_WRITTEN,
     GateFailed,
     InvalidConfig,
     InvalidRecords,
@@ -26,7 +27,6 @@ from lakelog.errors import (
     extend_message,
 )
 from lakelog.ingest.identity import expand_glob
-from lakelog.job.placeholders import fill_topic
 from lakelog.model.config import did_you_mean
 
 STDIN = "standard input"
@@ -55,7 +55,7 @@ def require_files(files: Sequence[str], form: str | None, *, messages: bool = Fa
     missing = [path for path in files if not _is_uri(path) and not os.path.exists(path) and not glob.glob(path)]
     if missing:
         others = f" Also missing: {', '.join(missing[1:])}." if len(missing) > 1 else ""
-        raise NotFound(f"{missing[0]}: there is no such file.{others} Nothing was written.", files=missing)
+        raise NotFound(f"{missing[0]}: there is no such file.{others}", effect=NOTHING_WRITTEN, files=missing)
     detect_format(files, form, messages=messages)
 
 
@@ -91,7 +91,7 @@ def open_stdin() -> TextIO:
 
 
 @contextlib.contextmanager
-def write_problems(file: Path | None, topic: str | None = None) -> Iterator[int]:
+def write_problems(file: Path | None) -> Iterator[int]:
     """Write every rejected record to a file, one per line. Yield the number of records that an error should list."""
     if file is None:
         try:
@@ -112,9 +112,7 @@ def write_problems(file: Path | None, topic: str | None = None) -> Iterator[int]
 
         problems = list(error.details.get("problems", ()))
         with file.open("w", encoding="utf-8") as stream:
-            stream.writelines(
-                f"{format_location(problem)}: {fill_topic(problem['reason'], topic)}\n" for problem in problems
-            )
+            stream.writelines(f"{format_location(problem)}: {problem['reason']}\n" for problem in problems)
         first = problems[:MAX_LISTED]
         error.details = {**error.details, "records": [problem["record"] for problem in first], "problems": first}
         extend_message(error, after=f"All of them are listed in {file}.")

@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from lakelog.cli.console import output
 from lakelog.cli.console.reports import describe_unloaded_files
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, TopicNotFound
-from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.model.results import BROKEN, FAILED, INTERRUPTED
-from lakelog.model.text import format_count, format_size
+from lakelog.model.text import format_count, format_size, hints_for_topic
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
@@ -69,13 +68,14 @@ def read_each_topic(
     results: list[T | TopicFailure] = []
     for name in names or lake.topics():
         try:
-            results.append(read(lake.topic(name)))
+            with hints_for_topic(name):
+                results.append(read(lake.topic(name)))
         except LakelogError as error:
             if (names and isinstance(error, TopicNotFound)) or (error.name == UNSUPPORTED_FEATURE and engine == "auto"):
                 raise
             # Skip a topic that another process has deleted since it was listed.
             if not isinstance(error, TopicNotFound) or name in lake.topics():
-                results.append(TopicFailure(name, fill_topic_in_error(error, name)))
+                results.append(TopicFailure(name, error))
     return results
 
 

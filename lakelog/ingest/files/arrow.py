@@ -9,7 +9,7 @@ import functools
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.files import int96
 from lakelog.ingest.files.tasks import map_files, ship_modules
 from lakelog.model.names import quote_identifier
@@ -129,8 +129,9 @@ def require_unique_names(names: Sequence[str]) -> None:
     for name in names:
         if name.lower() in seen:
             raise InvalidRequest(
-                f"Two columns have the same name: {seen[name.lower()]} and {name}. Nothing was written. Rename or drop"
-                " one of them.",
+                f"Two columns have the same name: {seen[name.lower()]} and {name}.",
+                effect=NOTHING_WRITTEN,
+                fix="Rename or drop one of them.",
                 columns=[name],
             )
         seen[name.lower()] = name

@@ -8,7 +8,7 @@ import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from lakelog.errors import InvalidRequest, NotReady
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, NotReady
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.files import csv, csv_pieces, tasks
 from lakelog.ingest.files.csv_pieces import PieceKey, Survey, cut_pieces
@@ -139,7 +139,7 @@ def _read_sample(spark: SparkSession, uri: str, *, is_large: bool) -> list[Any]:
                 return list(next(read_sample(uri, data)).to_pylist())
         except OSError as error:
             reason = describe_read_error(error)
-            raise InvalidRequest(f"{format_file_path(uri)} {reason}. Nothing was written.") from error
+            raise InvalidRequest(f"{format_file_path(uri)} {reason}.", effect=NOTHING_WRITTEN) from error
     if is_large:
         return _read_lines(spark, [uri]).filter("block = 0").mapInArrow(sample_lines, SAMPLE_COLUMNS).take(1)
     return tasks.map_files(spark, to_paths([uri]), read_sample, SAMPLE_COLUMNS).collect()

@@ -6,7 +6,7 @@ import os
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.storage import table_properties
@@ -42,8 +42,9 @@ def reject_table_files(spark: SparkSession, uris: Sequence[str]) -> None:
     for folder in sorted({_find_table_directory(format_file_path(uri)) for uri in uris}):
         if is_table(spark, folder):
             raise InvalidRequest(
-                f"{folder} is a Delta table, whose files may hold deleted and replaced rows. Nothing was written."
-                " Name that directory alone to append its current rows, or configure it as a table source."
+                f"{folder} is a Delta table, whose files may hold deleted and replaced rows.",
+                effect=NOTHING_WRITTEN,
+                fix="Name that directory alone to append its current rows, or configure it as a table source.",
             )
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote, urlparse
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.files.tasks import list_input_files
 from lakelog.ingest.identity import normalize_path
 from lakelog.ingest.options import format_option
@@ -81,7 +81,7 @@ def list_as_given(spark: SparkSession, paths: Sequence[str]) -> list[str]:
 def build_repeated_file_error(uri: str) -> InvalidRequest:
     """Build the error for a file whose position in an append is ambiguous."""
     path = format_file_path(uri)
-    return InvalidRequest(f"{path}: the file is named more than once. Name each file once. Nothing was written.")
+    return InvalidRequest(f"{path}: the file is named more than once. Name each file once.", effect=NOTHING_WRITTEN)
 
 
 def rank_sources(uris: Sequence[str], src: Column) -> Column:

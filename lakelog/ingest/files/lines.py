@@ -15,7 +15,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any, TextIO
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.files.detection import choose_codec, detect_encoding, detect_json_layout
 from lakelog.ingest.files.file_set import require_unchanged
 from lakelog.ingest.files.tasks import (
@@ -110,9 +110,9 @@ def _inspect_local(path: str, limit: int) -> str:
                 collections.deque(read_records(stream, limit), maxlen=0)
             return "plain"
     except RecordError as error:
-        raise InvalidRequest(f"{path}, {error}. Nothing was written.") from error
+        raise InvalidRequest(f"{path}, {error}.", effect=NOTHING_WRITTEN) from error
     except (OSError, ValueError) as error:
-        raise InvalidRequest(f"{path} {describe_read_error(error)}. Nothing was written.") from error
+        raise InvalidRequest(f"{path} {describe_read_error(error)}.", effect=NOTHING_WRITTEN) from error
 
 
 def _inspect_remote(spark: SparkSession, paths: Sequence[str], uris: Sequence[str]) -> str:

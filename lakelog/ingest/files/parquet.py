@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.files import arrow, int96
 from lakelog.ingest.files.file_order import look_up_file
 from lakelog.ingest.files.tasks import escape_glob, resolve_local_files
@@ -145,12 +145,13 @@ def _translate_schema_error(error: Exception, paths: Sequence[str]) -> InvalidRe
             f"{match.group(1)} and {match.group(2)}" if match else "the schemas cannot be merged"
         )
     if "UNABLE_TO_INFER_SCHEMA" in str(error):
-        return InvalidRequest(f"{', '.join(paths[:3])}: there is no Parquet file. Nothing was written.")
+        return InvalidRequest(f"{', '.join(paths[:3])}: there is no Parquet file.", effect=NOTHING_WRITTEN)
     if "COLUMN_ALREADY_EXISTS" in str(error):
         match = re.search(r"The column `(.*)` already exists", str(error))
         name = f": {match.group(1)}" if match else ""
         return InvalidRequest(
-            f"{', '.join(paths[:3])}: two columns have the same name, ignoring case{name}. Nothing was written."
-            " Rename or drop one of them."
+            f"{', '.join(paths[:3])}: two columns have the same name, ignoring case{name}.",
+            effect=NOTHING_WRITTEN,
+            fix="Rename or drop one of them.",
         )
     return None

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRequest, LakelogError
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError
 from lakelog.ingest.columns import build_names_sql, fold_name, match_names
 from lakelog.ingest.files.csv import OTHER_WIDTH
 from lakelog.ingest.files.detection import DMS_OPERATION
@@ -76,7 +76,7 @@ def apply_mapping(
     is_filtered = False
     if not isinstance(source, TabularInput):
         if mapping.preset == DMS:
-            raise InvalidRequest("The dms preset reads Parquet, CSV and tables, not JSON. Nothing was written.")
+            raise InvalidRequest("The dms preset reads Parquet, CSV and tables, not JSON.", effect=NOTHING_WRITTEN)
         seen = infer_input(restrict_inference(source, mapping), mapping, types)
         if isinstance(source, JsonLines) and mapping.where:
             source, mapping, seen = _filter_lines(source, mapping, types, seen)
@@ -204,7 +204,7 @@ def translate_mapping_errors(mapping: RowMapping) -> Iterator[None]:
         if not mapping or isinstance(error, LakelogError) or not re.search("SQLSTATE: (22|P0001)", str(error)):
             raise
         raise InvalidRequest(
-            f"A mapping expression failed on a row: {_summarize(error)} Nothing was written."
+            f"A mapping expression failed on a row: {_summarize(error)}", effect=NOTHING_WRITTEN
         ) from error
 
 
@@ -238,8 +238,8 @@ def _analyze(table: TabularInput, option: str, expression: str) -> StructType:
         # Spark's suggestions would include internal columns.
         reason = _summarize(error).partition(" Did you mean")[0]
         raise InvalidRequest(
-            f"Invalid {option} expression {expression!r}: {reason} Input columns: {', '.join(table.columns)}."
-            " Nothing was written.",
+            f"Invalid {option} expression {expression!r}: {reason} Input columns: {', '.join(table.columns)}.",
+            effect=NOTHING_WRITTEN,
             columns=list(table.columns),
         ) from error
 
@@ -326,7 +326,7 @@ def _build_condition(table: TabularInput, option: str, expression: str) -> Colum
     """Build a condition. A flag may also be a string or an integer, as in CSV or MySQL."""
     result = ", ".join(field.dataType.simpleString() for field in _analyze(table, option, expression))
     if result not in ("boolean", "string", "tinyint", "smallint", "int", "bigint", "void"):
-        raise InvalidRequest(f"{option} must be a condition, but {expression!r} is {result}. Nothing was written.")
+        raise InvalidRequest(f"{option} must be a condition, but {expression!r} is {result}.", effect=NOTHING_WRITTEN)
     value = F.expr(expression)
     if result != "string":
         return value.cast("boolean")
@@ -459,7 +459,9 @@ def _select_columns(
                 passed |= {} if name in hidden else {name: column}
                 continue
             if name in named or ("(" in name and name not in table.columns):
-                raise InvalidRequest(f"select: {expression!r} needs a unique name. Nothing was written. Add AS name.")
+                raise InvalidRequest(
+                    f"select: {expression!r} needs a unique name.", effect=NOTHING_WRITTEN, fix="Add AS name."
+                )
             text.discard(name)
             target = targets.get(name)
             operands = _find_operands(table, expression)

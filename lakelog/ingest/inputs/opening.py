@@ -153,7 +153,9 @@ def open_input(
         with tables.translate_input_errors():
             if source.isStreaming:
                 raise InvalidRequest(
-                    "append does not accept a streaming DataFrame. Nothing was written. Append in foreachBatch."
+                    "append does not accept a streaming DataFrame.",
+                    effect=NOTHING_WRITTEN,
+                    fix="Append in foreachBatch.",
                 )
             if options.decode:
                 return KafkaRecords(source, Decoding.of(options.decode, "decode"))

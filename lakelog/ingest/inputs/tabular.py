@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import (
     build_names_sql,
     fold_name,
@@ -299,8 +299,8 @@ def validate_names(names: list[str], types: Types, *, flat: bool, ignore_unknown
     missing = [name for name in list_names("key", types.key) if flat and name not in names]
     if missing:
         raise InvalidRequest(
-            f"The records have no column {', '.join(missing)}, which the key requires."
-            f" Columns: {', '.join(names)}. Nothing was written.",
+            f"The records have no column {', '.join(missing)}, which the key requires. Columns: {', '.join(names)}.",
+            effect=NOTHING_WRITTEN,
             columns=missing,
         )
     unknown = [name for name in names if name not in known]
@@ -310,11 +310,14 @@ def validate_names(names: list[str], types: Types, *, flat: bool, ignore_unknown
         for name in unknown:
             if expected := absent.get(name.strip(" " if flat else " _").lower()):
                 raise InvalidRequest(
-                    f"The column {name!r} must be called {expected!r}. Nothing was written. Rename it with select."
+                    f"The column {name!r} must be called {expected!r}.",
+                    effect=NOTHING_WRITTEN,
+                    fix="Rename it with select.",
                 )
     elif unknown and all(name in ASSIGNED_COLUMNS for name in unknown):
         raise InvalidRequest(
-            f"lakelog assigns these columns itself: leave out {', '.join(unknown)}. Nothing was written.",
+            f"lakelog assigns these columns itself: leave out {', '.join(unknown)}.",
+            effect=NOTHING_WRITTEN,
             columns=unknown,
         )
     elif unknown:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import fold_name, is_struct
 from lakelog.ingest.messages import text_keys, wire
 from lakelog.ingest.messages.decoding import SIDES, Decoding
@@ -160,8 +160,9 @@ class KafkaRecords(RecordSource):
         present = self._list_columns()
         if "value" not in present:
             raise InvalidRequest(
-                f"The DataFrame has no column value to decode. Its columns are: {', '.join(present)}. Nothing was"
-                " written. Use the columns of Spark's Kafka source."
+                f"The DataFrame has no column value to decode. Its columns are: {', '.join(present)}.",
+                effect=NOTHING_WRITTEN,
+                fix="Use the columns of Spark's Kafka source.",
             )
         missing = [f"{default} AS {name}" for name, default in DEFAULTS.items() if name not in present]
         return self.frame.selectExpr("*", *missing) if missing else self.frame
@@ -244,13 +245,16 @@ def derive_topic(lines: Iterable[bytes], decoding: Decoding, key: Sequence[str] 
     choice = TableChoice(decoding.settings.get("table", ""))
     if len(named) > 1 and not choice.allows_several:
         raise InvalidRequest(
-            f"The sample has changes of several tables: {list_tables(named)}. Nothing was written. Choose one with the"
-            f" decode option table={named[0]}, or combine them on purpose with a pattern, such as table=*."
+            f"The sample has changes of several tables: {list_tables(named)}.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Choose one with the decode option table={named[0]}, or combine them on purpose with a pattern, such"
+            " as table=*.",
         )
     if collector.skipped and not named:
         raise InvalidRequest(
-            f"The sample has no row of {choice.text} (the decode option table). Nothing was written. Tables:"
-            f" {list_tables(collector.skipped)}."
+            f"The sample has no row of {choice.text} (the decode option table).",
+            effect=NOTHING_WRITTEN,
+            fix=f"Tables: {list_tables(collector.skipped)}.",
         )
     found = collector.tables.values()
     positioned = {table.positioned for table in found} - {None}
@@ -276,7 +280,7 @@ def collect_sample(lines: Iterable[bytes], decoding: Decoding) -> TypeCollector:
             if line.strip():
                 collector.add(None, line.removeprefix(codecs.BOM_UTF8))
         except InvalidMessage as error:
-            raise InvalidRequest(f"Line {number} of the sample: {error}. Nothing was written.") from None
+            raise InvalidRequest(f"Line {number} of the sample: {error}.", effect=NOTHING_WRITTEN) from None
     return collector
 
 
@@ -290,19 +294,23 @@ def describe_table(table: TableTypes, decoding: Decoding, key: Sequence[str] = (
     key_shape = table.shapes["key"]
     value = table.shapes["value"]
     if value == VOID:
-        raise InvalidRequest("The sample has no rows. Nothing was written. Include an insert, update or snapshot row.")
+        raise InvalidRequest(
+            "The sample has no rows.", effect=NOTHING_WRITTEN, fix="Include an insert, update or snapshot row."
+        )
     columns = {**_list_fields(key_shape), **_list_fields(value)}
     for name in key:
         if name not in columns:
             raise InvalidRequest(
-                f"The sample has no column {name}.{did_you_mean(name, columns)} Columns: {', '.join(columns)}."
-                " Nothing was written."
+                f"The sample has no column {name}.{did_you_mean(name, columns)} Columns: {', '.join(columns)}.",
+                effect=NOTHING_WRITTEN,
             )
     key_shape = {name: columns[name] for name in key} or key_shape
     if key_shape == VOID:
         raise InvalidRequest(
-            f"The sample has no message keys. Nothing was written. Name the key columns with"
-            f" {choose_hint('key_columns=', '--key-columns')}. Columns: {', '.join(columns)}."
+            "The sample has no message keys.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Name the key columns with {choose_hint('key_columns=', '--key-columns')}. Columns:"
+            f" {', '.join(columns)}.",
         )
     warnings = []
     if type(value) is dict:
@@ -337,8 +345,9 @@ def _require_json(decoding: Decoding) -> None:
     for side, name in decoding.forms.items():
         if name in wire.BINARY_FORMATS or decoding.settings[side] != name:
             raise InvalidRequest(
-                f"Message files hold one JSON message per line, so they cannot be read as {decoding.settings[side]}."
-                " Nothing was written. Use a JSON format such as json or debezium, or read the messages from Kafka."
+                f"Message files hold one JSON message per line, so they cannot be read as {decoding.settings[side]}.",
+                effect=NOTHING_WRITTEN,
+                fix="Use a JSON format such as json or debezium, or read the messages from Kafka.",
             )
 
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from lakelog.errors import Conflict, InvalidConfig, LakelogError, NotReady
+from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidConfig, LakelogError, NotReady
 from lakelog.ingest.messages.credentials import REFERENCE, require_references, resolve_references
 from lakelog.model.config import did_you_mean
 
@@ -134,15 +134,17 @@ class SchemaRegistry:
             if schema.rules and not self._ignores_rules:
                 raise InvalidConfig(
                     f"{self._where}: schema {schema_id} has rules that transform its messages when they are read"
-                    f" ({', '.join(schema.rules)}), and lakelog does not run them. Nothing was written. To store the"
-                    f" values as they were sent, encrypted ones as ciphertext, set {RULES} to ignore.",
+                    f" ({', '.join(schema.rules)}), and lakelog does not run them.",
+                    effect=NOTHING_WRITTEN,
+                    fix=f"To store the values as they were sent, encrypted ones as ciphertext, set {RULES} to ignore.",
                     setting=f"{self._where}.{RULES}",
                 )
             if schemas.setdefault(schema_id, schema) != schema:
                 subjects = ", ".join(str(subject) for other, subject in found if other == schema_id)
                 raise InvalidConfig(
-                    f"{self._where}: the id {schema_id} names different schemas for the subjects {subjects}. Nothing"
-                    " was written. Read each of these Kafka topics with its own source.",
+                    f"{self._where}: the id {schema_id} names different schemas for the subjects {subjects}.",
+                    effect=NOTHING_WRITTEN,
+                    fix="Read each of these Kafka topics with its own source.",
                     setting=self._where,
                 )
         # A missing reference may be registered before the next batch.
@@ -163,8 +165,9 @@ class SchemaRegistry:
             client = SchemaRegistryClient(self._config)
         except (ValueError, TypeError, OSError) as error:
             raise InvalidConfig(
-                f"{self._where}: the Schema Registry client rejected its options: {self._redact(error)}. Nothing was"
-                f" written. Correct the {PREFIX}* options.",
+                f"{self._where}: the Schema Registry client rejected its options: {self._redact(error)}.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Correct the {PREFIX}* options.",
                 setting=self._where,
             ) from None
         try:
@@ -181,7 +184,9 @@ class SchemaRegistry:
             fix = f"Set {PREFIX}ssl.ca.location to the certificate of its authority."
         elif _is_transient(error):
             return Conflict(
-                f"{registry} is unavailable: {self._redact(error)}. Nothing was written. Check {URL}, or retry later.",
+                f"{registry} is unavailable: {self._redact(error)}.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Check {URL}, or retry later.",
                 name="NETWORK_EXCEPTION",
             )
         elif status in (401, 403):
@@ -193,7 +198,7 @@ class SchemaRegistry:
         else:
             problem = f"did not return a schema: {self._redact(error)}"
             fix = f"Set {URL} to the base URL of a Confluent-compatible API."
-        return InvalidConfig(f"{registry} {problem}. Nothing was written. {fix}", setting=self._where)
+        return InvalidConfig(f"{registry} {problem}.", effect=NOTHING_WRITTEN, fix=fix, setting=self._where)
 
     def _redact(self, error: BaseException) -> str:
         text = str(error) or type(error).__name__

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidConfig, InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest
 from lakelog.ingest.files.tasks import ship_modules
 from lakelog.ingest.messages import avro, avro_reader, protobuf, protobuf_reader, schema_registry
 from lakelog.ingest.messages.avro_reader import AvroReader
@@ -196,8 +196,9 @@ def _collect_schema_ids(rows: DataFrame, schema_id: Column, side: str) -> list[t
     distinct = uses.distinct().limit(MAX_SCHEMAS_PER_BATCH + 1).collect()
     if len(distinct) > MAX_SCHEMAS_PER_BATCH:
         raise InvalidRequest(
-            f"The {side}s of this batch have more than {MAX_SCHEMAS_PER_BATCH:,} schema ids. Nothing was written. Check"
-            " that a Schema Registry serializer wrote them; if so, use smaller batches (max_offsets)."
+            f"The {side}s of this batch have more than {MAX_SCHEMAS_PER_BATCH:,} schema ids.",
+            effect=NOTHING_WRITTEN,
+            fix="Check that a Schema Registry serializer wrote them; if so, use smaller batches (max_offsets).",
         )
     return [(row["id"], row["subject"]) for row in distinct]
 

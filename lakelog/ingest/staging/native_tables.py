@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest import columns
 from lakelog.ingest.files import arrow
 from lakelog.ingest.inputs.tabular import ASSIGNED_COLUMNS, validate_names
@@ -75,7 +75,7 @@ class RowParser:
         try:
             values = [records.to_python(self._table[name]) for name in names]
         except UnicodeDecodeError as error:
-            raise InvalidRequest("A string in the table is not UTF-8 text. Nothing was written.") from error
+            raise InvalidRequest("A string in the table is not UTF-8 text.", effect=NOTHING_WRITTEN) from error
         return (dict(zip(names, row, strict=True)) for row in zip(*values, strict=True))
 
     def count_leading_zeros(self, types: Types) -> dict[str, int]:

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.inputs.opening import ORDER
 from lakelog.ingest.request import Request, list_warning_columns
@@ -255,8 +255,9 @@ def stage_request(
 def build_negative_offsets_error(count: int) -> InvalidRequest:
     """Build the error for records with an expected offset below -1."""
     return InvalidRequest(
-        f"Found {format_count(count, 'record')} with an expected offset below -1. Nothing was written."
-        " Use 0 or more, or -1 for an unconditional append."
+        f"Found {format_count(count, 'record')} with an expected offset below -1.",
+        effect=NOTHING_WRITTEN,
+        fix="Use 0 or more, or -1 for an unconditional append.",
     )
 
 

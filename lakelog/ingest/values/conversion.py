@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from functools import reduce
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import match_names
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.values.numbers import FLOATS, has_same_digits
@@ -24,7 +24,7 @@ from lakelog.model.records import (
     make_nullable,
 )
 from lakelog.model.spark_functions import F
-from lakelog.model.text import choose_hint
+from lakelog.model.text import choose_hint, get_hinted_topic
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
@@ -40,14 +40,16 @@ def build_unknown_column_error(
 ) -> InvalidRequest:
     """Build the error for columns that the topic lacks. ``parent`` is the path of their struct, with a final dot."""
     setting = choose_hint(
-        "configure({'unknown.columns': 'add'})", "`lakelog topic configure TOPIC --config unknown.columns=add`"
+        "configure({'unknown.columns': 'add'})",
+        f"`lakelog topic configure {get_hinted_topic()} --config unknown.columns=add`",
     )
     remedy = remedy or f"To add new columns, run {setting}. To drop them, set unknown.columns=ignore."
     if parent.startswith("key."):
         remedy = f"To change a topic's key, copy the topic with {copy_hint(key='TYPE')}."
     return InvalidRequest(
-        f"Unknown column {parent}{unknown[0]}.{did_you_mean(unknown[0], known)} Known here: {', '.join(known)}."
-        f" Nothing was written. {remedy}",
+        f"Unknown column {parent}{unknown[0]}.{did_you_mean(unknown[0], known)} Known here: {', '.join(known)}.",
+        effect=NOTHING_WRITTEN,
+        fix=remedy,
         columns=[parent + name for name in unknown],
     )
 

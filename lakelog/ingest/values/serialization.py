@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidRecords, InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRecords, InvalidRequest
 from lakelog.model.json_values import EPOCH
 
 if TYPE_CHECKING:
@@ -22,8 +22,9 @@ def require_string_map_keys(data_type: Any, path: str) -> None:
     if data_type.typeName() == "map":
         if data_type.keyType.simpleString() != "string":
             raise InvalidRequest(
-                f"{path} is a {data_type.simpleString()}, but JSON and dict records support only string map keys."
-                " Nothing was written. Append Parquet, or a Spark, pandas, polars or Arrow DataFrame."
+                f"{path} is a {data_type.simpleString()}, but JSON and dict records support only string map keys.",
+                effect=NOTHING_WRITTEN,
+                fix="Append Parquet, or a Spark, pandas, polars or Arrow DataFrame.",
             )
         require_string_map_keys(data_type.valueType, f"{path}[]")
     elif data_type.typeName() == "array":

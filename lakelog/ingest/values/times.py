@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.options import ValueFormats, format_option
 from lakelog.ingest.values.numbers import parse_decimal
 from lakelog.model.records import LTZ, MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
@@ -91,8 +91,10 @@ def _validate_patterns(option: str, formats: ValueFormats) -> list[str]:
     for pattern in patterns:
         if pattern not in EPOCH_SCALES and (reason := _find_pattern_problem(pattern)):
             raise InvalidRequest(
-                f"{format_option(option, pattern)}: {reason}. Nothing was written. Use a Spark datetime pattern such"
-                f" as 'dd/MM/yyyy' or 'M/d/yyyy h:mm a', or one of {', '.join(EPOCH_SCALES)}."
+                f"{format_option(option, pattern)}: {reason}.",
+                effect=NOTHING_WRITTEN,
+                fix="Use a Spark datetime pattern such as 'dd/MM/yyyy' or 'M/d/yyyy h:mm a', or one of"
+                f" {', '.join(EPOCH_SCALES)}.",
             )
     return patterns
 

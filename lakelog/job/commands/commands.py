@@ -19,9 +19,9 @@ from lakelog.job.commands.republish import Republished, find_worst_error, republ
 from lakelog.job.config.settings import Settings, get_root_override, load
 from lakelog.job.config.source_options import parse_inputs, select_sources
 from lakelog.job.interrupt import Signals
-from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.log.ledger import InputToken
 from lakelog.model.checks import build_report, list_failed
+from lakelog.model.text import hints_for_topic
 from lakelog.publishing.target import locate
 from lakelog.storage.activity import print_activity, print_progress
 from lakelog.storage.local_spark.crashes import translate_crash, translate_crashes
@@ -74,15 +74,14 @@ def run_command(args: Namespace, signals: Signals | None = None) -> Outcome:
             settings.select_topics(args.topic)
         read = {"apply": settings.list_streams(), "compare": settings.list_all_sources()}.get(args.verb, sources)
         lake = settings.with_sources(read).open_lake()
-        with print_activity(f"{args.verb}: running", lambda: lake.spark):
+        with hints_for_topic(args.topic), print_activity(f"{args.verb}: running", lambda: lake.spark):
             return _COMMANDS[args.verb](JobContext(args, lake, sources, settings))
     except LakelogError as error:
-        return build_failure(error, args.topic)
+        return build_failure(error)
 
 
-def build_failure(error: LakelogError, topic: str | None = None, report: str | None = None) -> Outcome:
+def build_failure(error: LakelogError, report: str | None = None) -> Outcome:
     """Build the outcome of an error. The error itself is the report unless one is given."""
-    error = fill_topic_in_error(error, topic)
     return Outcome(report or json.dumps(error.to_dict(), default=str), error.exit_code, error.name, str(error))
 
 
@@ -173,7 +172,7 @@ def _compare(work: JobContext) -> Outcome:
     if args.all:
         return _report_outcomes(outcomes, "compared")
     report = outcomes.results[0].to_json() if outcomes.results else None
-    return Outcome(str(report)) if outcomes.worst is None else build_failure(outcomes.worst, args.topic, report)
+    return Outcome(str(report)) if outcomes.worst is None else build_failure(outcomes.worst, report)
 
 
 def _run_on_topics(
@@ -184,7 +183,7 @@ def _run_on_topics(
         return _report_outcomes(apply_to_topics(work.lake, list_topics(work.lake, select), operate), key)
     result = operate(work.topic)
     failure = find_failure(result)
-    return Outcome(result.to_json()) if failure is None else build_failure(failure, work.given.topic, result.to_json())
+    return Outcome(result.to_json()) if failure is None else build_failure(failure, result.to_json())
 
 
 def _report_outcomes(outcomes: TopicOutcomes, key: str) -> Outcome:

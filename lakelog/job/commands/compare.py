@@ -12,10 +12,9 @@ from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError
 from lakelog.job.commands.each_topic import TopicOutcomes
 from lakelog.job.commands.flags import CompareFlags
 from lakelog.job.config.settings import Settings
-from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.job.running.databases import prepare_databases
 from lakelog.job.running.engines import Engines
-from lakelog.model.text import choose_hint, format_count
+from lakelog.model.text import choose_hint, format_count, hints_for_topic
 from lakelog.sources.append import append_from
 from lakelog.sources.jdbc.comparison import Comparison
 from lakelog.sources.jdbc.source import JdbcSource
@@ -94,9 +93,10 @@ class _Comparer:
     @contextlib.contextmanager
     def _catch(self, name: str) -> Iterator[None]:
         try:
-            yield
+            with hints_for_topic(name):
+                yield
         except LakelogError as error:
-            self._outcomes.errors[name] = fill_topic_in_error(error, name)
+            self._outcomes.errors[name] = error
 
     def _load(self, settings: Settings, names: Collection[str]) -> None:
         """Append the pending changes. A source that fails is often the reason for comparing, so it only warns."""

@@ -7,9 +7,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Conflict, Damaged, LakelogError
-from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.model.results import Repaired, Result, Verdict, Verified
-from lakelog.model.text import format_count
+from lakelog.model.text import format_count, hints_for_topic
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
@@ -78,13 +77,14 @@ def apply_to_topics(
     outcomes = TopicOutcomes()
     for name in names:
         try:
-            result = operate(lake.topic(name))
+            with hints_for_topic(name):
+                result = operate(lake.topic(name))
         except LakelogError as error:
-            outcomes.errors[name] = fill_topic_in_error(error, name)
+            outcomes.errors[name] = error
             on_error(outcomes.errors[name], outcomes)
             continue
         outcomes.results.append(result)
         on_result(result)
         if (failure := find_failure(result)) is not None:
-            outcomes.errors[name] = fill_topic_in_error(failure, name)
+            outcomes.errors[name] = failure
     return outcomes

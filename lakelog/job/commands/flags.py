@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, get_args, get_type_hints
 
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.options import INPUT_OPTIONS
-from lakelog.job.placeholders import fill_topic
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
@@ -246,8 +245,7 @@ class VerifyFlags(Flags):
 
     def verify(self, topic: Topic) -> Verified | Repaired:
         """Verify or repair a topic."""
-        result = topic.repair(dry_run=self.dry_run) if self.repair else topic.verify(sample=self.sample)
-        return replace(result, problems=[fill_topic(problem, topic.name) for problem in result.problems])
+        return topic.repair(dry_run=self.dry_run) if self.repair else topic.verify(sample=self.sample)
 
 
 @dataclass(frozen=True)

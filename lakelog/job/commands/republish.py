@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import LakelogError, extend_message
 from lakelog.job.commands.each_topic import TopicOutcomes
-from lakelog.job.placeholders import fill_topic_in_error
+from lakelog.model.text import hints_for_topic
 from lakelog.storage import session_conf
 from lakelog.storage.local_spark.crashes import translate_crashes
 
@@ -40,7 +40,7 @@ def republish(lake: BaseLake, change: Reverted | Restored) -> Republished:
     from lakelog.api.publishing import publish_audited
 
     try:
-        with translate_crashes():
+        with hints_for_topic(change.topic), translate_crashes():
             with session_conf.operation(lake._context.session):
                 return Republished(change, publish_audited(lake.topic(change.topic)._context))
     except LakelogError as error:
@@ -48,7 +48,7 @@ def republish(lake: BaseLake, change: Reverted | Restored) -> Republished:
             error,
             after=f"The change to {change.topic} is complete, but its published table still has the earlier rows.",
         )
-        return Republished(change, error=fill_topic_in_error(error, change.topic))
+        return Republished(change, error=error)
 
 
 def find_worst_error(results: Iterable[Republished]) -> LakelogError | None:

@@ -363,7 +363,7 @@ class SelfTest:
         name = f"{self.name}_copy"
         self.other_topics.append(name)
         # The quarantined records stay behind.
-        with omit_warnings(starting_with=(f"{self.name}: ",)):
+        with omit_warnings(about=[self.name]):
             copied = self.lake.copy_topic(self.name, name, select="id, name AS label, revision", partitions=2)
         _expect_rows(copied.latest().withColumnRenamed("label", "name"), self.rows)
         return "copied the topic with a renamed column and two partitions"

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidRequest, extend_message
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, extend_message
 from lakelog.ingest.columns import match_names
 from lakelog.ingest.inputs.drift import drop_untyped
 from lakelog.ingest.inputs.inference import split_schema
@@ -22,12 +22,12 @@ from lakelog.job.config.sampling import Sample, list_in_order
 from lakelog.log import ledger
 from lakelog.model import proposals
 from lakelog.model.config import AUTO_VECTORS, INFERRED, did_you_mean
-from lakelog.model.hints import quote_argument
+from lakelog.model.hints import name_invocation, name_option, spell_option, spell_options
 from lakelog.model.input_settings import ALIASES, ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, PADDED_KEY, format_aliases
 from lakelog.model.mapping import RowMapping, find_references
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
-from lakelog.model.text import choose_hint
+from lakelog.model.text import choose_hint, get_hinted_topic
 from lakelog.model.widening import build_struct
 from lakelog.publishing.state import read_table_state
 from lakelog.publishing.target import DEFAULT_NAME, SETTING, is_enabled
@@ -71,11 +71,7 @@ class Choices:
 
     def format_options(self) -> str:
         """Format the decided choices as command-line options, or as the keywords of a Python call."""
-        keywords = ", ".join(f"{name}={value!r}" for name, value in vars(self).items() if value is not None)
-        given = {name.replace("_", "-"): text for name, text in vars(self).items() if text is not None}
-        flag = {True: ["--sync"], False: ["--no-sync"], None: []}[given.pop("sync", None)]
-        options = " ".join([*(f"--{name} {quote_argument(text)}" for name, text in given.items()), *flag])
-        return choose_hint(keywords, options)
+        return spell_options(**vars(self))
 
 
 def split_names(text: str | None) -> list[str]:
@@ -92,14 +88,18 @@ def describe_source(location: str, options: Mapping[str, Any], folder: Path | No
     local = to_local_path(directory)
     if local is not None and os.path.isfile(local):
         raise InvalidRequest(
-            f"{location} is a file. Nothing was written. Name its directory, and select files in it with --pattern."
+            f"{location} is a file.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Name its directory, and select files in it with {name_option('pattern')}.",
         )
     if local is not None and folder is not None and Path(local).is_relative_to(folder.resolve()):
         relative = Path(local).relative_to(folder.resolve()).as_posix()
         if relative == "." and "pattern" not in options:
             raise InvalidRequest(
-                f"{location} will also hold lakelog.toml. Nothing was written. Select the files to load, for example"
-                " with --pattern '*.csv', or move them to a directory of their own."
+                f"{location} will also hold lakelog.toml.",
+                effect=NOTHING_WRITTEN,
+                fix="Select the files to load, for example with --pattern '*.csv', or move them to a directory of"
+                " their own.",
             )
         directory = "." if relative == "." else f"./{relative}"
     return {"directory": directory, **options}
@@ -110,11 +110,15 @@ def declare_types(spark: SparkSession, sample: Sample | DerivedTopic, text: str)
     from pyspark.sql.types import StructType
 
     if isinstance(sample, DerivedTopic):
-        raise InvalidRequest("--types does not apply to change messages. Nothing was written. Leave it out.")
-    declared = frames.parse_type(spark, text, what="--types")
+        raise InvalidRequest(
+            f"{name_option('types')} does not apply to change messages.", effect=NOTHING_WRITTEN, fix="Leave it out."
+        )
+    declared = frames.parse_type(spark, text, what=name_option("types"))
     if not isinstance(declared, StructType):
-        raise InvalidRequest(f"--types {text} names no column. Nothing was written. Write it as 'zip STRING'.")
-    names = _find_columns(sample, declared.names, "--types")
+        raise InvalidRequest(
+            f"{spell_option('types', text)} names no column.", effect=NOTHING_WRITTEN, fix="Write it as 'zip STRING'."
+        )
+    names = _find_columns(sample, declared.names, name_option("types"))
     columns = {column.name: column.dataType for column in sample.schema}
     columns |= {name: column.dataType for name, column in zip(names, declared, strict=True)}
     return replace(sample, schema=build_struct(columns), declared=tuple(names))
@@ -135,7 +139,7 @@ def find_dumps(source: Source, sample: Sample, choices: Choices) -> str | None:
     has_deletes = choices.delete_when not in (None, NONE, "")
     if not isinstance(source, DirectorySource) or choices.sync is not None or has_deletes:
         return None
-    keys = _find_columns(sample, split_names(choices.key_columns), "--key-columns")
+    keys = _find_columns(sample, split_names(choices.key_columns), name_option("key_columns"))
     options = replace(FileOptions.of(**source.files), aliases=select_aliases(sample.renamings))
     return describe_last_dumps(list_in_order(source), options, keys)
 
@@ -179,12 +183,14 @@ def build_section(
         warnings = list(sample.warnings)
         settings |= {} if order else sample.config
     else:
-        keys = _find_columns(sample, split_names(choices.key_columns) or sample.key_columns, "--key-columns")
-        order = _find_columns(sample, order, "--order-by")
+        keys = _find_columns(sample, split_names(choices.key_columns) or sample.key_columns, name_option("key_columns"))
+        order = _find_columns(sample, order, name_option("order_by"))
         if set(keys) & set(order):
             raise InvalidRequest(
-                f"--order-by {choices.order_by} names a key column, which is the same in all changes of a row. Nothing"
-                " was written. Name a column that grows with each change, or give --order-by none."
+                f"{spell_option('order_by', choices.order_by)} names a key column, which is the same in all changes of"
+                " a row.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Name a column that grows with each change, or give {spell_option('order_by', NONE)}.",
             )
         types, inferred, warnings = _derive_types(spark, sample, keys, order, source)
         if hazards.SETTING not in defaults:
@@ -217,8 +223,9 @@ def _find_columns(sample: Sample, names: Sequence[str], option: str) -> list[str
     for name in names:
         if spellings.get(name, name) not in known:
             raise InvalidRequest(
-                f"{option}: the source has no column {name}.{did_you_mean(name, known)} Nothing was written. Columns:"
-                f" {', '.join(known)}.",
+                f"{option}: the source has no column {name}.{did_you_mean(name, known)}",
+                effect=NOTHING_WRITTEN,
+                fix=f"Columns: {', '.join(known)}.",
                 column=name,
             )
     return [spellings.get(name, name) for name in names]
@@ -274,11 +281,12 @@ def _check_mapping(sample: Sample, mapping: RowMapping, types: Types) -> None:
             errors[name] = error
     for name, failure in errors.items():
         if len(errors) < len(sample.inputs):
+            append = choose_hint("append()", f"`lakelog append {get_hinted_topic()} FILE`")
             extend_message(
                 failure,
                 before=f"{name}:",
-                after="If this file is a first full export, move it out of the directory and repeat the command."
-                " Then load it with `lakelog append TOPIC FILE`, before the first run.",
+                after="If this file is a first full export, move it out of the directory and repeat"
+                f" {name_invocation()}. Then load it with {append}, before the first run.",
             )
         raise failure
 
@@ -288,7 +296,9 @@ def _describe_messages(sample: Sample, keys: Sequence[str], source: Mapping[str,
     if sample.key_columns and set(keys) != set(sample.key_columns):
         raise InvalidRequest(
             f"The messages have the key {','.join(sample.key_columns)}, and their tombstones would not say which"
-            f" {','.join(keys)} to delete. Nothing was written. Leave out --key-columns."
+            f" {','.join(keys)} to delete.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Leave out {name_option('key_columns')}.",
         )
     # A mapping reads a message as one row, so the value may repeat or supply the key columns.
     has_mapping = "where" in source or "delete_when" in source

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
-import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -29,17 +27,6 @@ KEYWORDS: dict[str, type] = {
     **dict.fromkeys(("sync", "replace", "yes", "dry_run", "deletion_vectors"), bool),
     **SOURCE_KEYWORDS,
 }
-OPTION = re.compile(
-    r"""
-    (?<![\w/-]) --(?P<negated>no-)? (?P<name>[a-z]+(?:-[a-z]+)*)
-    (?: [ ] (?P<value>
-        (?:'[^']*'|"[^"]*")+
-        # A bare word is the option's value, unless it continues the sentence.
-        | (?!--|(?:and|or|to|if|for|is|does|with)[ ]) [^\s`'"\\]+? (?=[.,:`]*(?:\s|$))
-    ))?
-    """,
-    re.VERBOSE,
-)
 
 
 def parse_location(source: object) -> str:
@@ -89,23 +76,3 @@ def check_types(**keywords: object) -> None:
         if value is not None and not isinstance(value, KEYWORDS[name]):
             expected = "True or False" if KEYWORDS[name] is bool else "a string"
             raise InvalidRequest(f"{name} is {value!r}.", effect=NOTHING_WRITTEN, fix=f"Give {expected}.")
-
-
-def spell_as_keywords(message: str) -> str:
-    """Rewrite the options that a message of ``init`` advises, so that ``--null NA`` reads ``null='NA'``."""
-    message = re.sub(r"`lakelog\sinit (--[^`]+)`", r"\1", message).replace("the command", "the call")
-    # Other commands, which are in backticks, keep their options.
-    parts = re.split(r"(`lakelog\s[^`]*`)", message)
-    return "".join(part if part.startswith("`lakelog ") else OPTION.sub(_spell_option, part) for part in parts)
-
-
-def _spell_option(option: re.Match[str]) -> str:
-    name = option["name"].replace("-", "_")
-    if name not in KEYWORDS:
-        return option[0]
-    if KEYWORDS[name] is bool:
-        return " ".join(filter(None, [f"{name}={not option['negated']}", option["value"]]))
-    if option["value"] is None:
-        return name
-    (value,) = shlex.split(option["value"])
-    return f"{name}={value}" if KEYWORDS[name] is int else f"{name}={value!r}"

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api.configuration import configure_topic
 from lakelog.api.declarations import apply_declarations
 from lakelog.api.lake_table import LakeTable
-from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError, edit_message
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.job.config.init import NONE, Choices, describe_source, split_names
-from lakelog.job.config.keywords import KEYWORDS, parse_source_keywords, spell_as_keywords
+from lakelog.job.config.keywords import KEYWORDS, parse_source_keywords
 from lakelog.job.config.settings import parse_mapping
 from lakelog.job.config.topic_setup import Dialog, SetupRequest, derive_section, has_topic, make_room
 from lakelog.model.config import ALL_VECTORS
@@ -45,13 +45,13 @@ class _WarningDialog(Dialog):
         self._topic = topic
 
     def warn(self, text: str) -> None:
-        warn(f"{self._topic}: {spell_as_keywords(text)}")
+        warn(text, subject=self._topic)
 
     def inform(self, text: str) -> None:
         self.warn(text)
 
     def confirm_deletion(self, text: str) -> None:
-        self.warn(f"--replace: {text}")
+        self.warn(f"replace=True: {text}")
 
 
 def init_topic(
@@ -69,23 +69,19 @@ def init_topic(
 ) -> dict[str, Any]:
     """Create the topic unless it exists, and return its configuration. See `Lake.init` and `SetupRequest`."""
     check_topic_name(topic)
-    try:
-        request = SetupRequest(
-            topic=topic,
-            source_table=describe_source(location, parse_source_keywords(source_keywords), None),
-            folder=Path.cwd(),
-            choices=choices,
-            types=types,
-            accept=accept,
-            start_over=start_over,
-            dry_run=dry_run,
-            deletion_vectors=deletion_vectors,
-        )
-        is_repeated = not start_over and has_topic(lake, topic)
-        section = _repeat(lake, request) if is_repeated else _create(lake, request)
-    except LakelogError as error:
-        edit_message(error, spell_as_keywords)
-        raise
+    request = SetupRequest(
+        topic=topic,
+        source_table=describe_source(location, parse_source_keywords(source_keywords), None),
+        folder=Path.cwd(),
+        choices=choices,
+        types=types,
+        accept=accept,
+        start_over=start_over,
+        dry_run=dry_run,
+        deletion_vectors=deletion_vectors,
+    )
+    is_repeated = not start_over and has_topic(lake, topic)
+    section = _repeat(lake, request) if is_repeated else _create(lake, request)
     return {"root": lake.root, "topics": {topic: section}}
 
 

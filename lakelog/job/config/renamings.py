@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from lakelog.ingest.columns import clean_name, fold_name
 from lakelog.ingest.inputs.renames import pair_names
-from lakelog.model.hints import configure_hint
+from lakelog.model.hints import configure_hint, name_option, replace_hint
 from lakelog.model.input_settings import ALIASES, format_aliases
 from lakelog.sources.files.file_rows import FileRows
 
@@ -71,7 +71,7 @@ def describe_renamings(topic: str, renamings: Sequence[Renaming]) -> list[str]:
     """Return warnings that say which names became one column, and how to join those that stayed apart."""
     warnings = [
         f"{found.alias} is loaded as {found.column}, because that column was renamed in {found.file} and kept its"
-        " values. For two columns, repeat the command with --replace, and name both in --types."
+        f" values. For two columns, {replace_hint()}, and name both in {name_option('types')}."
         for found in renamings
         if found.is_confirmed
     ]

@@ -6,8 +6,8 @@ import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRequest
-from lakelog.model.hints import quote_argument
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.model.hints import name_invocation, name_option, replace_hint, spell_option
 from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.proposals import DeleteMarker
 from lakelog.model.records import list_nested_types
@@ -38,29 +38,34 @@ def check_order(sample: Sample, name: str) -> list[str]:
     texts = _list_texts(sample, name)
     if not texts:
         raise InvalidRequest(
-            f"The ordering column {name} has no value yet, so its type is unknown. Nothing was written. Name the type,"
-            f" for example with {_format_type_option(name, 'TIMESTAMP')}."
+            f"The ordering column {name} has no value yet, so its type is unknown.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Name the type, for example with {_format_type_option(name, 'TIMESTAMP')}.",
         )
     if word := next((text for text in texts if text in NULL_WORDS), None):
         raise InvalidRequest(
-            f"The ordering column {name} has the text {word}, which would win over every time and number. Nothing was"
-            f" written. Add --null {quote_argument(word)}."
+            f"The ordering column {name} has the text {word}, which would win over every time and number.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Add {spell_option('null', word)}.",
         )
     if date := next(filter(YEAR_LAST.match, texts), None):
         raise InvalidRequest(
-            f"The ordering column {name} has values such as {date!r}, which would be compared as text, so older changes"
-            " could win. Nothing was written. Add their pattern, for example --timestamp-format 'M/d/yyyy H:mm' or"
+            f"The ordering column {name} has values such as {date!r}, which would be compared as text, so older"
+            " changes could win.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Add their pattern, for example {spell_option('timestamp_format', 'M/d/yyyy H:mm')} or"
             " 'd/M/yyyy H:mm:ss', and repeat the option if there are several. To compare them as text, add"
-            f" {_format_type_option(name, 'STRING')}."
+            f" {_format_type_option(name, 'STRING')}.",
         )
     if all(re.fullmatch(r"\d+", text) for text in texts) and len(set(map(len, texts))) > 1:
         raise InvalidRequest(
-            f"The ordering column {name} has numbers as text, where 9 would win over 10. Nothing was written. Add"
-            f" {_format_type_option(name, 'BIGINT')}."
+            f"The ordering column {name} has numbers as text, where 9 would win over 10.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Add {_format_type_option(name, 'BIGINT')}.",
         )
     return [
-        f"{name} was not recognized as a time or a number, so it is ordered as text. If it is a time, repeat the"
-        " command with --replace and --timestamp-format."
+        f"{name} was not recognized as a time or a number, so it is ordered as text. If it is a time,"
+        f" {replace_hint()} and {name_option('timestamp_format')}."
     ]
 
 
@@ -76,34 +81,34 @@ def find_doubtful_types(sample: Sample, names: Sequence[str], awaited: Sequence[
     if awaited:
         warnings.append(
             f"No row has a value for {', '.join(awaited)}. The table gets such a column with its first value. To have"
-            f" it now, repeat the command with --replace and, for example, {_format_type_option(awaited[0], 'DATE')}."
+            f" it now, {replace_hint()} and, for example, {_format_type_option(awaited[0], 'DATE')}."
         )
     if empty := [name for name in names if name not in awaited and _has_empty_part(sample, name)]:
         warnings.append(
-            f"STRING was chosen for what has no value yet in {', '.join(empty)}. For another type, repeat the command"
-            " with --replace and --types."
+            f"STRING was chosen for what has no value yet in {', '.join(empty)}. For another type, {replace_hint()}"
+            f" and {name_option('types')}."
         )
     texts = [name for name in names if sample.schema[name].dataType.typeName() == "string"]
     for word in NULL_WORDS:
         if found := [name for name in texts if any(row.get(name) == word for row in sample.rows)]:
             warnings.append(
-                f"{word} is loaded as text in {', '.join(found)}. If it means a missing value in CSV, repeat the"
-                f" command with --replace and --null {quote_argument(word)}."
+                f"{word} is loaded as text in {', '.join(found)}. If it means a missing value in CSV,"
+                f" {replace_hint()} and {spell_option('null', word)}."
             )
     if found := [name for name in texts if _has_numbers_with_commas(sample, name)]:
         warnings.append(
-            f"STRING was chosen for {', '.join(found)}, whose numbers have a comma. To load them as numbers, repeat the"
-            " command with --replace and --decimal-comma or --thousands-separator."
+            f"STRING was chosen for {', '.join(found)}, whose numbers have a comma. To load them as numbers,"
+            f" {replace_hint()} and {spell_option('decimal_comma')} or {name_option('thousands_separator')}."
         )
     if found := [name for name in names if _may_group_thousands(sample, name)]:
         warnings.append(
-            f"The period in {', '.join(found)} is read as a decimal point. If it groups thousands, repeat the command"
-            " with --replace, --thousands-separator . and --decimal-comma."
+            f"The period in {', '.join(found)} is read as a decimal point. If it groups thousands, {replace_hint()},"
+            f" {spell_option('thousands_separator', '.')} and {spell_option('decimal_comma')}."
         )
     if found := [name for name in texts if _has_ambiguous_dates(sample, name)]:
         warnings.append(
             f"STRING was chosen for {', '.join(found)}, whose dates could start with the day or the month. To load them"
-            " as dates, repeat the command with --replace and, for example, --date-format d/M/yyyy."
+            f" as dates, {replace_hint()} and, for example, {spell_option('date_format', 'd/M/yyyy')}."
         )
     return warnings
 
@@ -115,9 +120,9 @@ def find_stray_texts(sample: Sample, names: Sequence[str]) -> list[str]:
         if sample.schema[name].dataType.typeName() == "string" and (stray := _find_stray_text(sample, name)):
             condition = f"{quote_identifier(name)} IS DISTINCT FROM {quote_literal(stray)}"
             warnings.append(
-                f"STRING was chosen for {name}, which has numbers except for {stray!r}. Repeat the command with"
-                f" --replace and --where {quote_argument(condition)} to skip a total row, which leaves the type as it"
-                f" is, or --null {quote_argument(stray)} if it means a missing value in CSV."
+                f"STRING was chosen for {name}, which has numbers except for {stray!r}. Repeat {name_invocation()} with"
+                f" {spell_option('replace')} and {spell_option('where', condition)} to skip a total row, which leaves"
+                f" the type as it is, or {spell_option('null', stray)} if it means a missing value in CSV."
             )
     return warnings
 
@@ -165,4 +170,4 @@ def find_missed_deletes(marker: DeleteMarker, condition: str) -> list[str]:
 
 
 def _format_type_option(name: str, type_name: str) -> str:
-    return f"--types {quote_argument(f'{name} {type_name}')}"
+    return spell_option("types", f"{name} {type_name}")

@@ -12,7 +12,7 @@ from decimal import Decimal
 from functools import partial, reduce
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidRequest, extend_message
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, extend_message
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.files.ndjson import serialize_records
 from lakelog.ingest.files.partitions import parse_folders
@@ -26,6 +26,7 @@ from lakelog.ingest.messages.decoding import SIDES, Decoding
 from lakelog.ingest.messages.kafka import DerivedTopic, KafkaRecords, derive_topic
 from lakelog.ingest.request import Request
 from lakelog.job.config.renamings import Renaming, find_renamings, select_aliases
+from lakelog.model.hints import replace_hint, spell_option
 from lakelog.model.names import to_local_path
 from lakelog.model.records import Types
 from lakelog.model.widening import MAX_PRECISION, add_fields, build_struct, count_digits
@@ -85,8 +86,9 @@ def choose_files(source: DirectorySource) -> list[File]:
     files = list_in_order(source)
     if not files:
         raise InvalidRequest(
-            f"{source} has no file to infer the columns from. Nothing was written. Put a first file there, or include"
-            " its subdirectories with `lakelog init --recursive`."
+            f"{source} has no file to infer the columns from.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Put a first file there, or include its subdirectories with {spell_option('recursive')}.",
         )
     *earlier, last = files
     chosen: list[File] = []
@@ -99,7 +101,8 @@ def choose_files(source: DirectorySource) -> list[File]:
         try:
             detect_format([file.path], source.files.get("format"), messages=bool(source.decode))
         except InvalidRequest as error:
-            extend_message(error, after="To leave the file out, select the others, for example with --pattern '*.csv'.")
+            pattern = spell_option("pattern", "*.csv")
+            extend_message(error, after=f"To leave the file out, select the others, for example with {pattern}.")
             raise
     return [*chosen, last]
 
@@ -218,8 +221,8 @@ def _describe_skipped_folders(source: DirectorySource) -> list[str]:
     if not folders:
         return []
     return [
-        f"Files in subdirectories, such as {folders[0]}, are not loaded. To include them, repeat the command with"
-        " --replace and --recursive."
+        f"Files in subdirectories, such as {folders[0]}, are not loaded. To include them, {replace_hint()} and"
+        f" {spell_option('recursive')}."
     ]
 
 
@@ -272,8 +275,9 @@ def sample_kafka(spark: SparkSession, source: KafkaSource, keys: Sequence[str]) 
     for key, value in messages:
         if (row := _parse_object(value)) is None:
             raise InvalidRequest(
-                f"{source}: the value {value[:60]!r} is not a JSON object. Nothing was written. Name the format of the"
-                " messages with `lakelog init --decode FORMAT`."
+                f"{source}: the value {value[:60]!r} is not a JSON object.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Name the format of the messages with {spell_option('decode', 'FORMAT')}.",
             )
         rows.append({**(_parse_object(key) or {}), **row} if has_object_keys else row)
     if has_object_keys:
@@ -304,10 +308,12 @@ def _read_messages(spark: SparkSession, source: KafkaSource, decoding: Decoding)
             rows = KafkaRecords(frame, decoding).read_json().select("key", "value", "problem").collect()
     if not rows:
         raise InvalidRequest(
-            f"{source} has no message to infer the columns from. Nothing was written. Produce one, and try again."
+            f"{source} has no message to infer the columns from.",
+            effect=NOTHING_WRITTEN,
+            fix="Produce one, and try again.",
         )
     if problem := next((row["problem"] for row in rows if row["problem"]), None):
-        raise InvalidRequest(f"{source}: a message's {problem}. Nothing was written.")
+        raise InvalidRequest(f"{source}: a message's {problem}.", effect=NOTHING_WRITTEN)
     return [(row["key"] and bytes(row["key"]), bytes(row["value"])) for row in rows]
 
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest
 from lakelog.ingest.options import INPUT_OPTIONS, KAFKA_OPTIONS
+from lakelog.model.hints import name_option, spell_option
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping
 
 if TYPE_CHECKING:
@@ -42,9 +43,11 @@ def parse_decode_option(text: str, folder: Path) -> dict[str, str]:
     for index, item in enumerate(text.split(",")):
         name, equals, value = (part.strip() for part in item.partition("="))
         if not equals and index:
-            raise InvalidConfig(f"--decode {text}: write FORMAT or key=FORMAT,value=FORMAT, then OPTION=VALUE pairs.")
+            raise InvalidConfig(
+                f"{spell_option('decode', text)}: write FORMAT or key=FORMAT,value=FORMAT, then OPTION=VALUE pairs."
+            )
         settings |= {name: value} if equals else dict.fromkeys(SIDES, name)
-    return normalize_decode(settings, "--decode", folder)
+    return normalize_decode(settings, name_option("decode"), folder)
 
 
 def select_sources(

@@ -15,7 +15,7 @@ from lakelog.job.config.init import NONE, Choices
 from lakelog.job.config.sampling import Sample
 from lakelog.latest import erased_keys
 from lakelog.model.config import ALL_VECTORS, AUTO_VECTORS
-from lakelog.model.hints import quote_argument
+from lakelog.model.hints import name_invocation, name_option, replace_hint, spell_option
 from lakelog.model.mapping import find_references
 from lakelog.model.names import TableRef
 from lakelog.model.text import format_count
@@ -146,12 +146,12 @@ def _settle_pattern(request: SetupRequest, dialog: Dialog) -> SetupRequest:
     tables = layouts.find_tables(source, init.split_names(request.choices.key_columns))
     if not tables:
         return request
-    listed = "; ".join(f"--pattern {quote_argument(name)} has {', '.join(tables[name][:6])}" for name in tables)
+    listed = "; ".join(f"{spell_option('pattern', name)} has {', '.join(tables[name][:6])}" for name in tables)
     reason = f"{source} seems to hold several tables: {listed}."
-    alternative = "To load all files into one table, add --pattern '*'."
+    alternative = f"To load all files into one table, add {spell_option('pattern', '*')}."
     own = [pattern for pattern in tables if layouts.name_table(pattern) == request.topic]
     if len(own) != 1:
-        fix = f"Set up one topic for each, with its --pattern. {alternative}"
+        fix = f"Set up one topic for each, with its {name_option('pattern')}. {alternative}"
         raise InvalidRequest(reason, effect=NOTHING_WRITTEN, fix=fix, patterns=list(tables))
     return _propose_option(request, dialog, "pattern", own[0], reason=reason, alternative=alternative)
 
@@ -166,7 +166,7 @@ def _settle_record_path(request: SetupRequest, dialog: Dialog) -> SetupRequest:
     for file in dict.fromkeys((files[-1], files[0])):
         if paths := layouts.find_record_paths(file, source, init.split_names(request.choices.key_columns)):
             reason = f"{file.name} seems to have its records in {' or '.join(paths)}."
-            alternative = "If the outer object is the record, name its key with --key-columns."
+            alternative = f"If the outer object is the record, name its key with {name_option('key_columns')}."
             return _propose_option(request, dialog, "record_path", paths[0], reason=reason, alternative=alternative)
     return request
 
@@ -175,13 +175,13 @@ def _propose_option(
     request: SetupRequest, dialog: Dialog, name: str, value: str, *, reason: str, alternative: str
 ) -> SetupRequest:
     """Add a setting to the source if the user accepts it. Raises `InvalidRequest` if nobody decides."""
-    option = f"--{name.replace('_', '-')} {quote_argument(value)}"
+    option = spell_option(name, value)
     answer = dialog.offer(f"{reason} Use {option}?")
     if answer is False:
         return request
     if answer is None:
         if not (request.accept or request.dry_run):
-            fix = f"Add {option} to the command, or --yes to accept it. {alternative}"
+            fix = f"Add {option} to {name_invocation()}, or {spell_option('yes')} to accept it. {alternative}"
             raise InvalidRequest(reason, effect=NOTHING_WRITTEN, fix=fix, proposed={name: value})
         dialog.inform(f"{reason} Using {option}.")
     return replace(request, source_table={**request.source_table, name: value})
@@ -196,7 +196,7 @@ def _settle_choices(request: SetupRequest, dialog: Dialog, sample: Sample) -> Ch
         return answered
     if not (given.key_columns or sample.key_columns or proposed.key_columns):
         raise InvalidRequest(
-            "Name the columns that identify a row with --key-columns.",
+            f"Name the columns that identify a row with {name_option('key_columns')}.",
             effect=NOTHING_WRITTEN,
             fix=f"Columns: {format_columns(sample)}.",
         )
@@ -207,7 +207,7 @@ def _settle_choices(request: SetupRequest, dialog: Dialog, sample: Sample) -> Ch
         proposals["sync"] = True
     elif reason:
         # A command that has made every other choice is not stopped.
-        dialog.warn(f"{reason} {ADVICE} To delete them, repeat the command with --replace and --sync.")
+        dialog.warn(f"{reason} {ADVICE} To delete them, {replace_hint()} and {spell_option('sync')}.")
     options = Choices(**proposals).format_options()
     if proposals and not is_accepted:
         refusals: dict[str, Any] = {"order_by": NONE, "delete_when": NONE, "sync": False}
@@ -216,7 +216,7 @@ def _settle_choices(request: SetupRequest, dialog: Dialog, sample: Sample) -> Ch
         raise InvalidRequest(
             f"The data suggests {options}.",
             effect=NOTHING_WRITTEN,
-            fix=f"Add that to the command, or --yes to accept it.{alternative}",
+            fix=f"Add that to {name_invocation()}, or {spell_option('yes')} to accept it.{alternative}",
             proposed=proposals,
         )
     if proposals:
@@ -261,7 +261,8 @@ def make_room(
         raise InvalidRequest(
             f"{topic} is set up differently already.",
             effect=NOTHING_WRITTEN,
-            fix=f"Choose another name, or add --replace to delete {' and '.join(found)}, and load the source again.",
+            fix=f"Choose another name, or add {spell_option('replace')} to delete {' and '.join(found)}, and load the"
+            " source again.",
             name="TOPIC_ALREADY_EXISTS",
         )
     if exists and isinstance(source, DirectorySource):

@@ -14,7 +14,6 @@ taken over.
 from __future__ import annotations
 
 import json
-import logging
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -29,6 +28,7 @@ from lakelog.job.leases.holder import LeaseHolder
 from lakelog.model.records import as_datetime
 from lakelog.model.retry import MAX_ATTEMPTS, Attempts, raise_if_locked
 from lakelog.model.text import choose_hint
+from lakelog.model.warning import log_warning
 from lakelog.storage import frames, tables
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.errors import has_error_marker
@@ -52,7 +52,6 @@ RUN_IN_PROGRESS = "RUN_IN_PROGRESS"
 LEASE_LOST = "LEASE_LOST"
 # Error marker raised from SQL when another run has the number of a lease.
 LEASE_TAKEN = "LAKELOG_LEASE_TAKEN"
-LOGGER = logging.getLogger("lakelog")
 # The reports of runs that have ended, by run id.
 Reports = Mapping[str, Mapping[str, Any]]
 NO_REPORTS: Reports = MappingProxyType({})
@@ -175,7 +174,7 @@ def acquire_free(
                 number, previous = (1, {}) if last is None else (last.number + 1, last.report)
                 offered[topic] = Lease(topic, number, run_ids[topic], holder, now, now + lease_ms, report=previous)
                 if last is not None and not last.ended:
-                    LOGGER.warning(
+                    log_warning(
                         "%s: lease %d of %s was not released; this run takes over", topic, last.number, last.holder
                     )
             if not free or _try_insert(spark, table, [offered[topic] for topic in free]):
@@ -235,7 +234,7 @@ def renew_if_due(lake: BaseLake, lease: Lease, *, lease_ms: int = LEASE_MS) -> L
     except Conflict as error:
         raise_if_locked(error)
         # Leases are advisory, so retry at the next check.
-        LOGGER.warning("%s: could not renew lease %d because of a commit conflict", lease.topic, lease.number)
+        log_warning("%s: could not renew lease %d because of a commit conflict", lease.topic, lease.number)
         return lease
     return renewed
 

@@ -20,7 +20,7 @@ from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Run
 from lakelog.model.retry import retry_on_conflict
-from lakelog.model.warning import IN_RESULT
+from lakelog.model.warning import log_warning
 from lakelog.storage import frames, history, tables
 from lakelog.storage.deltars import table as native_table
 from lakelog.storage.deltars import writing
@@ -83,7 +83,7 @@ def record(root: str, runs: Sequence[Run], spark: SparkSession | None, *, urgent
         reason = f"{type(error).__name__}: {' '.join(str(error).split())[:300]}"
         for run in runs:
             unrecorded_runs.add(run.run)
-            LOGGER.warning("%s: run %s was not recorded: %s", run.topic, run.run, reason, extra=IN_RESULT)
+            LOGGER.warning("%s: run %s was not recorded: %s", run.topic, run.run, reason)
         return reason
     return True
 
@@ -155,7 +155,7 @@ def compact_if_due(spark: SparkSession | None, table: TableRef, find_expiry: Cal
         if _has_many_small_files(spark, table):
             _compact_with_spark(spark, table, find_expiry())
     except Exception as error:
-        LOGGER.warning("%s was not compacted, and the next run tries again: %s", table, error)
+        log_warning("%s was not compacted, and the next run tries again: %s", table, error)
     return True
 
 

@@ -23,7 +23,6 @@ from lakelog.errors import (
 from lakelog.job.config.settings import Settings
 from lakelog.job.config.source_options import select_sources
 from lakelog.job.interrupt import Signals
-from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.job.reporting import report_files
 from lakelog.job.reporting.cycles import Cycle
 from lakelog.job.running.engines import Engines, open_native
@@ -33,7 +32,7 @@ from lakelog.job.running.workload import is_little_work
 from lakelog.model.arguments import is_int
 from lakelog.model.durations import parse_duration_ms
 from lakelog.model.snapshot_id import check_name
-from lakelog.model.text import choose_hint
+from lakelog.model.text import choose_hint, hints_for_topic
 from lakelog.model.warning import warn
 from lakelog.publishing.target import SETTING
 from lakelog.sources.protocol import Source
@@ -197,7 +196,8 @@ def explain_failure(settings: Settings, caller: Caller, topic: str | None, caugh
         advice = settings.suggest_apply(topic)
         if not str(caught).endswith(advice):
             extend_message(caught, after=advice.lstrip())
-    return fill_topic_in_error(caller.convert_error(caught), topic)
+    with hints_for_topic(topic):
+        return caller.convert_error(caught)
 
 
 def _validate(settings: Settings, options: RunOptions) -> tuple[dict[str, Sequence[Source]], int]:
@@ -226,7 +226,8 @@ def _validate(settings: Settings, options: RunOptions) -> tuple[dict[str, Sequen
     if options.snapshot is not None:
         if options.topic is not None:
             raise InvalidRequest(
-                "--snapshot requires --all.", fix="For one topic, use `lakelog snapshot create TOPIC`."
+                "--snapshot requires --all.",
+                fix=f"For one topic, use `lakelog snapshot create {options.topic or 'TOPIC'}`.",
             )
         check_name(options.snapshot)
         parse_duration_ms(options.keep, what="--keep")

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import threading
 import time
 import uuid
 from collections import Counter
@@ -32,7 +31,9 @@ from lakelog.job.running.steps import CLEANING_FINDINGS, IDLE_STEPS, MAX_IDLE_MS
 from lakelog.maintenance.cleaner.findings import load_findings
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, Result, Run, Step
-from lakelog.model.warning import record_warnings, warn
+from lakelog.model.retry import follow_retries
+from lakelog.model.text import hints_for_topic
+from lakelog.model.warning import log_warning, record_warnings, warn
 from lakelog.publishing import state as publishing
 from lakelog.sources.configured import Lookup
 from lakelog.sources.protocol import ProgressCallback, Source
@@ -114,6 +115,10 @@ class _RunState:
     session_conf: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
     lease: Lease | None = None
 
+    def record_retry(self, reason: str) -> None:
+        """Note a retry of the current step."""
+        self.retries.append({"step": self.step, "reason": reason})
+
 
 @commit_cache.open_run()
 def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: bool = True) -> Run:
@@ -128,7 +133,12 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
     error: LakelogError | None = None
     try:
         try:
-            with state.session_conf, _collect_retries(state), record_warnings(state.warnings):
+            with (
+                hints_for_topic(request.name),
+                state.session_conf,
+                follow_retries(state.record_retry),
+                record_warnings(state.warnings),
+            ):
                 _run_steps(engines, request, state, signals)
         finally:
             if defers:
@@ -350,24 +360,6 @@ def _add_lease_renewal(lake: BaseLake, state: _RunState, progress: ProgressCallb
     return report_and_renew
 
 
-@contextlib.contextmanager
-def _collect_retries(state: _RunState) -> Iterator[None]:
-    """Collect the retry warnings that operations log in this thread while the block runs."""
-    thread = threading.get_ident()
-
-    class RetryHandler(logging.Handler):
-        def emit(self, record: logging.LogRecord) -> None:
-            if hasattr(record, "retry_attempt") and record.thread == thread:
-                state.retries.append({"step": state.step, "reason": record.getMessage()})
-
-    handler = RetryHandler(logging.WARNING)
-    LOGGER.addHandler(handler)
-    try:
-        yield
-    finally:
-        LOGGER.removeHandler(handler)
-
-
 def write_files(
     result: Result, topic_runs: Sequence[Run], report: str | PathLike[str] | None, metrics: str | PathLike[str] | None
 ) -> None:
@@ -384,4 +376,4 @@ def write_files(
             # spark-submit --py-files ships lakelog without its dependencies.
             warn(f"{file} was not written: {error}. Install prometheus-client on the driver.")
         except OSError as error:
-            LOGGER.warning("cannot write the %s to %s: %s", label, file, error)
+            log_warning("cannot write the %s to %s: %s", label, file, error)

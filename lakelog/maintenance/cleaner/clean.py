@@ -231,7 +231,9 @@ def _advance_version(end: LogEnd, version: int) -> LogEnd:
 def _mark_cleaned(log: TopicLog, planned: CleaningPlan) -> LogEnd:
     """Record in the log state which offsets are about to be removed. Return the log end as of that commit."""
     changed = Conflict(
-        f"{log.name}: another writer changed the log state during the clean. Nothing was cleaned. Try again later."
+        f"{log.name}: another writer changed the log state during the clean.",
+        effect="Nothing was cleaned.",
+        fix="Try again later.",
     )
     attempts = Attempts(log.name, error=changed)
     while attempts.start_next():

@@ -94,15 +94,16 @@ def advance_log_start(
     """
     if any(start > merged[index] for index, start in starts.items()):
         raise Conflict(
-            f"{log.name}: the range to delete contains new records that are not merged yet. Nothing was changed."
-            " Try again."
+            f"{log.name}: the range to delete contains new records that are not merged yet.",
+            effect="Nothing was changed.",
+            fix="Try again.",
         )
     state.require_writable(log, end)
     if starts == end.starts():
         return truncate.remove_below(log, end, uuid.uuid4().hex)
     intent = Intent(TRUNCATE, uuid.uuid4().hex)
     known = end
-    attempts = Attempts(log.name, "could not move the log start offset", "Nothing was changed. Try again later.")
+    attempts = Attempts(log.name, "could not move the log start offset", effect="Nothing was changed.")
     while attempts.start_next():
         if attempts.is_retry:
             known = read_log_end(log, pin=True)
@@ -111,7 +112,11 @@ def advance_log_start(
                 for index, tail in known.tails.items()
                 if starts[index] > end.tails[index].state.start
             ):
-                raise Conflict(f"{log.name}: another writer changed the log state. Nothing was changed. Try again.")
+                raise Conflict(
+                    f"{log.name}: another writer changed the log state.",
+                    effect="Nothing was changed.",
+                    fix="Try again.",
+                )
             state.require_writable(log, known)
         states = {index: tail.state.truncate_below(starts[index], intent) for index, tail in known.tails.items()}
         changed = state.change_state(log, known, states, "intent", now=now)
@@ -157,8 +162,9 @@ def require_deletable(log: TopicLog, end: LogEnd, dependents: LogDependents, par
     if not log.config.policy("delete"):
         policy = log.config.text("cleanup.policy")
         raise Refused(
-            f"{log.name}: cannot delete records with cleanup.policy={policy}. Nothing was changed. Set"
-            " cleanup.policy=compact,delete, or truncate to a snapshot.",
+            f"{log.name}: cannot delete records with cleanup.policy={policy}.",
+            effect="Nothing was changed.",
+            fix="Set cleanup.policy=compact,delete, or truncate to a snapshot.",
             name="POLICY_VIOLATION",
             expected="delete",
             actual=policy,
@@ -166,8 +172,10 @@ def require_deletable(log: TopicLog, end: LogEnd, dependents: LogDependents, par
     tail = end.tails[partition]
     if not -1 <= offset <= tail.end:
         raise OffsetOutOfRange(
-            f"{log.name}: offset {offset} of partition {partition} is outside the log"
-            f" [{tail.state.start}, {tail.end}]. Nothing was changed. Use an offset in that range, or -1 for the end.",
+            f"{log.name}: offset {offset} of partition {partition} is outside the log [{tail.state.start},"
+            f" {tail.end}].",
+            effect="Nothing was changed.",
+            fix="Use an offset in that range, or -1 for the end.",
             expected=tail.end,
             actual=offset,
         )
@@ -178,8 +186,10 @@ def require_deletable(log: TopicLog, end: LogEnd, dependents: LogDependents, par
         delete = choose_hint("delete_snapshot()", f"`lakelog snapshot delete {log.name} NAME`")
         raise Refused(
             f"{log.name}: the log is still needed below offset {requested} of partition {partition}:"
-            f" {'; '.join(blocked)}. Nothing was changed. Wait for the groups to catch up, unregister them with"
-            f" {forget}, or delete the snapshots with {delete}.",
+            f" {'; '.join(blocked)}.",
+            effect="Nothing was changed.",
+            fix=f"Wait for the groups to catch up, unregister them with {forget}, or delete the snapshots with"
+            f" {delete}.",
             name="LOG_HELD",
             expected=tail.state.start,
             actual=requested,

@@ -41,7 +41,7 @@ def roll(log: TopicLog, predicate: Callable[[Tail], bool], *, now: int) -> dict[
 
     Cost: one small file per rolled partition. Concurrent appends retry.
     """
-    attempts = Attempts(log.name, "could not roll the log", "Nothing was changed. Try again later.")
+    attempts = Attempts(log.name, "could not roll the log", effect="Nothing was changed.")
     while attempts.start_next():
         end = read_log_end(log, pin=True)
         state.require_writable(log, end)

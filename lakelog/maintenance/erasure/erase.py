@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import itertools
 import json
-import logging
 import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -42,6 +41,7 @@ from lakelog.model.names import TableRef, format_json_key
 from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import log_warning
 from lakelog.publishing.ownership import find_owned
 from lakelog.publishing.target import locate as locate_published
 from lakelog.quality import quarantine
@@ -331,7 +331,7 @@ def _erase_from_published(log: TopicLog, target: KeyDigests) -> None:
     try:
         published.delete_key(log, target.digest)
     except LakelogError as error:
-        logging.getLogger("lakelog").warning("%s: the key stays in the published table for now: %s", log.name, error)
+        log_warning("%s: the key stays in the published table for now: %s", log.name, error)
 
 
 def _erase_from_other_tables(log: TopicLog, target: KeyDigests, intent: Intent) -> None:

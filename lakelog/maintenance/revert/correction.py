@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
-from lakelog.errors import Refused
+from lakelog.errors import NOTHING_WRITTEN, Refused
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.request import Request
@@ -128,7 +128,9 @@ def find_correction(
     if any(part.ranges for part in later if part.place < last.place):
         raise Refused(
             f"{log.name}: {first.path} and {last.path} correct files that had other loads between them, so they cannot"
-            " take one place in the order. Nothing was written. Append them one at a time.",
+            " take one place in the order.",
+            effect=NOTHING_WRITTEN,
+            fix="Append them one at a time.",
             name="WOULD_OVERWRITE",
         )
     has_later_dump = any(order.appends.is_dump(part.load.id) for part in later)
@@ -337,9 +339,10 @@ def _require_unambiguous(log: TopicLog, correction: Correction, counts: Mapping[
     if correction.reused and affected:
         raise Refused(
             f"{log.name}: an earlier load of {correction.reused} was reverted, and a later one was not. This file may"
-            f" correct the earlier one, but {format_count(affected, 'record')} would replace later changes. Nothing was"
-            f" written. If it is new data, append it once with {choose_hint(f'epoch={epoch}', f'--epoch {epoch}')}. If"
-            " it is the correction, remove the rows that have changed since.",
+            f" correct the earlier one, but {format_count(affected, 'record')} would replace later changes.",
+            effect=NOTHING_WRITTEN,
+            fix=f"If it is new data, append it once with {choose_hint(f'epoch={epoch}', f'--epoch {epoch}')}. If it is"
+            " the correction, remove the rows that have changed since.",
             name="WOULD_OVERWRITE",
         )
 
@@ -349,15 +352,19 @@ def _require_place(log: TopicLog, correction: Correction, counts: Mapping[str, i
     if not correction.is_known and skipped:
         problem = (
             f"that load is no longer in the log, so it is unknown whether {format_count(skipped, 'record')} would"
-            " replace later changes. Nothing was written. Remove the rows that have changed since, and give the file"
+            " replace later changes."
         )
+        fix = "Remove the rows that have changed since, and give the file another name."
     elif not correction.is_from_source and skipped and skipped == rows.count():
         # Without a ledger, nothing would record that the file has been loaded again.
-        problem = "later loads have changed all of its keys. Nothing was written. To replace those rows, give the file"
+        problem = "later loads have changed all of its keys."
+        fix = "To replace those rows, give the file another name."
     else:
         return
     raise Refused(
-        f"{log.name}: {correction.paths[0]} corrects a reverted file, but {problem} another name.",
+        f"{log.name}: {correction.paths[0]} corrects a reverted file, but {problem}",
+        effect=NOTHING_WRITTEN,
+        fix=fix,
         name="WOULD_OVERWRITE",
     )
 

@@ -124,8 +124,9 @@ def require_not_rewound(log: TopicLog, state: TopicState, target: Target) -> Non
     for earlier in (versions.progress for versions in walk_back(log) if versions.progress is not None):
         if any(earlier.next[index] > progress.next[index] and _is_on_history(earlier, end, index) for index in behind):
             raise Refused(
-                f"{log.name}: the latest table was restored and has not replayed the compacted log yet. Nothing was"
-                f" changed. Run {format_merge_hint(log)}, then revert.",
+                f"{log.name}: the latest table was restored and has not replayed the compacted log yet.",
+                effect="Nothing was changed.",
+                fix=f"Run {format_merge_hint(log)}, then revert.",
                 name="MERGE_NEEDED",
             )
 
@@ -262,8 +263,9 @@ def _settle(log: TopicLog, state: TopicState, target: Target, cause: str, settin
             if rows.filter(target.contains()).isEmpty():
                 return Evidence(None, target.firsts, settled=True)
     raise LogIncomplete(
-        f"{log.name}: the table without this load cannot be computed: {cause}, and time travel no longer reaches them."
-        f" Nothing was changed. Append corrected records, or use {choose_hint('restore()', '`lakelog restore`')} with"
-        f" an earlier snapshot. To keep loads revertible, set {setting} and snapshot.retention.ms to at least the"
-        " age up to which you may need to revert one."
+        f"{log.name}: the table without this load cannot be computed: {cause}, and time travel no longer reaches them.",
+        effect="Nothing was changed.",
+        fix=f"Append corrected records, or use {choose_hint('restore()', '`lakelog restore`')} with an earlier"
+        f" snapshot. To keep loads revertible, set {setting} and snapshot.retention.ms to at least the age up to which"
+        " you may need to revert one.",
     )

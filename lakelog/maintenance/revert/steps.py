@@ -10,7 +10,6 @@ The log is unchanged until the last step, so any process can compute the first o
 
 from __future__ import annotations
 
-import logging
 import uuid
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
@@ -32,6 +31,7 @@ from lakelog.model.records import build_lookup
 from lakelog.model.retry import Attempts
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import log_warning
 from lakelog.quality import quarantine
 from lakelog.snapshots import take
 from lakelog.storage import frames, tables
@@ -39,8 +39,6 @@ from lakelog.storage.lost_executors import repeat_if_lost
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
-
-LOGGER = logging.getLogger("lakelog")
 
 
 def begin(log: TopicLog, target: Target, end: LogEnd, *, now: int) -> Intent | None:
@@ -92,7 +90,7 @@ def _run_steps(log: TopicLog, intent: Intent, planned: Changes | None, now: int)
                 if planned is None or planned.progress.marks != progress.marks:
                     planned = changes.compute_changes(log, TopicState(progress, end), target)
             except LogIncomplete as error:
-                LOGGER.warning("The interrupted revert is abandoned. %s", error)
+                log_warning("The interrupted revert is abandoned. %s", error)
                 # The fence decides between this process and one that can still commit its changes.
                 upsert.write_progress(log, progress, progress.with_restore_id(abandoned), now=now)
                 continue

@@ -83,13 +83,16 @@ def _match_id(topic: str, loads: Sequence[Load], name: str) -> Load:
     matches = [load for load in loads if len(name) >= MIN_PREFIX_LENGTH and load.id.startswith(name)]
     if len(matches) > 1:
         raise InvalidRequest(
-            f"{topic}: {name} matches {_list_loads(matches)}. Nothing was changed. Give more characters of the id."
+            f"{topic}: {name} matches {_list_loads(matches)}.",
+            effect="Nothing was changed.",
+            fix="Give more characters of the id.",
         )
     if not matches:
         known = sorted({path.rpartition("/")[2] for load in loads for path in load.files})
         raise NotFound(
-            f"{topic}: the log has no load or file {name!r}. Nothing was changed.{did_you_mean(name, known)} Give a"
-            f" file name or at least {MIN_PREFIX_LENGTH} characters of an id from"
+            f"{topic}: the log has no load or file {name!r}.{did_you_mean(name, known)}",
+            effect="Nothing was changed.",
+            fix=f"Give a file name or at least {MIN_PREFIX_LENGTH} characters of an id from"
             f" {choose_hint('loads()', f'`lakelog loads {topic}`')}. A load that retention or a restore removed from"
             " the log cannot be reverted.",
             name="LOAD_NOT_FOUND",
@@ -105,20 +108,24 @@ def _match_files(topic: str, appends: Appends, loads: Sequence[Load], name: str)
     matches = current or matches[:1]
     if len(paths := sorted({path for _, path in matches})) > 1:
         raise InvalidRequest(
-            f"{topic}: {name} matches {format_count(len(paths), 'file')}, such as {paths[0]} and {paths[1]}."
-            " Nothing was changed. Give more of the path."
+            f"{topic}: {name} matches {format_count(len(paths), 'file')}, such as {paths[0]} and {paths[1]}.",
+            effect="Nothing was changed.",
+            fix="Give more of the path.",
         )
     if len({appends.get_bulk_load(load.id) for load, _ in matches}) > 1:
         raise InvalidRequest(
-            f"{topic}: {name} was appended in {_list_loads([load for load, _ in matches])}. Nothing was changed. Give"
-            " the id of the load to revert."
+            f"{topic}: {name} was appended in {_list_loads([load for load, _ in matches])}.",
+            effect="Nothing was changed.",
+            fix="Give the id of the load to revert.",
         )
     for load, _ in matches:
         rows = appends.batches[load.id]
         if len(load.files) > 1 and any(not row.file_ranges or row.file_ranges[-1].end < row.end for row in rows):
             raise InvalidRequest(
                 f"{topic}: {name} is one of {len(load.files):,} files in the load {load.id[:SHORT_ID_LENGTH]}, which"
-                " does not record the file of each record. Nothing was changed. Revert the entire load by its id."
+                " does not record the file of each record.",
+                effect="Nothing was changed.",
+                fix="Revert the entire load by its id.",
             )
     return list(matches)
 

@@ -52,20 +52,25 @@ def export(
     """
     if end.intent is not None and end.intent.operation not in (CONFIGURE, TRUNCATE):
         raise Conflict(
-            f"{log.name}: cannot export while the operation {end.intent.operation} is pending. Nothing was exported."
-            " Try again later. If it was interrupted, the next write will finish it."
+            f"{log.name}: cannot export while the operation {end.intent.operation} is pending.",
+            effect="Nothing was exported.",
+            fix="Try again later. If it was interrupted, the next write will finish it.",
         )
     merge.require_same_log(log, merged, end)
     if not find_usable_snapshots(end.states(), end.ends(), [place]):
         raise OffsetOutOfRange(
-            f"{log.name}: {place} cannot be exported: the log no longer contains all later changes. Nothing was"
-            " exported. Merge, then export the latest table or a newer snapshot.",
+            f"{log.name}: {place} cannot be exported: the log no longer contains all later changes.",
+            effect="Nothing was exported.",
+            fix="Merge, then export the latest table or a newer snapshot.",
             starts=end.starts(),
             ends=dict(place.ends),
         )
     if manifest.is_occupied(directory):
         raise InvalidRequest(
-            f"{directory} is not empty. Nothing was exported. Use a new or empty directory.", name="NOT_EMPTY"
+            f"{directory} is not empty.",
+            effect="Nothing was exported.",
+            fix="Use a new or empty directory.",
+            name="NOT_EMPTY",
         )
     export_registry.register(log, directory, now=now)
     erasures = erased.read_erasures(log.spark, log.root, log.uuid)
@@ -99,7 +104,11 @@ def export(
     files = manifest.list_files(directory)
     if erased.read_erasures(log.spark, log.root, log.uuid) != erasures:
         manifest.remove(directory, files)
-        raise Conflict(f"{log.name}: a key was erased during the export. Nothing was exported. Run the export again.")
+        raise Conflict(
+            f"{log.name}: a key was erased during the export.",
+            effect="Nothing was exported.",
+            fix="Run the export again.",
+        )
     manifest.write(
         directory,
         Manifest(

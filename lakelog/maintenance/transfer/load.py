@@ -126,7 +126,8 @@ def _build_topic_log(
     if rule.to_json() != metadata.rule:
         raise Damaged(
             f"{manifest.NAME}: the settings give the ordering rule {rule}, but the rows were merged under a different"
-            " one. Nothing was imported."
+            " one.",
+            effect="Nothing was imported.",
         )
     bronze_table, silver_table = create.get_topic_tables(root, name)
     return TopicLog(

@@ -89,7 +89,9 @@ class Manifest:
                 return cls(**{**content, "files": [File(**file) for file in content["files"]]})
         except (ValueError, KeyError, TypeError) as error:
             raise Damaged(
-                f"{NAME} is not a valid manifest: {error}. Nothing was imported. Export the topic again."
+                f"{NAME} is not a valid manifest: {error}.",
+                effect="Nothing was imported.",
+                fix="Export the topic again.",
             ) from error
         raise InvalidConfig(
             f"The export was written by a newer lakelog (format {content['format']}; this version supports {FORMAT})."
@@ -175,6 +177,7 @@ def verify_files(directory: str, manifest: Manifest) -> None:
     problems += [f"{path} was changed" for path in expected.keys() & actual.keys() if expected[path] != actual[path]]
     if problems:
         raise Damaged(
-            f"{directory}: {'; '.join(sorted(problems)[:5])}. Nothing was imported. Export the topic again, or copy its"
-            " files again."
+            f"{directory}: {'; '.join(sorted(problems)[:5])}.",
+            effect="Nothing was imported.",
+            fix="Export the topic again, or copy its files again.",
         )

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRecords, InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRecords, InvalidRequest
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.ingest.values.conversion import convert_column
 from lakelog.ingest.values.texts import is_number
@@ -81,13 +81,14 @@ def select_columns(old: TopicLog, records: DataFrame, mapping: RowMapping) -> Da
     except AnalysisException as error:
         reason = summarize_error(error).partition(" SQLSTATE")[0].partition(" Did you mean")[0].rstrip(".")
         raise InvalidRequest(
-            f"{old.name}: invalid select: {reason}. Its columns are {', '.join(flatten_types(old.types))}. Nothing was"
-            " written."
+            f"{old.name}: invalid select: {reason}. Its columns are {', '.join(flatten_types(old.types))}.",
+            effect=NOTHING_WRITTEN,
         ) from error
     if repeated:
         raise InvalidRequest(
-            f"{old.name}: select has the column {repeated[0]} twice. Nothing was written. To replace a column, write"
-            f" `* EXCEPT ({repeated[0]}), ... AS {repeated[0]}`."
+            f"{old.name}: select has the column {repeated[0]} twice.",
+            effect=NOTHING_WRITTEN,
+            fix=f"To replace a column, write `* EXCEPT ({repeated[0]}), ... AS {repeated[0]}`.",
         )
     return selected
 
@@ -116,23 +117,27 @@ def choose_types(old: TopicLog, selected: DataFrame, reshaping: Reshaping) -> Ty
         key_names = list(flatten_type("key", choose("key", reshaping.key, [])))
     if missing := [name for name in key_names if name.lower() not in by_lower]:
         raise InvalidRequest(
-            f"{old.name}: the copy needs the key column {missing[0]}, but has only {', '.join(available)}. Nothing was"
-            f" written. Produce it with {choose_hint('select=', '--select')}, or declare another key with"
-            f" {choose_hint('key=', '--key')}."
+            f"{old.name}: the copy needs the key column {missing[0]}, but has only {', '.join(available)}.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Produce it with {choose_hint('select=', '--select')}, or declare another key with"
+            f" {choose_hint('key=', '--key')}.",
         )
     key_names = [by_lower[name.lower()] for name in key_names]
     others = [name for name in available if name not in key_names]
     if not others and reshaping.value is None:
-        raise InvalidRequest(f"{old.name}: the copy would have no value column. Nothing was written. Select one.")
+        raise InvalidRequest(
+            f"{old.name}: the copy would have no value column.", effect=NOTHING_WRITTEN, fix="Select one."
+        )
     types = Types(choose("key", reshaping.key, key_names), choose("value", reshaping.value, others))
     wanted = {name.lower(): name for name, _, _ in list_flat_columns(types.key, types.value)}
     dropped = [name for name in others if name.lower() not in wanted]
     added = [name for lower, name in wanted.items() if lower not in by_lower]
     if dropped and added:
         raise InvalidRequest(
-            f"{old.name}: the copy would drop {dropped[0]} and leave {added[0]} empty. Nothing was written. To rename"
-            f" it, select `* EXCEPT ({dropped[0]}), {dropped[0]} AS {added[0]}`. To drop it, select"
-            f" `* EXCEPT ({dropped[0]})`."
+            f"{old.name}: the copy would drop {dropped[0]} and leave {added[0]} empty.",
+            effect=NOTHING_WRITTEN,
+            fix=f"To rename it, select `* EXCEPT ({dropped[0]}), {dropped[0]} AS {added[0]}`. To drop it, select `*"
+            f" EXCEPT ({dropped[0]})`.",
         )
     return types
 
@@ -154,8 +159,9 @@ def convert_records(selected: DataFrame, new: TopicLog) -> DataFrame:
             converted, problem = convert_column(column, field.dataType, target, name, text=False)
         except InvalidRequest as error:
             raise InvalidRequest(
-                f"The column {name} is {source}, which has no lossless conversion to {target.simpleString()}. Nothing"
-                f" was written. Convert it with {choose_hint('select=', '--select')}."
+                f"The column {name} is {source}, which has no lossless conversion to {target.simpleString()}.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Convert it with {choose_hint('select=', '--select')}.",
             ) from error
         problems.extend([] if problem is None else [problem])
         return converted.cast(target)
@@ -222,10 +228,11 @@ def validate_records(old: TopicLog, rows: DataFrame) -> None:
     if found["invalid"]:
         key = format_json_key(found["invalid"]["old_key"])
         raise InvalidRecords(
-            f"{old.name}: {'a record without a key' if key == '{}' else f'the key {key}'} cannot be copied:"
+            f"{old.name}: {('a record without a key' if key == '{}' else f'the key {key}')} cannot be copied:"
             f" {found['invalid']['problem']}. This affects {format_count(found['problems'], 'key')}, counting deleted"
-            " keys and earlier values in the log. Nothing was written. Choose another type, or convert the column with"
-            f" {choose_hint('select=', '--select')}.",
+            " keys and earlier values in the log.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Choose another type, or convert the column with {choose_hint('select=', '--select')}.",
             name="INVALID_RECORD",
             problems=[],
             count=found["problems"],
@@ -233,7 +240,9 @@ def validate_records(old: TopicLog, rows: DataFrame) -> None:
     if found["split"]:
         raise InvalidRequest(
             f"{old.name}: the records of the key {format_json_key(found['split'])} would get different keys, so its"
-            " earlier values would come back. Nothing was written. Compute the new key from the old key's columns.",
+            " earlier values would come back.",
+            effect=NOTHING_WRITTEN,
+            fix="Compute the new key from the old key's columns.",
             name="KEY_COLLISION",
         )
     if found["collision"]:
@@ -244,8 +253,9 @@ def validate_records(old: TopicLog, rows: DataFrame) -> None:
             else f"the keys {first} and {last} would become one key"
         )
         raise InvalidRequest(
-            f"{old.name}: {problem} ({format_count(found['collisions'], 'collision')}, counting deleted keys)."
-            " Nothing was written. Keep the keys apart, or erase one of them.",
+            f"{old.name}: {problem} ({format_count(found['collisions'], 'collision')}, counting deleted keys).",
+            effect=NOTHING_WRITTEN,
+            fix="Keep the keys apart, or erase one of them.",
             name="KEY_COLLISION",
         )
 

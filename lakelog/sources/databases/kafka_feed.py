@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import Conflict, NotFound, Refused
+from lakelog.errors import NOTHING_WRITTEN, Conflict, NotFound, Refused
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.messages.routing import NAMELESS
@@ -78,7 +78,9 @@ class KafkaFeed(Feed[KafkaDemand]):
         ends = kafka_reader.fetch_matching_end_offsets(self._spark, self._connection)
         if not ends:
             raise NotFound(
-                f"{source}: no Kafka topic matches. Nothing was written. Correct kafka or bootstrap_servers.",
+                f"{source}: no Kafka topic matches.",
+                effect=NOTHING_WRITTEN,
+                fix="Correct kafka or bootstrap_servers.",
                 name="UNKNOWN_TOPIC_OR_PARTITION",
             )
         self._ends = {(topic, index): end for topic, offsets in ends.items() for index, end in offsets.items()}
@@ -118,7 +120,9 @@ class KafkaFeed(Feed[KafkaDemand]):
                 raise Refused(
                     f"{self._source}: partition {partition[1]} of {partition[0]} no longer has the messages that were"
                     f" read up to offset {state['end']}. The Kafka topic was recreated, or bootstrap_servers points to"
-                    f" another cluster. Nothing was written. {RELOAD_ADVICE}",
+                    " another cluster.",
+                    effect=NOTHING_WRITTEN,
+                    fix=RELOAD_ADVICE,
                     name="SOURCE_REPLACED",
                 )
 

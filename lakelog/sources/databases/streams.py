@@ -76,7 +76,7 @@ class StreamReader(DatabaseReader):
     @cached_property
     def _feed(self) -> Feed[Any]:
         stream = self.database.stream
-        warn = lambda text: self.warnings.setdefault(text)
+        warn = self.warnings.setdefault
         assert stream is not None
         if isinstance(stream, KafkaSource):
             accepts_loss = not self.database.section.get("fail_on_data_loss", True)

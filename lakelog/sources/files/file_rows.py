@@ -7,7 +7,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import clean_name, match_aliases
 from lakelog.ingest.files import arrow, csv, lines
 from lakelog.ingest.files.detection import CsvSettings, HeaderError, detect_csv_layout
@@ -77,11 +77,11 @@ def read_rows(file: File, options: FileOptions, keys: Sequence[str], limit: int 
                 rows = _parse_json(SampledStream(data), options.record_path)
                 found = FileRows(form, None, list(itertools.islice(rows, limit)))
     except HeaderError as error:
-        raise InvalidRequest(f"{file.path}, line {error.args[0]}: {error.args[1]}. Nothing was written.") from error
+        raise InvalidRequest(f"{file.path}, line {error.args[0]}: {error.args[1]}.", effect=NOTHING_WRITTEN) from error
     except lines.RecordError as error:
-        raise InvalidRequest(f"{file.path}, {error}. Nothing was written.") from error
+        raise InvalidRequest(f"{file.path}, {error}.", effect=NOTHING_WRITTEN) from error
     except (OSError, ValueError, RecursionError) as error:
-        raise InvalidRequest(f"{file.path} {describe_read_error(error)}. Nothing was written.") from error
+        raise InvalidRequest(f"{file.path} {describe_read_error(error)}.", effect=NOTHING_WRITTEN) from error
     folders = parse_folders(file.name.split("/")[:-1])
     names = {name: clean_name(name) for row in (folders, *found.rows) for name in row}
     return found._replace(rows=[{names[name]: item for name, item in (folders | row).items()} for row in found.rows])

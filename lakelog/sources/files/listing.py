@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import hashlib
-import logging
 import os
 import stat
 import sys
@@ -13,12 +12,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from lakelog.errors import InvalidRequest, NotFound, NotReady
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, NotFound, NotReady
 from lakelog.ingest.files.tasks import decompress
 from lakelog.ingest.identity import BLOCK_BYTES
 from lakelog.log.ledger import Unpacked
 from lakelog.model.arguments import is_text
 from lakelog.model.names import get_scheme, to_local_path
+from lakelog.model.warning import log_warning
 from lakelog.storage.filesystem import open_filesystem
 from lakelog.storage.object_store import S3_SCHEMES
 
@@ -71,7 +71,7 @@ def list_files(directory: str, *, recursive: bool) -> list[File]:
     except OSError as error:
         location = directory if error.filename in (None, path) else os.fsdecode(error.filename)
         printable = location if is_text(location) else ascii(location)
-        raise NotReady(f"{printable} cannot be read: {error.strerror or error}. Nothing was written.") from error
+        raise NotReady(f"{printable} cannot be read: {error.strerror or error}.", effect=NOTHING_WRITTEN) from error
     return sorted(files, key=lambda file: file.name)
 
 
@@ -131,9 +131,7 @@ def _list_local_files(directory: str, path: str, recursive: bool) -> list[File]:
             raise _build_delta_table_error(directory)
         linked = [name for name in folders if recursive and os.path.islink(os.path.join(folder, name))]
         if linked:
-            logging.getLogger("lakelog").warning(
-                "%s: links to folders are not followed: %s", folder, ", ".join(sorted(linked))
-            )
+            log_warning("%s: links to folders are not followed: %s", folder, ", ".join(sorted(linked)))
         # Resolve the relative path once per folder. A source can have tens of thousands of files.
         relative = os.path.relpath(folder, path)
         prefix = "" if relative == os.curdir else relative + os.sep
@@ -143,7 +141,7 @@ def _list_local_files(directory: str, path: str, recursive: bool) -> list[File]:
             name = prefix + file
             if not is_text(name):
                 raise InvalidRequest(
-                    f"{full_path!r}: the file name is not valid UTF-8. Nothing was written. Rename the file."
+                    f"{full_path!r}: the file name is not valid UTF-8.", effect=NOTHING_WRITTEN, fix="Rename the file."
                 )
             status = _stat(full_path)
             if status is not None and stat.S_ISREG(status.st_mode):
@@ -172,13 +170,15 @@ def _join_path(directory: str, name: str) -> str:
 
 
 def _build_missing_error(directory: str) -> NotFound:
-    return NotFound(f"{directory}: there is no such directory. Nothing was written.")
+    return NotFound(f"{directory}: there is no such directory.", effect=NOTHING_WRITTEN)
 
 
 def _build_delta_table_error(directory: str) -> InvalidRequest:
     return InvalidRequest(
-        f"{directory} is a Delta table and cannot be read as plain files. Nothing was written."
-        ' Configure it as a table source, as in sources = [{table = "PATH"}], or append its path to load its rows once.'
+        f"{directory} is a Delta table and cannot be read as plain files.",
+        effect=NOTHING_WRITTEN,
+        fix='Configure it as a table source, as in sources = [{table = "PATH"}], or append its path to load its rows'
+        " once.",
     )
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api import append, sync
 from lakelog.api.topic import Topic
-from lakelog.errors import InvalidRequest, Refused
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions
@@ -236,8 +236,10 @@ class Comparison:
             if result.extra > limit * live:
                 raise Refused(
                     f"{topic.name}: the repair would delete {result.extra:,} of {format_count(live, 'row')}, more than"
-                    f" {sync.MAX_DELETE_RATIO}={limit:g}. Nothing was written. If {self._source.table} has lost those"
-                    f" rows on purpose, run {compare_hint(topic.name, 'repair', 'confirm')}.",
+                    f" {sync.MAX_DELETE_RATIO}={limit:g}.",
+                    effect=NOTHING_WRITTEN,
+                    fix=f"If {self._source.table} has lost those rows on purpose, run"
+                    f" {compare_hint(topic.name, 'repair', 'confirm')}.",
                     name="SYNC_UNCONFIRMED",
                     compared=result.to_dict(),
                 )

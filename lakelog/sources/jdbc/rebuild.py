@@ -168,7 +168,7 @@ def _finish(lake: BaseLake, temporary: str) -> None:
 
 def _copy(lake: BaseLake, old: str, new: str, **options: Any) -> Topic:
     # They are about what stays with the old name, such as the quality suites.
-    with omit_warnings(starting_with=(f"{old}: ",)):
+    with omit_warnings(about=[old]):
         return copying.copy_topic(lake._context, old, new, **options)
 
 

@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 
 from lakelog.api.append import append_prepared
 from lakelog.api.topic import Topic
-from lakelog.errors import Conflict, ExpectedOffsetMismatch, FencedEpoch, InvalidConfig, LakelogError
+from lakelog.errors import NOTHING_WRITTEN, Conflict, ExpectedOffsetMismatch, FencedEpoch, InvalidConfig, LakelogError
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.kafka import KafkaRecords
@@ -147,7 +147,7 @@ def _prepare_mirror(
             setting="message.timestamp.type",
         )
     mirrored = MirroredRanges(source.identity, {})
-    attempts = Attempts(topic.name, "could not start the mirror", "Nothing was written. Retry later.")
+    attempts = Attempts(topic.name, "could not start the mirror", effect=NOTHING_WRITTEN)
     while attempts.start_next():
         end = topic._context.prepare_write(pin=True)
         if any(tail.state.mirror is not None or tail.batch is not None or tail.end for tail in end.tails.values()):

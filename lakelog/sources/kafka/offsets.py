@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from lakelog.errors import InvalidConfig, InvalidRequest, Refused
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, Refused
 from lakelog.log.ledger import LedgerEntry
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.kafka.settings import KafkaSettings
@@ -43,8 +43,10 @@ def require_same_partitions(topic: str, source: KafkaSettings, partitions: int, 
     if sorted(ends) != list(range(partitions)):
         raise InvalidRequest(
             f"{topic}: {source} has {format_count(len(ends), 'partition')}, the topic has {partitions}. A mirror needs"
-            f" the same number. Nothing was written. Mirror it into a topic with partitions={len(ends)}, or remove"
-            " mirror = true to partition records by key.",
+            " the same number.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Mirror it into a topic with partitions={len(ends)}, or remove mirror = true to partition records by"
+            " key.",
             name="MIRROR_PARTITIONS",
             partitions=partitions,
             source_partitions=len(ends),
@@ -66,9 +68,10 @@ def require_not_replaced(topic: str, source: KafkaSettings, at: Offsets, ends: O
             for index, offset in shorter.items()
         )
         raise Refused(
-            f"{topic}: {source} ends before the read position: {where}. The Kafka topic was recreated, its brokers lost"
-            " messages, or a transaction is still open under read_committed. Nothing was written."
-            f" {_advise_reload(source)}",
+            f"{topic}: {source} ends before the read position: {where}. The Kafka topic was recreated, its brokers"
+            " lost messages, or a transaction is still open under read_committed.",
+            effect=NOTHING_WRITTEN,
+            fix=f"{_advise_reload(source)}",
             name="SOURCE_REPLACED",
             expected=shorter,
             actual={index: ends.get(index, 0) for index in shorter},
@@ -82,7 +85,9 @@ def require_same_messages(topic: str, source: KafkaSettings, expected: LastMessa
             raise Refused(
                 f"{topic}: offset {offset} of partition {index} of {source} is not the message that was read earlier:"
                 f" its timestamp is {timestamp}, expected {expected[index][1]}. The Kafka topic was recreated, or"
-                f" bootstrap_servers points to another cluster. Nothing was written. {_advise_reload(source)}",
+                " bootstrap_servers points to another cluster.",
+                effect=NOTHING_WRITTEN,
+                fix=f"{_advise_reload(source)}",
                 name="SOURCE_REPLACED",
                 source=str(source),
                 partition=index,
@@ -105,7 +110,9 @@ def validate_start_offsets(topic: str, source: KafkaSettings, starts: Offsets, e
         if start > ends[index]:
             raise InvalidConfig(
                 f"{topic}: starting_offsets {index} = {start} lies beyond the end of {source}, whose partition {index}"
-                f" ends at {ends[index]}. Nothing was written. Correct starting_offsets.",
+                f" ends at {ends[index]}.",
+                effect=NOTHING_WRITTEN,
+                fix="Correct starting_offsets.",
                 setting="starting_offsets",
             )
 

@@ -17,6 +17,7 @@ from functools import lru_cache, reduce
 from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import (
+    NOTHING_WRITTEN,
     Conflict,
     InvalidConfig,
     LakelogError,
@@ -127,7 +128,9 @@ def _fetch_ends(spark: SparkSession, connection: Connection, topics: Mapping[str
         if "subscribePattern" in topics:
             return {}
         raise Conflict(
-            f"{connection}: the broker did not return the end offsets. Nothing was written. Retry later.",
+            f"{connection}: the broker did not return the end offsets.",
+            effect=NOTHING_WRITTEN,
+            fix="Retry later.",
             name="NETWORK_EXCEPTION",
         )
     return {
@@ -313,8 +316,9 @@ def translate_errors(connection: Connection) -> Iterator[None]:
         if translation is None:
             first_line = connection.redact(str(error).strip().splitlines()[0][:300])
             translation = InvalidConfig(
-                f"{connection}: the source cannot be read: {first_line}. Nothing was written. Correct the"
-                " source's options."
+                f"{connection}: the source cannot be read: {first_line}.",
+                effect=NOTHING_WRITTEN,
+                fix="Correct the source's options.",
             )
         raise translation from (None if connection.secrets else error)
 
@@ -323,37 +327,47 @@ def translate_message(text: str, connection: Connection) -> LakelogError | None:
     """Translate a Spark or Java error message. Return None if it is not about Kafka."""
     text = connection.redact(text)
     if DATA_LOSS.search(text):
-        return DataLoss(f"{connection}: messages were deleted while they were being read. Nothing was written. Retry.")
+        return DataLoss(
+            f"{connection}: messages were deleted while they were being read.", effect=NOTHING_WRITTEN, fix="Retry."
+        )
     if MISSING_CONNECTOR.search(text):
         return NotReady(
-            f"{connection}: Spark has no Kafka source. Nothing was written. Add"
-            " org.apache.spark:spark-sql-kafka-0-10_2.13 for your Spark version to spark.jars.packages, or use"
-            " local_session(kafka=True). In `lakelog shell`, list the source in lakelog.toml and start the shell again."
+            f"{connection}: Spark has no Kafka source.",
+            effect=NOTHING_WRITTEN,
+            fix="Add org.apache.spark:spark-sql-kafka-0-10_2.13 for your Spark version to spark.jars.packages, or use"
+            " local_session(kafka=True). In `lakelog shell`, list the source in lakelog.toml and start the shell"
+            " again.",
         )
     if UNKNOWN_TOPIC.search(text):
         return NotFound(
-            f"{connection}: there is no such topic, or a partition is missing. Nothing was written. Correct the topic"
-            " name or bootstrap_servers.",
+            f"{connection}: there is no such topic, or a partition is missing.",
+            effect=NOTHING_WRITTEN,
+            fix="Correct the topic name or bootstrap_servers.",
             name="UNKNOWN_TOPIC_OR_PARTITION",
         )
     if match := ACCESS_DENIED.search(text):
         return InvalidConfig(
-            f"{connection}: the broker denies access: {match[2] or match[1]}. Nothing was written. Correct the"
-            " source's options."
+            f"{connection}: the broker denies access: {match[2] or match[1]}.",
+            effect=NOTHING_WRITTEN,
+            fix="Correct the source's options.",
         )
     if UNREACHABLE.search(text):
         return Conflict(
-            f"{connection}: the broker is unreachable. Nothing was written. Check bootstrap_servers, or retry later.",
+            f"{connection}: the broker is unreachable.",
+            effect=NOTHING_WRITTEN,
+            fix="Check bootstrap_servers, or retry later.",
             name="NETWORK_EXCEPTION",
         )
     if CLIENT_FAILED.search(text):
         return InvalidConfig(
-            f"{connection}: the Kafka client could not start, because the host is unknown or an option is invalid."
-            " Nothing was written. Correct bootstrap_servers or the source's options."
+            f"{connection}: the Kafka client could not start, because the host is unknown or an option is invalid.",
+            effect=NOTHING_WRITTEN,
+            fix="Correct bootstrap_servers or the source's options.",
         )
     if match := INVALID_OPTION.search(text):
         return InvalidConfig(
-            f"{connection}: {match[2] or match[1]}. Nothing was written. Correct bootstrap_servers or the source's"
-            " options."
+            f"{connection}: {match[2] or match[1]}.",
+            effect=NOTHING_WRITTEN,
+            fix="Correct bootstrap_servers or the source's options.",
         )
     return None

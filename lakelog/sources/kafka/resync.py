@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from lakelog.api.sync import sync_rows
-from lakelog.errors import InvalidRequest, Refused
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_errors
 from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.messages.kafka import KafkaRecords
@@ -59,8 +59,9 @@ def resync(
     deletes = source.resync or source.missing_keys == "delete"
     if deletes and source.mirror:
         raise InvalidRequest(
-            f"{topic.name}: a mirror has only the offsets of {source}, so it cannot delete missing keys. Nothing was"
-            " written. Mirror the source into a new topic."
+            f"{topic.name}: a mirror has only the offsets of {source}, so it cannot delete missing keys.",
+            effect=NOTHING_WRITTEN,
+            fix="Mirror the source into a new topic.",
         )
     missing = _find_missing_rows(topic, source, connection, decoding)
     with kafka_reader.translate_errors(connection), translate_mapping_errors(source.mapping):
@@ -84,7 +85,9 @@ def resync(
     remedy += " on the source."
     if is_certain:
         raise Refused(
-            f"{topic.name}: {problem} Nothing was written. {remedy}",
+            f"{topic.name}: {problem}",
+            effect=NOTHING_WRITTEN,
+            fix=remedy,
             name="SOURCE_TRUNCATED",
             source=str(source),
             count=count,

@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import Conflict
+from lakelog.errors import NOTHING_WRITTEN, Conflict
 from lakelog.log import ledger
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import Taken
@@ -214,7 +214,9 @@ class WatchedKafkaSource(KafkaSource):
         """Fail at once if the broker is down, because Spark would keep trying for minutes while other topics wait."""
         if self.is_down():
             raise Conflict(
-                f"{self}: the broker is unreachable. Nothing was written. Check bootstrap_servers, or retry later.",
+                f"{self}: the broker is unreachable.",
+                effect=NOTHING_WRITTEN,
+                fix="Check bootstrap_servers, or retry later.",
                 name="NETWORK_EXCEPTION",
             )
 

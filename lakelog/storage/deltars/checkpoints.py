@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import re
 import time
 from collections.abc import Callable, Collection, Mapping
@@ -10,6 +9,7 @@ from pathlib import Path
 
 from lakelog.model.durations import parse_delta_interval_ms
 from lakelog.model.names import TableRef
+from lakelog.model.warning import log_warning
 from lakelog.storage.deltars import mirror
 from lakelog.storage.deltars.opening import open_mirror, open_table
 from lakelog.storage.deltars.time_travel import DEFAULT_RETENTION, RETENTION
@@ -23,7 +23,6 @@ LOG_FILE = re.compile(r"\.?(\d{20})\.(json|crc|checkpoint(\.\d+\.\d+)?\.parquet)
 # In an object store, cleaning up lists the whole log, so it is done at every so many versions.
 CLEANUP_INTERVAL = 100
 FAILURE = "%s: could not write a checkpoint and clean up its Delta log: %s"
-LOGGER = logging.getLogger("lakelog")
 
 
 def write_checkpoint(ref: TableRef, folder: Path) -> None:
@@ -39,7 +38,7 @@ def write_checkpoint(ref: TableRef, folder: Path) -> None:
             for name in _list_expired(names, lambda name: (folder / name).stat().st_mtime, properties):
                 (folder / name).unlink(missing_ok=True)
     except Exception as error:
-        LOGGER.warning(FAILURE, ref, error)
+        log_warning(FAILURE, ref, error)
 
 
 def upload_checkpoint(ref: TableRef, version: int) -> None:
@@ -64,7 +63,7 @@ def upload_checkpoint(ref: TableRef, version: int) -> None:
             times = {item["path"].removeprefix(folder): item["last_modified"].timestamp() for item in listed}
             copy.store.delete([folder + name for name in _list_expired(times, times.__getitem__, properties)])
     except Exception as error:
-        LOGGER.warning(FAILURE, ref, error)
+        log_warning(FAILURE, ref, error)
 
 
 def _is_retention_portable(ref: TableRef, properties: Mapping[str, str]) -> bool:
@@ -72,7 +71,7 @@ def _is_retention_portable(ref: TableRef, properties: Mapping[str, str]) -> bool
     retention = properties.get(RETENTION, DEFAULT_RETENTION)
     is_portable = PORTABLE_INTERVAL.fullmatch(retention) is not None
     if not is_portable:
-        LOGGER.warning(
+        log_warning(
             "%s: no checkpoint was written, because delta-rs misreads %s = '%s'. The table will open more slowly."
             " Set it in the form 'interval 30 days'.",
             ref,

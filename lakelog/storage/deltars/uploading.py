@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping
 
-from lakelog.errors import OUTCOME_UNKNOWN, Damaged, NotReady
+from lakelog.errors import NOTHING_WRITTEN, OUTCOME_UNKNOWN, Damaged, NotReady
 from lakelog.model.names import TableRef
 from lakelog.model.retry import Attempts
 from lakelog.storage.deltars import mirror
@@ -33,7 +33,7 @@ def upload_commit(ref: TableRef, version: int, files: Mapping[str, bytes], commi
         for path, content in files.items():
             copy.store.put(copy.locate(path), content)
     except (BaseError, OSError) as error:
-        raise NotReady(f"{ref} cannot be written: {describe_store_error(error)}. Nothing was written.") from error
+        raise NotReady(f"{ref} cannot be written: {describe_store_error(error)}.", effect=NOTHING_WRITTEN) from error
     try:
         is_committed = _create(copy, name, commit)
     except (BaseError, OSError) as error:

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import OUTCOME_UNKNOWN, Damaged, NotReady
+from lakelog.errors import NOTHING_WRITTEN, OUTCOME_UNKNOWN, Damaged, NotReady
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.storage.deltars import mirror
 from lakelog.storage.deltars.checkpoints import write_checkpoint
@@ -151,7 +151,9 @@ def _store_commit(ref: TableRef, version: int, contents: Mapping[str, bytes], co
     except OSError as error:
         _remove_files(leftovers)
         raise NotReady(
-            f"{ref} cannot be written: {error.strerror}. Nothing was written. Check its permissions and free space."
+            f"{ref} cannot be written: {error.strerror}.",
+            effect=NOTHING_WRITTEN,
+            fix="Check its permissions and free space.",
         ) from error
     _remove_files([staged] if committed else leftovers)
     if committed and version % CHECKPOINT_INTERVAL == 0:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import logging
 import os
 import re
 from collections.abc import Mapping
@@ -11,6 +10,7 @@ from pathlib import Path
 
 from lakelog.errors import NotReady
 from lakelog.model.names import resolve_folder
+from lakelog.model.warning import log_warning
 
 DATABASE_DIRECTORY = "metastore_db"
 WAREHOUSE_DIRECTORY = "spark-warehouse"
@@ -51,7 +51,7 @@ def place_metastore(config: Mapping[str, str], folder: Path) -> dict[str, str]:
     beside = folder / DATABASE_DIRECTORY
     working = Path(DATABASE_DIRECTORY).absolute()
     if is_embedded and working.is_dir() and working.resolve() != beside.resolve():
-        logging.getLogger("lakelog").warning(
+        log_warning(
             "Using the metastore %s. Runs from other directories use %s, so move the lake's metastore there, and"
             " remove the other one.",
             beside if beside.is_dir() else working,
