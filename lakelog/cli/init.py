@@ -68,7 +68,7 @@ def init(
     from lakelog.cli.console import root
     from lakelog.cli.init_dialog import TerminalDialog
     from lakelog.job.config import init as setup
-    from lakelog.job.config import sampling, topic_setup
+    from lakelog.job.config import replacement, sampling, topic_setup
     from lakelog.job.config.draft import ConfigDraft
     from lakelog.publishing import target
     from lakelog.sources.files.directory import DirectorySource
@@ -111,7 +111,7 @@ def init(
     if not dry_run:
         lake = open_lake()
         replaced = [] if existing is None else [f"[topics.{topic}] in {draft.file}"]
-        succession = {} if is_repeated else topic_setup.make_room(lake, request, dialog, replaced)
+        succession = {} if is_repeated else replacement.make_room(lake, request, dialog, replaced)
         # An invalid declaration must not end up in the file.
         apply_declarations(lake, draft.settings.select_topics(topic), dry_run=True)
         draft.write()

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.errors import UNSUPPORTED_FEATURE, ExpectedOffsetMismatch, LakelogError, NotFound, NotReady
-from lakelog.job.config.init import drop_published
+from lakelog.job.config.replacement import drop_published
 from lakelog.job.config.settings import Settings
 from lakelog.job.interrupt import Interrupted
 from lakelog.job.running.preparation import RunOptions

@@ -19,30 +19,25 @@ from lakelog.ingest.staging import hazards
 from lakelog.job.config import sample_checks
 from lakelog.job.config.renamings import select_aliases
 from lakelog.job.config.sampling import Sample, list_in_order
-from lakelog.log import ledger
 from lakelog.model import proposals
 from lakelog.model.config import AUTO_VECTORS, INFERRED, did_you_mean
 from lakelog.model.hints import name_invocation, name_option, spell_option, spell_options
 from lakelog.model.input_settings import ALIASES, ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, PADDED_KEY, format_aliases
 from lakelog.model.mapping import RowMapping, find_references
-from lakelog.model.names import TableRef, to_local_path
+from lakelog.model.names import to_local_path
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
 from lakelog.model.text import choose_hint, get_hinted_topic
 from lakelog.model.widening import build_struct
-from lakelog.publishing.state import read_table_state
-from lakelog.publishing.target import DEFAULT_NAME, SETTING, is_enabled
+from lakelog.publishing.target import SETTING, is_enabled
 from lakelog.sources.files import name_order
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.dumps import describe_last_dumps
-from lakelog.sources.files.listing import list_files
 from lakelog.sources.kafka.source import parse_uri
-from lakelog.storage import filesystem, frames, tables
+from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.api.base_lake import BaseLake
-    from lakelog.api.topic import Topic
     from lakelog.sources.protocol import Source
 
 # The value of an option that declines its proposal.
@@ -316,25 +311,3 @@ def _list_sources(section: Mapping[str, Any]) -> list[Any]:
     """List a section's sources without the settings that runs advise, which do not make it another topic."""
     advised = dict.fromkeys(("file_order", "exclude", "done_file"))
     return [{**source, **advised} if isinstance(source, Mapping) else source for source in section.get("sources", ())]
-
-
-def list_reverted_files(topic: Topic, source: DirectorySource) -> list[str]:
-    """List the files that were reverted in a topic and are still in its directory. A new topic would load them."""
-    entries = ledger.read_entries(topic.log, *source.identities)
-    names = [file.name for file in list_files(source.directory, recursive=source.recursive) if source.takes(file.name)]
-    return [name for name in names if name in entries and entries[name].reverted]
-
-
-def find_published(lake: BaseLake, topic: str) -> TableRef | None:
-    """Return the table that ``publish.table=true`` names, if a topic of this name was the last to publish to it."""
-    table = TableRef.of(lake.root, topic, DEFAULT_NAME)
-    state = read_table_state(lake.spark, table)
-    return table if state is not None and state.cursor is not None and state.cursor.topic == topic else None
-
-
-def drop_published(lake: BaseLake, table: TableRef) -> None:
-    """Delete a published table with its files."""
-    if table.path is None:
-        tables.drop(lake.spark, table)
-    else:
-        filesystem.remove(lake.spark, table.path)

@@ -16,8 +16,9 @@ from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.job.config.init import NONE, Choices, describe_source, split_names
 from lakelog.job.config.keywords import KEYWORDS, parse_source_keywords
+from lakelog.job.config.replacement import has_topic, make_room
 from lakelog.job.config.settings import parse_mapping
-from lakelog.job.config.topic_setup import Dialog, SetupRequest, derive_section, has_topic, make_room
+from lakelog.job.config.topic_setup import Dialog, SetupRequest, derive_section
 from lakelog.model.config import ALL_VECTORS
 from lakelog.model.names import check_topic_name, quote_identifier
 from lakelog.model.ordering import add_order_by

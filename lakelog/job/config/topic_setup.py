@@ -1,9 +1,9 @@
-"""The steps that ``lakelog init`` and `Lake.init` share: sample the source, settle the choices, make room."""
+"""The steps that ``lakelog init`` and `Lake.init` share: sample the source and settle the choices."""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -13,13 +13,9 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.job.config import init, layouts, renamings, sampling
 from lakelog.job.config.init import NONE, Choices
 from lakelog.job.config.sampling import Sample
-from lakelog.latest import erased_keys
 from lakelog.model.config import ALL_VECTORS, AUTO_VECTORS
 from lakelog.model.hints import name_invocation, name_option, replace_hint, spell_option
 from lakelog.model.mapping import find_references
-from lakelog.model.names import TableRef
-from lakelog.model.text import format_count
-from lakelog.publishing import ownership, target
 from lakelog.sources.configured import parse_source
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.dumps import ADVICE
@@ -28,8 +24,6 @@ from lakelog.sources.kafka.source import KafkaSource
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.api.base_lake import BaseLake
-    from lakelog.api.topic import Topic
     from lakelog.sources.protocol import Source
 
 
@@ -222,73 +216,3 @@ def _settle_choices(request: SetupRequest, dialog: Dialog, sample: Sample) -> Ch
     if proposals:
         dialog.inform(f"Using {options}.")
     return replace(given, **proposals)
-
-
-def has_topic(lake: BaseLake, topic: str) -> bool:
-    """Return whether a topic exists, in a lake that may not exist yet."""
-    return lake._context.is_lake() and topic in lake.topics()
-
-
-def make_room(
-    lake: BaseLake, request: SetupRequest, dialog: Dialog, sections: Sequence[str] = ()
-) -> dict[str, str | None]:
-    """Delete what an earlier attempt left, if the user asked for that, and otherwise refuse to touch it.
-
-    A published table that the user has named stays, with its grants and history.
-
-    Args:
-        sections: Describes the sections of lakelog.toml that the caller would replace.
-
-    Returns:
-        The properties with which the new topic replaces the rows of a named table, and inherits the erased keys.
-    """
-    topic = request.topic
-    source = request.source
-    exists = has_topic(lake, topic)
-    owned = ownership.find_owned(lake.topic(topic).log) if exists else None
-    is_default = owned == TableRef.of(lake.root, topic, target.DEFAULT_NAME)
-    published = owned if is_default else init.find_published(lake, topic)
-    named = None if owned == published else owned
-    found = [
-        *sections,
-        *([f"the topic {topic} with all its records"] if exists else []),
-        *([f"the published table {published}"] if published else []),
-        *([f"the rows of {named}"] if named else []),
-    ]
-    if not found:
-        return {}
-    if not request.start_over:
-        raise InvalidRequest(
-            f"{topic} is set up differently already.",
-            effect=NOTHING_WRITTEN,
-            fix=f"Choose another name, or add {spell_option('replace')} to delete {' and '.join(found)}, and load the"
-            " source again.",
-            name="TOPIC_ALREADY_EXISTS",
-        )
-    if exists and isinstance(source, DirectorySource):
-        if names := init.list_reverted_files(lake.topic(topic), source):
-            dialog.warn(
-                f"The next run would load what you reverted: {', '.join(names)}. Move that out of {source} first."
-            )
-    ancestry = _pass_on_erasures(lake.topic(topic), dialog) if exists else {}
-    dialog.confirm_deletion(f"Delete {' and '.join(found)}. Only what the source still has will be loaded again.")
-    succession = ownership.build_succession(lake.topic(topic).log, {}) if named else {}
-    if exists:
-        lake.delete_topic(topic)
-    if published:
-        init.drop_published(lake, published)
-    return {**succession, **ancestry}
-
-
-def _pass_on_erasures(topic: Topic, dialog: Dialog) -> dict[str, str]:
-    """Return the property that keeps a topic's erased keys out of its replacement's dumps, and warn of other input."""
-    properties = topic._context.properties
-    count = erased_keys.count_erased(topic.log, properties)
-    if not count:
-        return {}
-    dialog.warn(
-        f"{topic.name} has {format_count(count, 'erased key')}. Files of changes and messages that still have such a"
-        " key will load it again, and so will full dumps if the key's columns or types change. Remove it from the"
-        " source first, or erase it again after the next run."
-    )
-    return erased_keys.build_ancestry(topic.uuid, properties)
