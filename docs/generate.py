@@ -36,7 +36,10 @@ GLOBAL_INTRO = """\
 `--config NAME=VALUE`, put `--config FILE` before the command."""
 # The options that are described once, as far as several commands agree on them, and those that every job takes.
 SHARED_FLAGS = {"--engine", "--format", *(f"--{name.replace('_', '-')}" for name in INPUT_OPTIONS)}
-JOB_FLAGS = {"--root", "--config"}
+JOB_FLAGS = {"--root", "--config", "--debug"}
+PYTHON_INTRO = """\
+The public API consists of the names on this page, which you import from `lakelog`, and their listed members.
+Later releases keep them. The package's modules, and names that start with an underscore, are internal."""
 SETTINGS_INTRO = """\
 Settings use Kafka's names where Kafka has one. A topic's own value overrides the lake's default, which overrides the
 default below. Unknown names are rejected. The lake's location, Spark and sources are configured in
@@ -163,7 +166,7 @@ def render_jobs(shared: Collection[tuple[str, str]]) -> Iterator[str]:
     """Yield the paragraphs that describe the job scripts."""
     yield "## Job scripts"
     yield "Run a [job](../guides/scheduling.md#job-scripts) as `python jobs/NAME.py` or `lakelog-job NAME`."
-    yield "Every job takes the [global options](#global-options) `--root` and `--config`."
+    yield "Every job takes the [global options](#global-options) `--root`, `--config` and `--debug`."
     # argparse has no public way to list a parser's arguments.
     (jobs,) = (action for action in _build_parser()._actions if isinstance(action, argparse._SubParsersAction))
     for name, parser in jobs.choices.items():
@@ -277,7 +280,7 @@ def render_main_object(name: str) -> Iterator[str]:
 
 def render_python() -> Iterator[str]:
     """Yield the paragraphs of the Python API reference."""
-    yield from ("# Python API", NOTICE, "Import all of these names from `lakelog`.")
+    yield from ("# Python API", NOTICE, PYTHON_INTRO)
     links = [format_link(name, name) for name in MAIN_API]
     yield ", ".join([*links, "[results and values](#results-and-values)", "[exceptions](#exceptions)"])
     for name in MAIN_API:
@@ -288,9 +291,11 @@ def render_python() -> Iterator[str]:
         if not issubclass(value, Exception):
             yield f"### {name}"
             yield from render_docstring(value)
-            fields = [field.name for field in dataclasses.fields(value) if not field.name.startswith("_")]
-            members = [key + "()" * callable(member) for key, member in list_members(value).items()]
-            yield "Members: " + ", ".join(f"`{member}`" for member in [*fields, *members])
+            declared = dataclasses.fields(value) if dataclasses.is_dataclass(value) else ()
+            fields = [field.name for field in declared if not field.name.startswith("_")]
+            members = [f"{key}()" if callable(member) else key for key, member in list_members(value).items()]
+            if fields or members:
+                yield "Members: " + ", ".join(f"`{member}`" for member in [*fields, *members])
     yield from ("## Exceptions", "The [error reference](errors.md) lists all error names.")
     for name, value in classes.items():
         if issubclass(value, lakelog.LakelogError):

@@ -42,7 +42,8 @@ if TYPE_CHECKING:
     from lakelog.job.lake import Lake
     from lakelog.latest.bootstrap import Bootstrap
     from lakelog.log.read import Fetched
-    from lakelog.model.databases import Compared
+    from lakelog.model.databases import Compared, DatabaseReport
+    from lakelog.model.declarations import Applied, TopicChange
     from lakelog.model.loads import Load, Reverted
     from lakelog.model.ordering import OrderingRule
     from lakelog.model.results import (
@@ -54,15 +55,19 @@ if TYPE_CHECKING:
         Dropped,
         Erased,
         Explained,
+        ExplainedPartition,
+        ExplainedRecord,
         Exported,
         Finding,
         GroupLag,
         Holder,
+        Imported,
         Initialized,
         Lag,
         Loaded,
         Maintained,
         Merged,
+        PartitionCleaning,
         PartitionStatus,
         Position,
         Published,
@@ -71,11 +76,18 @@ if TYPE_CHECKING:
         Repaired,
         Requeued,
         Restored,
+        Result,
+        ResultList,
         Rolled,
+        Run,
+        SegmentCleaning,
         Snapshot,
         SnapshotDeleted,
+        Step,
         Synced,
         TableStorage,
+        Taken,
+        TakenBatch,
         TopicDeleted,
         TopicDescription,
         TopicStatus,
@@ -87,20 +99,25 @@ if TYPE_CHECKING:
         WhatIf,
     )
     from lakelog.sources.streaming import BatchAppender
+    from lakelog.storage.deltars.rows import Rows
     from lakelog.storage.session import local_session
 
 # The module of each exported name, except for those in `errors` and `model.results`.
 _HOMES = {
+    "Applied": "model.declarations",
     "BatchAppender": "sources.streaming",
     "Bootstrap": "latest.bootstrap",
     "CommitLog": "api.commit_log",
     "Compared": "model.databases",
+    "DatabaseReport": "model.databases",
     "Fetched": "log.read",
     "Lake": "job.lake",
     "Load": "model.loads",
     "OrderingRule": "model.ordering",
     "Reverted": "model.loads",
+    "Rows": "storage.deltars.rows",
     "Topic": "api.topic",
+    "TopicChange": "model.declarations",
     "local_session": "storage.session",
     "types_like": "ingest.inputs.inference",
 }
@@ -108,6 +125,7 @@ __version__ = "0.5.0"
 __all__ = [
     "Adopted",
     "Appended",
+    "Applied",
     "BatchAppender",
     "Bootstrap",
     "Cleaned",
@@ -117,10 +135,13 @@ __all__ = [
     "Compared",
     "Conflict",
     "Damaged",
+    "DatabaseReport",
     "Dropped",
     "Erased",
     "ExpectedOffsetMismatch",
     "Explained",
+    "ExplainedPartition",
+    "ExplainedRecord",
     "Exported",
     "FencedEpoch",
     "Fetched",
@@ -128,6 +149,7 @@ __all__ = [
     "GateFailed",
     "GroupLag",
     "Holder",
+    "Imported",
     "Initialized",
     "Invalid",
     "InvalidConfig",
@@ -146,6 +168,7 @@ __all__ = [
     "NotReady",
     "OffsetOutOfRange",
     "OrderingRule",
+    "PartitionCleaning",
     "PartitionStatus",
     "Position",
     "Published",
@@ -155,13 +178,22 @@ __all__ = [
     "Repaired",
     "Requeued",
     "Restored",
+    "Result",
+    "ResultList",
     "Reverted",
     "Rolled",
+    "Rows",
+    "Run",
+    "SegmentCleaning",
     "Snapshot",
     "SnapshotDeleted",
+    "Step",
     "Synced",
     "TableStorage",
+    "Taken",
+    "TakenBatch",
     "Topic",
+    "TopicChange",
     "TopicDeleted",
     "TopicDescription",
     "TopicNotFound",

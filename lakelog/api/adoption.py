@@ -14,7 +14,7 @@ from typing import Any
 from lakelog.api import lifecycle, merge
 from lakelog.api.lake_context import LakeContext
 from lakelog.api.topic import Topic
-from lakelog.errors import InvalidConfig, InvalidRequest, Refused
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, Refused
 from lakelog.latest import adopted_keys
 from lakelog.model import config as settings
 from lakelog.model.arguments import validate_settings
@@ -25,7 +25,7 @@ from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.results import Adopted
 from lakelog.model.text import choose_hint
 from lakelog.publishing import adoption, ownership, publish, state, target
-from lakelog.publishing.adoption import UNCHANGED, ExistingTable
+from lakelog.publishing.adoption import ExistingTable
 from lakelog.publishing.target import SETTING
 from lakelog.storage import frames
 
@@ -129,7 +129,7 @@ def _validate_topic(
         rule.version_type(types.value)
     except InvalidConfig as error:
         raise InvalidConfig(
-            f"{existing.table} cannot be adopted. {error}", effect=UNCHANGED, **error.details
+            f"{existing.table} cannot be adopted. {error}", effect=NOTHING_WRITTEN, **error.details
         ) from error
     return types, rule
 
@@ -141,7 +141,7 @@ def _open_resumable(context: LakeContext, name: str, table: TableRef, types: Typ
         if other.name != name and target.is_same(table, target.locate(other.log)):
             raise Refused(
                 f"{table} is the published table of the topic {other.name}.",
-                effect=UNCHANGED,
+                effect=NOTHING_WRITTEN,
                 fix=f"Set that topic's {SETTING} to false first.",
                 name=ownership.NOT_MANAGED,
             )
@@ -152,7 +152,7 @@ def _open_resumable(context: LakeContext, name: str, table: TableRef, types: Typ
     if not is_alike or not target.is_same(table, target.locate(topic.log)):
         raise InvalidRequest(
             f"The topic {name} already exists in {context.root}, and is not an adoption of {table} with these columns.",
-            effect=UNCHANGED,
+            effect=NOTHING_WRITTEN,
             fix="Choose another name.",
             name="TOPIC_ALREADY_EXISTS",
         )

@@ -21,7 +21,7 @@ from lakelog.model.display import render_html_table
 from lakelog.model.names import check_root, get_scheme, resolve_root
 from lakelog.model.ordering import add_order_by
 from lakelog.model.point_in_time import At
-from lakelog.model.results import Adopted, Restored, Snapshot, TopicDeleted, Upgraded
+from lakelog.model.results import Adopted, Restored, ResultList, Snapshot, TopicDeleted, Upgraded
 from lakelog.model.snapshot_id import Keep
 from lakelog.snapshots import time_travel
 from lakelog.snapshots.plan import TRUNCATE
@@ -423,14 +423,14 @@ class BaseLake:
             lake.snapshot("before_migration", keep="30 days")
         """
         self._context.require_session("snapshot")
-        return lake_snapshots.snapshot_lake(self._context, name, keep=keep, note=note, at=at)
+        return ResultList(lake_snapshots.snapshot_lake(self._context, name, keep=keep, note=note, at=at))
 
     def snapshots(self) -> list[Snapshot]:
         """List the snapshots of all topics, sorted by topic, epoch and end offsets.
 
         Cost: one metadata query.
         """
-        return lake_snapshots.list_lake_snapshots(self._context)
+        return ResultList(lake_snapshots.list_lake_snapshots(self._context))
 
     def restore(self, name: str | datetime.datetime, *, log: str = TRUNCATE, dry_run: bool = False) -> list[Restored]:
         """Restore every topic to a named snapshot or to a time.
@@ -453,7 +453,7 @@ class BaseLake:
         Cost: one `Topic.restore` per topic.
         """
         self._context.require_session("restore")
-        return lake_snapshots.restore_lake(self._context, name, log=log, dry_run=dry_run)
+        return ResultList(lake_snapshots.restore_lake(self._context, name, log=log, dry_run=dry_run))
 
     # ---- settings and storage format ----
 

@@ -81,6 +81,7 @@ from lakelog.model.results import (
     Repaired,
     Requeued,
     Restored,
+    ResultList,
     Rolled,
     Snapshot,
     SnapshotDeleted,
@@ -1164,7 +1165,7 @@ class Topic(Discoverable):
         """
         validate_int("limit", limit, least=1)
         self.refresh()
-        return loads.read_loads(self.log, limit)
+        return ResultList(loads.read_loads(self.log, limit))
 
     @_requires_spark
     def revert(self, *loads: str | os.PathLike[str] | Load | Appended, dry_run: bool = False) -> Reverted:
@@ -1199,7 +1200,7 @@ class Topic(Discoverable):
 
         Cost: one read of the snapshot registry.
         """
-        return inspection.list_snapshots(self._context)
+        return ResultList(inspection.list_snapshots(self._context))
 
     @_requires_spark
     def latest_snapshot(self) -> Snapshot | None:
@@ -1252,7 +1253,7 @@ class Topic(Discoverable):
 
         Cost: that of `latest_snapshot`, plus one small commit if any snapshot has expired.
         """
-        return snapshots.expire_snapshots(self._context, dry_run=dry_run)
+        return ResultList(snapshots.expire_snapshots(self._context, dry_run=dry_run))
 
     @_requires_spark
     def changes(self, since: Point, until: Point = None) -> DataFrame:
@@ -1671,7 +1672,7 @@ class Topic(Discoverable):
         Cost: at most one small Spark job.
         """
         self.refresh()
-        return verdicts.read_verdicts(self.log, door=door, limit=limit)
+        return ResultList(verdicts.read_verdicts(self.log, door=door, limit=limit))
 
     @_requires_spark
     def write_page(self, path: str) -> None:

@@ -6,17 +6,13 @@ import functools
 import inspect
 import logging
 import time
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from lakelog.errors import LakelogWarning
 from lakelog.model.warning import follow_logged_warnings, redirect_warnings
-
-if TYPE_CHECKING:
-    from lakelog.model.results import Run
 
 LOGGER = logging.getLogger("lakelog")
 # A continuous run repeats a warning at most this often.
@@ -96,20 +92,10 @@ def _wrap(method: Callable[..., Any]) -> Callable[..., Any]:
     return call
 
 
-def count_append_warnings(run: Run) -> Counter[str]:
-    """Return each warning of a run's appends, with the total number of records that it affects."""
-    totals: Counter[str] = Counter()
-    for step in run.steps:
-        if step.step == "append" and step.report:
-            for source in step.report["sources"]:
-                for batch in source["batches"]:
-                    totals.update(batch["warnings"])
-    return totals
-
-
 def _list_warnings(result: object) -> list[str]:
     """List the warnings of a result or a list of results, each starting with its topic."""
     from lakelog.model.results import Result, Run, format_warnings
+    from lakelog.model.results.run_display import count_append_warnings
 
     if isinstance(result, list):
         return [line for item in result for line in _list_warnings(item)]

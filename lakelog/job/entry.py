@@ -80,8 +80,10 @@ def main(arguments: Sequence[str] | None = None) -> None:
 
 def _run_and_report(arguments: Sequence[str], signals: Signals | None = None) -> Outcome:
     try:
-        with command_line_hints(), print_warnings(lambda line: sys.stderr.write(line + "\n")):
-            outcome = run_command(parse(arguments), signals)
+        with command_line_hints():
+            parsed = parse(arguments)
+            with print_warnings(lambda line: sys.stderr.write(line + "\n"), debug=parsed.debug):
+                outcome = run_command(parsed, signals)
     except HelpShown:
         return Outcome("")
     except LakelogError as error:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.operations import apply_session_conf
 from lakelog.api.warning_log import log_result_warnings
-from lakelog.model.results import Run
+from lakelog.model.results import ResultList, Run
 
 if TYPE_CHECKING:
     from lakelog.model.databases import Compared
@@ -182,6 +182,11 @@ class Lake(BaseLake):
         parallel: int | None = None,
         every: str | datetime.timedelta | None = None,
         stop: threading.Event | None = None,
+        wait: str | None = None,
+        snapshot: str | None = None,
+        keep: str | None = None,
+        report: str | os.PathLike[str] | None = None,
+        metrics_file: str | os.PathLike[str] | None = None,
     ) -> list[Run]:
         """Append from the configured sources and run every other step that is due, as ``lakelog run`` does.
 
@@ -192,9 +197,14 @@ class Lake(BaseLake):
             every: Keep running, and repeat the run this often, such as ``"10 seconds"``. A topic that fails is logged
                 and retried. The call returns after an interrupt, or once ``stop`` is set.
             stop: An event with which another thread ends a run that has ``every``, after its current cycle.
+            wait: How long to wait for another run of a topic, such as ``"10 minutes"``. By default, raise `Conflict`.
+            snapshot: Afterwards, snapshot every topic that has no snapshot of this name. Not with ``topic``.
+            keep: How long to keep those snapshots, such as ``"90 days"``.
+            report: Write the report to this JSON file.
+            metrics_file: Write Prometheus metrics to this file, for node_exporter's textfile collector.
 
         Returns:
-            One report per topic; with ``every``, the last one.
+            One report per topic; with ``every``, the last one. A notebook shows their steps, warnings and tables.
 
         Raises:
             LakelogError: A topic failed. The others still ran, and ``details["runs"]`` has all reports. With ``every``,
@@ -207,8 +217,20 @@ class Lake(BaseLake):
         """
         self._context.require_session("run")
         from lakelog.job import notebook
+        from lakelog.job.running.preparation import RunOptions
 
-        return notebook.run(self, config, topic, parallel, every=every, stop=stop)
+        options = RunOptions(
+            topic,
+            root=self.root,
+            parallel=parallel,
+            every=every,
+            wait=wait,
+            snapshot=snapshot,
+            keep=keep,
+            report=report,
+            metrics=metrics_file,
+        )
+        return ResultList(notebook.run(self, config, options, stop=stop))
 
     def compare(
         self,
@@ -240,4 +262,4 @@ class Lake(BaseLake):
         from lakelog.job import notebook
 
         flags = notebook.CompareFlags(repair=repair, confirm=confirm, no_load=not load, settle=settle)
-        return notebook.compare(self, config, topic, flags)
+        return ResultList(notebook.compare(self, config, topic, flags))

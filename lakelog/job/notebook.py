@@ -6,7 +6,6 @@ import logging
 import os
 import threading
 from collections.abc import Mapping
-from datetime import timedelta
 from typing import Any
 
 from lakelog.api.base_lake import BaseLake
@@ -52,19 +51,10 @@ class _PythonCaller(Caller):
         return self._stop is not None and self._stop.is_set()
 
 
-def run(
-    lake: BaseLake,
-    config: Config,
-    topic: str | None,
-    parallel: int | None,
-    *,
-    every: str | timedelta | None,
-    stop: threading.Event | None,
-) -> list[Run]:
+def run(lake: BaseLake, config: Config, options: RunOptions, *, stop: threading.Event | None) -> list[Run]:
     """Run one topic or all, and return their reports or raise the most serious failure."""
     _reject_topic_as_config(lake, config)
     caller = _PythonCaller(stop)
-    options = RunOptions(topic, parallel=parallel, root=lake.root, every=every)
     result = start_run(lambda: _load(lake, config), options, caller, lake=lake)
     if result.error is None:
         return list_runs(result)

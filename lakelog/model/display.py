@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime
 from collections.abc import Iterable, Sequence
 from typing import Any
 
@@ -26,7 +27,23 @@ def select_fields(result: Any, names: Sequence[str]) -> dict[str, Any]:
 
 
 def format_value(value: Any) -> str:
-    """Format a field like `repr`, but with at most `MAX_ITEMS` items of a list."""
+    """Format a field like `repr`, but with at most `MAX_ITEMS` items of a list, and times in ISO 8601."""
+    if isinstance(value, datetime.date):
+        return value.isoformat()
     if isinstance(value, (list, tuple)) and len(value) > MAX_ITEMS:
         return f"[{', '.join(map(repr, value[:MAX_ITEMS]))}, and {len(value) - MAX_ITEMS} more]"
     return repr(value)
+
+
+def format_cell(value: Any) -> str:
+    """Format a field for a table, where text needs no quotes and None is blank."""
+    if value is None:
+        return ""
+    if isinstance(value, str):
+        return value
+    if isinstance(value, (list, tuple)):
+        items = [format_cell(item) for item in value[:MAX_ITEMS]]
+        if len(value) > MAX_ITEMS:
+            items.append(f"and {len(value) - MAX_ITEMS} more")
+        return ", ".join(items)
+    return format_value(value)

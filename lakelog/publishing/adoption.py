@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRequest, LakelogError, NotFound, NotReady
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError, NotFound, NotReady
 from lakelog.model.comments import walk_fields
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import TableRef, format_json_key, quote_identifier
@@ -17,13 +17,13 @@ from lakelog.publishing.conversion import build_conversion_sql, fold_name, to_to
 from lakelog.publishing.definition import DEFAULT, Definition
 from lakelog.publishing.vacuum import find_other_file
 from lakelog.storage import tables
+from lakelog.storage.errors import get_condition
 from lakelog.storage.session_conf import run_foreign_query
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
 MAX_EXAMPLES = 5
-UNCHANGED = "Nothing was written."
 RETENTION = "delta.deletedFileRetentionDuration"
 
 
@@ -83,7 +83,7 @@ def examine(
     definition = Definition.read(spark, table, version)
     if definition.is_enabled("delta.appendOnly"):
         raise InvalidRequest(
-            f"{table} has delta.appendOnly=true, so no row could be updated.", effect=UNCHANGED, fix="Unset it."
+            f"{table} has delta.appendOnly=true, so no row could be updated.", effect=NOTHING_WRITTEN, fix="Unset it."
         )
     names = definition.schema.names
     keys = _match_columns(table, names, key_columns, "key column")
@@ -91,13 +91,15 @@ def examine(
         if name in definition.computed and not definition.computed[name].accepts_values:
             raise InvalidRequest(
                 f"{table}: the key column {name} is GENERATED ALWAYS AS IDENTITY, so no record could supply it.",
-                effect=UNCHANGED,
+                effect=NOTHING_WRITTEN,
                 fix="Use the columns that identify a row in your source as the key.",
             )
     computed = [name for name in names if name not in keys and name in definition.computed]
     values = [name for name in names if name not in keys + computed and name.lower() != time_column.lower()]
     if not values:
-        raise InvalidRequest(f"{table} has no column besides its key, but a topic needs a value.", effect=UNCHANGED)
+        raise InvalidRequest(
+            f"{table} has no column besides its key, but a topic needs a value.", effect=NOTHING_WRITTEN
+        )
     ordering = _match_columns(table, values, order_by, "value column")
     return ExistingTable(definition, version, keys, values, list(map(to_topic_name, ordering)), computed)
 
@@ -107,13 +109,13 @@ def _require_delta(spark: SparkSession, table: TableRef) -> None:
         with tables.translate_errors(table), run_foreign_query(spark):
             kind = spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["format"]
     except Exception as error:
-        if isinstance(error, LakelogError) or "view" not in str(error).lower():
+        if isinstance(error, LakelogError) or "VIEW" not in get_condition(error):
             raise
         kind = "view"
     if kind != "delta":
         raise NotFound(
             f"{table} is not a Delta table.",
-            effect=UNCHANGED,
+            effect=NOTHING_WRITTEN,
             fix="Convert a Parquet table with CONVERT TO DELTA first.",
         )
 
@@ -125,7 +127,7 @@ def _match_columns(table: TableRef, columns: Sequence[str], names: Sequence[str]
         if fold_name(name) not in spellings:
             raise InvalidRequest(
                 f"{name!r} cannot be a {role} of {table}.{did_you_mean(name, columns)}",
-                effect=UNCHANGED,
+                effect=NOTHING_WRITTEN,
                 fix=f"Choose from: {', '.join(columns)}.",
             )
     return list(dict.fromkeys(spellings[fold_name(name)] for name in names))
@@ -181,7 +183,7 @@ def count_rows(existing: ExistingTable) -> int:
     problems += [f"{format_count(nulls, 'row')} with NULL in the key"] if nulls else []
     raise InvalidRequest(
         f"{existing.table} has {', and '.join(problems)}.",
-        effect=UNCHANGED,
+        effect=NOTHING_WRITTEN,
         fix=f"Correct those rows, or choose key columns that identify a row in place of {', '.join(existing.keys)}.",
         name="INVALID_KEYS",
         repeated_keys=repeated,

@@ -21,6 +21,7 @@ from lakelog.model.results import (
     TopicStatus,
     Truncated,
 )
+from lakelog.model.results.result import RuleName
 
 RESTORED = Restored(
     "orders", "friday", "0@5", 2, "keep", 0, {0: 8}, {}, [], [], [], replay={0: (5, 8)}, replay_records=3
@@ -135,7 +136,7 @@ def test_narrow_table_truncates_nothing(width: int, capsys: pytest.CaptureFixtur
 
 
 def test_source_and_run_warnings_are_totalled(capsys: pytest.CaptureFixture[str]) -> None:
-    batch = TakenBatch(["a.csv"], 10, 1, 2, {0: (0, 2)}, warnings={"Ignored column note.": 0, "positive": 1})
+    batch = TakenBatch(["a.csv"], 10, 1, 2, {0: (0, 2)}, warnings={"Ignored column note.": 0, RuleName("positive"): 1})
     source = Taken("orders", "./in", 2, 20, 4, {0: (0, 4)}, [batch, batch])
     expected = "Warning: Ignored column note.\nWarning: 2 records failed rule positive\n"
     reports.print_source_result(source)

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Sequence
 
-from lakelog.api.warning_log import count_append_warnings
 from lakelog.cli.console.output import (
     format_cell,
     format_offset_ranges,
@@ -28,7 +26,6 @@ from lakelog.model.results import (
     Imported,
     Initialized,
     Maintained,
-    Published,
     RecordsDeleted,
     Requeued,
     Restored,
@@ -36,12 +33,12 @@ from lakelog.model.results import (
     SegmentCleaning,
     Snapshot,
     SnapshotDeleted,
-    Step,
     Taken,
     Truncated,
     Verdict,
     WhatIf,
 )
+from lakelog.model.results.run_display import count_append_warnings, describe_unloaded_files
 from lakelog.model.text import format_count, format_size
 
 # The noun and the description for each tombstone counter of `Cleaned`.
@@ -207,53 +204,10 @@ def print_unloaded_files(runs: Sequence[Run]) -> None:
                 print_line(f"{run.topic}: {phrase}")
 
 
-def describe_unloaded_files(report: Mapping[str, Any], limit: int = 3) -> list[str]:
-    """Name the first files that a source's report has as ``waiting`` and as ``skipped``, with the reasons."""
-    phrases = []
-    for kind, verb in (("waiting", "waiting for"), ("skipped", "skipped")):
-        if files := [f"{name} ({reason})" for name, reason in report.get(kind, {}).items()]:
-            phrases.append(f"{verb} {', '.join(files[:limit])}{' and others' if len(files) > limit else ''}")
-    return phrases
-
-
 def print_run_warnings(run: Run) -> None:
     """Print the number of records that a run quarantined, and each warning of its appends once, with its total."""
     print_quarantined(run.topic, run.counts.get("quarantined", 0))
     print_warnings(count_append_warnings(run))
-
-
-def format_step(topic: str, result: Step) -> str:
-    """Format one step of a run as a line."""
-    report = result.report or {}
-    summary = result.why or result.outcome
-    if result.step == "append" and result.outcome == "done":
-        totals = {
-            kind: sum(source["files"] for source in report["sources"] if source["kind"] == kind)
-            for kind in ("file", "version", "range", "read")
-        }
-        inputs = " and ".join(format_count(number, kind) for kind, number in totals.items() if number)
-        summary = f"{format_count(sum(source['records'] for source in report['sources']), 'record')} from {inputs}"
-        for counts in filter(None, (source.get("compared") for source in report["sources"])):
-            summary += f"; compared all rows: {', '.join(f'{number:,} {name}' for name, number in counts.items())}"
-    elif result.outcome == "done":
-        summary = {
-            "merge": lambda: (
-                f"{format_count(report['records'], 'record')} into version {report['version']}:"
-                f" {report['inserted']} inserted, {report['updated']} updated, {report['deleted']} deleted"
-                + (f", {report['late']} late" if report["late"] else "")
-            ),
-            "snapshot": lambda: f"took {report['id']}",
-            "clean": lambda: f"log {format_size(report['octets_before'])} -> {format_size(report['octets_after'])}",
-            "maintain": lambda: (
-                f"compacted {format_count(sum(removed for removed, _ in report['files'].values()), 'file')},"
-                f" vacuumed {format_count(len(report['vacuumed']), 'table')}"
-            ),
-            "publish": lambda: Published(**report).summarize(),
-            "check": lambda: f"{report['outcome']}, version {report['version']}",
-        }[result.step]()
-    for source in report.get("sources", ()) if result.step == "append" else ():
-        summary = "; ".join([summary, *describe_unloaded_files(source)])
-    return f"{topic}: {result.step}: {summary} ({result.seconds:.1f} s)"
 
 
 def print_cleaned(result: Cleaned) -> None:

@@ -23,6 +23,7 @@ from lakelog.job.running.preparation import Caller
 from lakelog.job.running.progress import STEP_LABELS, RunProgress
 from lakelog.job.running.run import QUIET, Watcher
 from lakelog.model.results import NOTHING, SKIPPED, Step
+from lakelog.model.results.run_display import format_step
 from lakelog.sources.protocol import ProgressCallback
 
 
@@ -93,7 +94,7 @@ class TerminalCaller(Caller):
     def _print_step(self, topic: str, step: Step) -> None:
         if self._progress is None or step.outcome not in (NOTHING, SKIPPED):
             print_line = output.print_message if self.call.json else output.print_line
-            _print_progress(print_line, reports.format_step(topic, step))
+            _print_progress(print_line, format_step(topic, step))
 
 
 def _print_progress(print_line: Callable[[str], None], text: str) -> None:

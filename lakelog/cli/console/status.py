@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from lakelog.cli.console import output
-from lakelog.cli.console.reports import describe_unloaded_files
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, TopicNotFound
 from lakelog.model.results import BROKEN, FAILED, INTERRUPTED
+from lakelog.model.results.run_display import describe_unloaded_files
 from lakelog.model.text import format_count, format_size, hints_for_topic
 
 if TYPE_CHECKING:

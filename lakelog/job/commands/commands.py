@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import logging
 import sys
 import traceback
 from argparse import Namespace
@@ -82,6 +83,7 @@ def run_command(args: Namespace, signals: Signals | None = None) -> Outcome:
 
 def build_failure(error: LakelogError, report: str | None = None) -> Outcome:
     """Build the outcome of an error. The error itself is the report unless one is given."""
+    logging.getLogger("lakelog").debug("The job failed.", exc_info=error)
     return Outcome(report or json.dumps(error.to_dict(), default=str), error.exit_code, error.name, str(error))
 
 
@@ -99,7 +101,8 @@ def _run(args: Namespace, signals: Signals) -> Outcome:
         def convert_error(self, error: BaseException) -> LakelogError:
             error = translate_crash(error) or error
             # An unexpected exception is a bug, so keep its traceback.
-            if isinstance(error, Exception) and not isinstance(error, LakelogError) and signals.received is None:
+            is_bug = isinstance(error, Exception) and not isinstance(error, LakelogError) and signals.received is None
+            if is_bug or args.debug:
                 traceback.print_exception(error)
             return signals.as_error(error)
 

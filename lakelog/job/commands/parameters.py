@@ -66,6 +66,7 @@ def _build_parser() -> Parser:
         command = verbs.add_parser(name, help=summary, description=summary, allow_abbrev=False)
         command.add_argument("--root", help="the lake (default: LAKELOG_ROOT, then lakelog.toml)")
         command.add_argument("--config", help="path of lakelog.toml (default: the nearest in this or a parent folder)")
+        command.add_argument("--debug", action="store_true", help="print the log and tracebacks to standard error")
         if all:
             selection = command.add_mutually_exclusive_group(required=True)
             selection.add_argument("--topic", type=_require_nonempty, help="the topic name")

@@ -31,6 +31,7 @@ from lakelog.job.running.run_all import RunSummary
 from lakelog.job.running.workload import is_little_work
 from lakelog.model.arguments import is_int
 from lakelog.model.durations import parse_duration_ms
+from lakelog.model.hints import name_option, spell_option
 from lakelog.model.snapshot_id import check_name
 from lakelog.model.text import choose_hint, hints_for_topic
 from lakelog.model.warning import warn
@@ -212,26 +213,28 @@ def _validate(settings: Settings, options: RunOptions) -> tuple[dict[str, Sequen
     report_files.require_writable(choose_hint("The metrics file", "--metrics-file"), options.metrics)
     if options.parallel is not None and (not is_int(options.parallel) or options.parallel < 1):
         raise InvalidRequest(f"{choose_hint('parallel=', '--parallel ')}{options.parallel!r}: must be 1 or more.")
+    snapshot, every, wait, keep = map(name_option, ("snapshot", "every", "wait", "keep"))
     if options.every is not None and options.snapshot is not None:
         raise InvalidRequest(
-            "--snapshot cannot be combined with --every, because a name is taken only once.",
+            f"{snapshot} cannot be combined with {every}, because a name is taken only once.",
             fix="Set max.snapshot.interval.ms for automatic snapshots.",
         )
     if options.every is not None and options.wait is not None:
         raise InvalidRequest(
-            "--wait cannot be combined with --every, which retries a busy topic anyway.", fix="Remove --wait."
+            f"{wait} cannot be combined with {every}, which retries a busy topic anyway.", fix=f"Remove {wait}."
         )
     if options.snapshot is None and options.keep is not None:
-        raise InvalidRequest("--keep requires --snapshot NAME.")
+        raise InvalidRequest(f"{keep} requires {spell_option('snapshot', 'NAME')}.")
     if options.snapshot is not None:
         if options.topic is not None:
+            alone = choose_hint("its snapshot()", f"`lakelog snapshot create {options.topic}`")
             raise InvalidRequest(
-                "--snapshot requires --all.",
-                fix=f"For one topic, use `lakelog snapshot create {options.topic or 'TOPIC'}`.",
+                f"{snapshot} requires {choose_hint('a run of all topics', '--all')}.",
+                fix=f"For one topic, use {alone}.",
             )
         check_name(options.snapshot)
-        parse_duration_ms(options.keep, what="--keep")
-    return sources, parse_duration_ms(options.wait, what=choose_hint("wait", "--wait")) or 0
+        parse_duration_ms(options.keep, what=keep)
+    return sources, parse_duration_ms(options.wait, what=wait) or 0
 
 
 def _prepare_databases(

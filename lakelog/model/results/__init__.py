@@ -24,7 +24,7 @@ from lakelog.model.results.quality import (
     Requeued,
     Verdict,
 )
-from lakelog.model.results.result import Result, format_warnings
+from lakelog.model.results.result import Result, ResultList, format_warnings
 from lakelog.model.results.runs import DONE, INTERRUPTED, NOTHING, SKIPPED, Run, Step, Taken, TakenBatch
 from lakelog.model.results.snapshots import Maintained, Restored, Snapshot, SnapshotDeleted
 from lakelog.model.results.status import CleaningStatus, PartitionStatus, TableStorage, TopicStatus
@@ -71,6 +71,7 @@ __all__ = [
     "Requeued",
     "Restored",
     "Result",
+    "ResultList",
     "Rolled",
     "Run",
     "SKIPPED",

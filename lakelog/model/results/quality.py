@@ -6,7 +6,7 @@ import datetime
 from dataclasses import dataclass, field
 from typing import Any
 
-from lakelog.model.results.result import Result
+from lakelog.model.results.result import Result, RuleName
 
 # Outcomes of a rule or a verdict.
 PASSED = "passed"
@@ -85,7 +85,7 @@ class Verdict(Result):
     def warnings(self) -> dict[str, int]:
         """Return the number of failing rows for each non-critical rule that failed."""
         return {
-            finding.rule: finding.failing or 0
+            RuleName(finding.rule): finding.failing or 0
             for finding in self.findings
             if finding.outcome == FAILED and finding.severity != "critical"
         }

@@ -5,10 +5,10 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import json
-from collections.abc import Mapping
-from typing import Any, ClassVar
+from collections.abc import Mapping, Sequence
+from typing import Any, ClassVar, TypeVar
 
-from lakelog.model.display import format_value, render_html_table, select_fields
+from lakelog.model.display import format_cell, format_value, render_html_table, select_fields
 from lakelog.model.text import format_count
 
 
@@ -26,15 +26,19 @@ def _to_json_value(value: Any) -> Any:
     return value
 
 
+class RuleName(str):
+    """A key of an append's ``warnings`` that names a failed quality rule. The other keys are sentences."""
+
+
 def format_warnings(warnings: Mapping[str, int]) -> list[str]:
-    """Format the warnings of an append, one line each. A key is a sentence or the name of a quality rule."""
+    """Format the warnings of an append, one line each. A key is a sentence or a `RuleName`."""
     lines = []
     for warning, count in warnings.items():
         records = format_count(count, "record")
-        if warning.endswith("."):
-            lines.append(f"{warning} ({records})" if count else warning)
-        else:
+        if isinstance(warning, RuleName):
             lines.append(f"{records} failed rule {warning}")
+        else:
+            lines.append(f"{warning} ({records})" if count else warning)
     return lines
 
 
@@ -54,8 +58,17 @@ class Result:
 
     def _repr_html_(self) -> str:
         shown = select_fields(self, self._SHOWN).items()
-        rows = [[name, value if isinstance(value, str) else format_value(value)] for name, value in shown]
+        rows = [[name, format_cell(value)] for name, value in shown]
         return render_html_table([type(self).__name__, ""], rows)
+
+    @classmethod
+    def _render_list(cls, results: Sequence[Any]) -> str:
+        """Render results of this class as an HTML table, without the columns that are empty in all of them."""
+        names = cls._SHOWN or [field.name for field in dataclasses.fields(results[0])]
+        filled = {name for result in results for name in select_fields(result, names)}
+        columns = [name for name in names if name in filled]
+        rows = [[format_cell(getattr(result, name)) for name in columns] for result in results]
+        return render_html_table(columns, rows)
 
     def to_dict(self) -> dict[str, Any]:
         """Convert to plain JSON types. Partition numbers become string keys and times become ISO 8601."""
@@ -65,3 +78,15 @@ class Result:
     def to_json(self) -> str:
         """Serialize as one line of JSON."""
         return json.dumps(self.to_dict(), default=str)
+
+
+Item = TypeVar("Item", bound=Result)
+
+
+class ResultList(list[Item]):
+    """An ordinary list of results, which a notebook displays as a table."""
+
+    def _repr_html_(self) -> str | None:
+        if not self:
+            return None
+        return self[0]._render_list(self)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import datetime
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from lakelog.model.results.result import Result
+from lakelog.model.results.result import Result, RuleName
+from lakelog.model.results.run_display import render_run
 
 # Outcomes of a step or a run, in addition to `FAILED`.
 DONE = "done"
@@ -17,7 +19,10 @@ INTERRUPTED = "interrupted"
 
 @dataclass(frozen=True)
 class TakenBatch(Result):
-    """One append from a source: the input names, their size in bytes, the log version and the offsets [first, end)."""
+    """One append from a source: the input names, their size in bytes, the log version and the offsets [first, end).
+
+    ``failed_rules`` lists the keys of ``warnings`` that are names of quality rules.
+    """
 
     names: list[str]
     octets: int
@@ -27,6 +32,12 @@ class TakenBatch(Result):
     quarantined: int = 0
     run: str | None = None
     warnings: dict[str, int] = field(default_factory=dict)
+    failed_rules: list[str] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        # A run's report is plain JSON, in which a key has no class.
+        rules = [str(key) for key in self.warnings if isinstance(key, RuleName) or key in self.failed_rules]
+        object.__setattr__(self, "failed_rules", rules)
 
 
 @dataclass(frozen=True)
@@ -159,3 +170,10 @@ class Run(Result):
     def step(self, name: str) -> Step | None:
         """Return a step by name, or None if the run did not reach it."""
         return next((step for step in self.steps if step.step == name), None)
+
+    def _repr_html_(self) -> str:
+        return render_run(self)
+
+    @classmethod
+    def _render_list(cls, results: Sequence[Run]) -> str:
+        return "".join(map(render_run, results))

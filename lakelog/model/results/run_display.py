@@ -1,0 +1,92 @@
+"""Describe a run for people, in the same words in a terminal and in a notebook."""
+
+from __future__ import annotations
+
+import html
+from collections import Counter
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from lakelog.model.display import render_html_table
+from lakelog.model.results.publishing import Published
+from lakelog.model.results.result import RuleName, format_warnings
+from lakelog.model.text import format_count, format_size
+
+if TYPE_CHECKING:
+    from lakelog.model.results.runs import Run, Step
+
+
+def render_run(run: Run) -> str:
+    """Render a run's steps, its warnings and the place of its published table as HTML."""
+    notes = [f"Warning: {text}" for text in (*run.warnings, *format_warnings(count_append_warnings(run)))]
+    if quarantined := run.counts.get("quarantined"):
+        notes.append(f"Warning: {format_count(quarantined, 'record')} went to the quarantine.")
+    if run.error:
+        notes.append(f"Error: {run.error['message']}")
+    if run.published:
+        notes.append(f"Published table: {run.published['table']} ({run.published['state']})")
+    heading = f"<p><b>{html.escape(run.topic)}</b>: {run.outcome} in {run.seconds:.1f} s</p>"
+    rows = [[step.step, summarize_step(step), f"{step.seconds:.1f}"] for step in run.steps]
+    steps = render_html_table(["step", "result", "seconds"], rows)
+    return heading + steps + "".join(f"<p>{html.escape(note)}</p>" for note in notes)
+
+
+def format_step(topic: str, step: Step) -> str:
+    """Format one step of a run as a line."""
+    return f"{topic}: {step.step}: {summarize_step(step)} ({step.seconds:.1f} s)"
+
+
+def summarize_step(result: Step) -> str:
+    """Say what a step did, or why it did nothing."""
+    report = result.report or {}
+    summary = result.why or result.outcome
+    if result.step == "append" and result.outcome == "done":
+        totals = {
+            kind: sum(source["files"] for source in report["sources"] if source["kind"] == kind)
+            for kind in ("file", "version", "range", "read")
+        }
+        inputs = " and ".join(format_count(number, kind) for kind, number in totals.items() if number)
+        summary = f"{format_count(sum(source['records'] for source in report['sources']), 'record')} from {inputs}"
+        for counts in filter(None, (source.get("compared") for source in report["sources"])):
+            summary += f"; compared all rows: {', '.join(f'{number:,} {name}' for name, number in counts.items())}"
+    elif result.outcome == "done":
+        summary = {
+            "merge": lambda: (
+                f"{format_count(report['records'], 'record')} into version {report['version']}:"
+                f" {report['inserted']} inserted, {report['updated']} updated, {report['deleted']} deleted"
+                + (f", {report['late']} late" if report["late"] else "")
+            ),
+            "snapshot": lambda: f"took {report['id']}",
+            "clean": lambda: f"log {format_size(report['octets_before'])} -> {format_size(report['octets_after'])}",
+            "maintain": lambda: (
+                f"compacted {format_count(sum(removed for removed, _ in report['files'].values()), 'file')},"
+                f" vacuumed {format_count(len(report['vacuumed']), 'table')}"
+            ),
+            "publish": lambda: Published(**report).summarize(),
+            "check": lambda: f"{report['outcome']}, version {report['version']}",
+        }[result.step]()
+    for source in report.get("sources", ()) if result.step == "append" else ():
+        summary = "; ".join([summary, *describe_unloaded_files(source)])
+    return summary
+
+
+def describe_unloaded_files(report: Mapping[str, Any], limit: int = 3) -> list[str]:
+    """Name the first files that a source's report has as ``waiting`` and as ``skipped``, with the reasons."""
+    phrases = []
+    for kind, verb in (("waiting", "waiting for"), ("skipped", "skipped")):
+        if files := [f"{name} ({reason})" for name, reason in report.get(kind, {}).items()]:
+            phrases.append(f"{verb} {', '.join(files[:limit])}{' and others' if len(files) > limit else ''}")
+    return phrases
+
+
+def count_append_warnings(run: Run) -> Counter[str]:
+    """Return each warning of a run's appends, with the total number of records that it affects."""
+    totals: Counter[str] = Counter()
+    step = next((step for step in run.steps if step.step == "append"), None)
+    if step is None or not step.report:
+        return totals
+    for source in step.report["sources"]:
+        for batch in source["batches"]:
+            rules = batch.get("failed_rules", ())
+            totals.update({RuleName(key) if key in rules else key: count for key, count in batch["warnings"].items()})
+    return totals
