@@ -16,6 +16,7 @@ from typing import Any
 import typer
 
 import lakelog
+from lakelog.cli.console.help import SECTIONS
 from lakelog.cli.main import app
 from lakelog.ingest.options import INPUT_OPTIONS
 from lakelog.job.commands.parameters import _build_parser
@@ -141,10 +142,10 @@ def render_cli() -> Iterator[str]:
     commands = dict(walk_commands(root))
     global_options = [describe_parameter(option) for option in root.params if "completion" not in str(option.name)]
     yield from ("# CLI reference", NOTICE, CLI_INTRO)
-    yield format_table(
-        ("Command", "Purpose"),
-        [(format_link(name, name), format_text(command.help.split("\n\n")[0])) for name, command in commands.items()],
-    )
+    for title, members in SECTIONS.items():
+        names = [name for member in members for name in commands if name.split()[1] == member]
+        purposes = [(format_link(name, name), format_text(commands[name].help.split("\n\n")[0])) for name in names]
+        yield format_table((title, "Purpose"), purposes)
     yield from ("## Global options", GLOBAL_INTRO, format_table(("Option", "Description"), global_options))
     options = {
         name: [describe_parameter(parameter) for parameter in command.params if not parameter.hidden]

@@ -222,9 +222,9 @@ def check_lake(settings: Settings) -> Iterator[Check]:
         yield Check("root", "ok", f"{root} is a lake")
         yield from check_topics(settings)
     elif not folder.exists():
-        yield Check("root", "ok", f"{root} does not exist yet; `lakelog topic create` makes it a lake")
+        yield Check("root", "ok", f"{root} does not exist yet; `lakelog init` makes it a lake")
     elif not any(folder.iterdir()):
-        yield Check("root", "ok", f"{root} is empty; `lakelog topic create` makes it a lake")
+        yield Check("root", "ok", f"{root} is empty; `lakelog init` makes it a lake")
     else:
         yield _to_failed_check("root", NotFound(f"{root} {lake_root.explain_not_a_lake(folder)}"))
     reason = lake_root.explain_not_writable(folder)

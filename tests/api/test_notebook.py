@@ -1,15 +1,30 @@
 """What a notebook user sees: completions, help and printed results."""
 
+import datetime
 import inspect
 import pydoc
 import re
+from dataclasses import replace
 
 import pytest
 from IPython.core.completer import provisionalcompleter
 from IPython.core.interactiveshell import InteractiveShell
 
 import lakelog
-from lakelog import Appended, Lake, Position, Topic, TopicDescription, Verified
+from lakelog import (
+    Appended,
+    Lake,
+    Position,
+    ResultList,
+    Run,
+    Step,
+    Taken,
+    TakenBatch,
+    Topic,
+    TopicDescription,
+    Verified,
+)
+from lakelog.model.results.result import RuleName
 
 
 def test_completion_offers_only_public_names(tmp_path):
@@ -50,3 +65,27 @@ def test_printed_fields_exist():
         for shown in getattr(result, "_SHOWN", ()):
             assert shown in result.__dataclass_fields__ or hasattr(result, shown), (name, shown)
     assert "config" not in TopicDescription._SHOWN
+
+
+def test_list_of_results_is_a_list_that_shows_a_table(stored):
+    snapshots = stored.snapshots()
+
+    assert isinstance(snapshots, list)
+    assert snapshots._repr_html_().count("<tr>") == 1 + len(snapshots)
+    assert f"<td>{snapshots[0].created_at.isoformat()}</td>" in snapshots._repr_html_()
+    assert ResultList()._repr_html_() is None
+
+
+def test_run_shows_its_steps_warnings_and_table():
+    warnings = {RuleName("Amounts are positive."): 1, "Ignored the column <note>": 0}
+    source = Taken("orders", "./in", 1, 10, 2, {}, [TakenBatch(["a.csv"], 10, 1, 2, {}, warnings=warnings)])
+    steps = [Step("append", "done", 1.0, {"sources": [source.to_dict()]})]
+    time = datetime.datetime(2024, 5, 6)
+    run = Run("id", "orders", "shop", "done", 0, time, time, 1.0, None, {}, {}, {}, steps, {}, {})
+
+    page = ResultList([replace(run, published={"table": "shop.orders_published", "state": "current"})])._repr_html_()
+
+    assert "<td>append</td><td>2 records from 1 file</td>" in page
+    assert "Warning: 1 record failed rule Amounts are positive." in page
+    assert "Warning: Ignored the column &lt;note&gt;" in page
+    assert "Published table: shop.orders_published (current)" in page
