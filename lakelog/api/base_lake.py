@@ -432,7 +432,9 @@ class BaseLake:
         """
         return ResultList(lake_snapshots.list_lake_snapshots(self._context))
 
-    def restore(self, name: str | datetime.datetime, *, log: str = TRUNCATE, dry_run: bool = False) -> list[Restored]:
+    def restore(
+        self, name: str | datetime.datetime, *, log: str = TRUNCATE, dry_run: bool = False, publish: bool | None = None
+    ) -> list[Restored]:
         """Restore every topic to a named snapshot or to a time.
 
         Topics are restored one by one. After an interruption or an error from `Topic.restore`, repeat the call. A
@@ -443,6 +445,8 @@ class BaseLake:
             name: The snapshot name, or a time (a datetime or ISO 8601 text, UTC unless it has a zone).
             log: What to do with log records after the snapshot. See `Topic.restore`.
             dry_run: Only report what would happen.
+            publish: True then audits and publishes each topic. A failure is raised after the other topics are
+                published. False leaves publishing to the next run. So does the default, with a warning.
 
         Returns:
             One result per topic that was not skipped. ``repeated`` is True for those that were left alone.
@@ -453,7 +457,7 @@ class BaseLake:
         Cost: one `Topic.restore` per topic.
         """
         self._context.require_session("restore")
-        return ResultList(lake_snapshots.restore_lake(self._context, name, log=log, dry_run=dry_run))
+        return ResultList(lake_snapshots.restore_lake(self._context, name, log=log, dry_run=dry_run, publish=publish))
 
     # ---- settings and storage format ----
 

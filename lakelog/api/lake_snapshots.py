@@ -6,10 +6,11 @@ import datetime
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
+from lakelog.api import republishing
 from lakelog.api.inspection import describe_snapshots
 from lakelog.api.lake_context import LakeContext
 from lakelog.api.topic import Topic
-from lakelog.errors import NOTHING_WRITTEN, Damaged, InvalidRequest, NotFound, Refused
+from lakelog.errors import NOTHING_WRITTEN, Damaged, InvalidRequest, LakelogError, NotFound, Refused
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.progress import read_progress
 from lakelog.model.durations import parse_duration_ms
@@ -69,11 +70,18 @@ def snapshot_lake(
 
 
 def restore_lake(
-    context: LakeContext, to: At, *, log: str, dry_run: bool, on_skip: OnSkip = log_skipped
+    context: LakeContext,
+    to: At,
+    *,
+    log: str,
+    dry_run: bool,
+    publish: bool | None = False,
+    on_skip: OnSkip = log_skipped,
 ) -> list[Restored]:
     """Restore every topic to a named snapshot or a time. A topic that has not changed since is left alone."""
     if log not in (plan.TRUNCATE, plan.KEEP):
         raise InvalidRequest(f"log must be truncate or keep, not {log!r}.", effect="Nothing was changed.")
+    republishing.check_option(publish)
     when = None if is_snapshot_reference(to) else parse_time(to)
     topics = context.open_all(context.open_registered)
     points = (
@@ -83,11 +91,28 @@ def restore_lake(
     )
     # Check every target first, so that one that is unreadable leaves the whole lake as it is.
     targets = [(topic, plan.resolve_target(topic.log, points[topic.name])) for topic in topics if topic.name in points]
-    return [
+    results = [
         _report_unchanged(topic, target, log=log, dry_run=dry_run)
-        or topic.restore(points[topic.name], log=log, dry_run=dry_run, unless_there=True)
+        or topic.restore(points[topic.name], log=log, dry_run=dry_run, unless_there=True, publish=False)
         for topic, target in targets
     ]
+    return _conclude_all([topic for topic, _ in targets], results, publish=publish)
+
+
+def _conclude_all(topics: list[Topic], results: list[Restored], *, publish: bool | None) -> list[Restored]:
+    """Publish the restored topics. One that fails its audit does not hold up the others."""
+    concluded = []
+    errors = []
+    for topic, result in zip(topics, results, strict=True):
+        try:
+            concluded.append(republishing.conclude(topic._context, result, publish=publish))
+        except LakelogError as error:
+            errors.append(error)
+    for other in errors[1:]:
+        log_warning("%s", other)
+    if errors:
+        raise errors[0]
+    return concluded
 
 
 def _find_snapshots(context: LakeContext, topics: list[Topic], name: str, on_skip: OnSkip) -> dict[str, str]:

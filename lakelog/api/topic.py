@@ -23,6 +23,7 @@ from lakelog.api import (
     publishing,
     quality,
     quarantine,
+    republishing,
     restore,
     revert,
     snapshots,
@@ -1168,7 +1169,9 @@ class Topic(Discoverable):
         return ResultList(loads.read_loads(self.log, limit))
 
     @_requires_spark
-    def revert(self, *loads: str | os.PathLike[str] | Load | Appended, dry_run: bool = False) -> Reverted:
+    def revert(
+        self, *loads: str | os.PathLike[str] | Load | Appended, dry_run: bool = False, publish: bool | None = None
+    ) -> Reverted:
         """Make the latest table what it would be had these loads never been appended. Other loads are kept.
 
         Readers see one commit. The records move from the log to the quarantine (reason REVERTED), and a new epoch
@@ -1179,6 +1182,8 @@ class Topic(Discoverable):
             loads: Ids or unique prefixes of ids, names of loaded files, or results of `append` or `loads`. A file name
                 reverts only that file, even if its load had others.
             dry_run: Return the counts and sample rows without changing anything.
+            publish: True then audits the latest table and updates the published table, as the command does. False
+                leaves that to the next run. So does the default, with a warning.
 
         Returns:
             The number of ``records`` taken out, and the numbers of keys ``added``, ``changed`` and ``removed``.
@@ -1189,11 +1194,15 @@ class Topic(Discoverable):
             LogIncomplete: Compaction or retention has removed records that the result needs, and time travel cannot
                 supply them. Nothing was changed.
             Refused: The latest table was restored, and has to replay a compacted log first (MERGE_NEEDED).
+            GateFailed: With ``publish=True``, the audit failed. The revert stands, and ``details["change"]`` has
+                its result.
 
         Cost: reads the log from the load on, and the load's key ranges in two versions of the latest table. Then
         rewrites the files that have its records or rows.
         """
-        return revert.revert_loads(self._context, loads, dry_run=dry_run)
+        republishing.check_option(publish)
+        result = revert.revert_loads(self._context, loads, dry_run=dry_run)
+        return republishing.conclude(self._context, result, publish=publish)
 
     def snapshots(self) -> list[Snapshot]:
         """List the topic's snapshots, sorted by epoch and then by end offsets.
@@ -1308,7 +1317,15 @@ class Topic(Discoverable):
         return time_travel.diff(self.log, before, after)
 
     @_requires_spark
-    def restore(self, to: Point, *, log: str = TRUNCATE, dry_run: bool = False, unless_there: bool = False) -> Restored:
+    def restore(
+        self,
+        to: Point,
+        *,
+        log: str = TRUNCATE,
+        dry_run: bool = False,
+        unless_there: bool = False,
+        publish: bool | None = None,
+    ) -> Restored:
         """Restore the latest table to a snapshot, version or time.
 
         With ``log="truncate"``, later records move from the log to quarantine (reason RESTORED), and a new epoch
@@ -1325,6 +1342,8 @@ class Topic(Discoverable):
             dry_run: Only report what would happen.
             unless_there: Do nothing, and set ``repeated`` in the result, if the topic was already restored to this
                 target and nothing has been appended since.
+            publish: True then audits the latest table and updates the published table, as the command does. False
+                leaves that to the next run. So does the default, with a warning.
 
         Returns:
             The restored state, and the log's ``epoch`` and ``ends``. A dry run also counts the ``records`` that would
@@ -1336,10 +1355,12 @@ class Topic(Discoverable):
             LogIncomplete: With ``keep``, later deletes were removed from the log, or it diverges from the snapshot.
             Damaged: The log was modified outside lakelog. Only ``truncate`` recovers from a manual RESTORE or DELETE.
             Conflict: Every attempt hit a commit conflict. The message states whether the restore is pending.
+            GateFailed: With ``publish=True``, the audit failed. The restore stands, and ``details["change"]`` has
+                its result.
 
         Example:
             topic.restore("before-backfill", dry_run=True)
-            topic.restore("before-backfill")
+            topic.restore("before-backfill", publish=True)
 
         Cost: reads metadata, copies the truncated records and counts those to replay. It grows with the number of keys
         only if the log was cleaned (offsets are compared), the snapshot is a separate table or its version had too
@@ -1347,7 +1368,9 @@ class Topic(Discoverable):
         """
         if log not in (TRUNCATE, KEEP):
             raise InvalidRequest(f"log must be truncate or keep, not {log!r}.", effect="Nothing was changed.")
-        return restore.restore_topic(self._context, to, log=log, dry_run=dry_run, unless_there=unless_there)
+        republishing.check_option(publish)
+        result = restore.restore_topic(self._context, to, log=log, dry_run=dry_run, unless_there=unless_there)
+        return republishing.conclude(self._context, result, publish=publish)
 
     # ---- cleaning and retention ----
 

@@ -70,7 +70,7 @@ def revert(
             announce_publish(lake, [topic], no_publish=flags.no_publish)
             call.confirm(f"Revert {', '.join(names)} in {topic}")
     with output.show_spinner(f"{topic}: reverting"):
-        result = target.revert(*names)
+        result = target.revert(*names, publish=False)
     return publish_and_report(call, lake, [result], _print_reverted, no_publish=flags.no_publish)
 
 
@@ -98,6 +98,10 @@ def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.pr
         line(f"  consumer groups that have read the load: {', '.join(result.readers)}")
     if result.snapshots:
         line(f"  snapshots that still contain the load: {_join_first(result.snapshots)}")
+    if result.undo:
+        line(f"  to undo: {result.undo}")
+    for warning in result.warnings:
+        output.print_message(f"Warning: {warning}")
     if result.derived:
         keys = _join_first([output.format_cell(key) for key in result.derived_keys], result.derived)
         output.print_message(

@@ -210,7 +210,7 @@ def restore(
     def run(point: str, *, dry: bool) -> list[Any]:
         with output.show_spinner("comparing" if dry else "restoring"):
             if topic is not None:
-                return [lake.topic(topic).restore(point, log=flags.log, dry_run=dry)]
+                return [lake.topic(topic).restore(point, log=flags.log, dry_run=dry, publish=False)]
             results = lake_snapshots.restore_lake(
                 lake._context, point, log=flags.log, dry_run=dry, on_skip=skipped.__setitem__
             )

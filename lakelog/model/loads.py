@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from lakelog.model.results import Result
+from lakelog.model.results import Published, Result
 
 # The length to which terminal output shortens the id of a load.
 SHORT_ID_LENGTH = 8
@@ -72,9 +72,24 @@ class Reverted(Result):
         version: The version of the latest table afterwards, or None if nothing was written.
         source: The ``source`` of the records in the quarantine, or None if nothing was written.
         repeated: Everything was already reverted, and nothing was done.
+        undo: The call or command that undoes it. None in a dry run, or if nothing was changed.
+        published: The publish that followed, if ``publish=True`` was given and the topic has a published table.
+        warnings: Anything else that needs attention, as sentences.
     """
 
-    _SHOWN = ("topic", "loads", "records", "added", "changed", "removed", "derived", "version", "dry_run")
+    _SHOWN = (
+        "topic",
+        "loads",
+        "records",
+        "added",
+        "changed",
+        "removed",
+        "derived",
+        "version",
+        "dry_run",
+        "undo",
+        "warnings",
+    )
 
     topic: str
     loads: list[str]
@@ -93,6 +108,9 @@ class Reverted(Result):
     source: str | None = None
     dry_run: bool = False
     repeated: bool = False
+    undo: str | None = None
+    published: Published | None = None
+    warnings: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True)

@@ -142,6 +142,10 @@ def print_restored(result: Restored, *, line: Callable[[str], None] = print_line
         line(f"  consumer groups that have read past the restore point: {', '.join(result.readers)}")
     if result.later:
         line(f"  later snapshots, which are kept: {', '.join(result.later)}")
+    if result.undo:
+        line(f"  to undo: {result.undo}")
+    for warning in result.warnings:
+        print_message(f"Warning: {warning}")
 
 
 def print_imported(result: Imported) -> None:

@@ -224,7 +224,8 @@ def _restore(work: JobContext) -> Outcome:
     args = work.given
     skipped = dict[str, str]()
     if not args.all:
-        return _publish_change(work, work.topic.restore(args.to, log=args.log, dry_run=args.dry_run, unless_there=True))
+        change = work.topic.restore(args.to, log=args.log, dry_run=args.dry_run, unless_there=True, publish=False)
+        return _publish_change(work, change)
     restored = restore_lake(
         work.lake._context, args.to, log=args.log, dry_run=args.dry_run, on_skip=skipped.__setitem__
     )
@@ -235,7 +236,7 @@ def _restore(work: JobContext) -> Outcome:
 
 
 def _revert(work: JobContext) -> Outcome:
-    return _publish_change(work, work.topic.revert(*work.given.load, dry_run=work.given.dry_run))
+    return _publish_change(work, work.topic.revert(*work.given.load, dry_run=work.given.dry_run, publish=False))
 
 
 def _publish_change(work: JobContext, change: Reverted | Restored) -> Outcome:

@@ -1,4 +1,4 @@
-"""End a revert or restore as a run ends: audit the latest table, and publish it if it passes."""
+"""Report a revert or restore together with the publish that follows it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import LakelogError, extend_message
+from lakelog.errors import LakelogError
 from lakelog.job.commands.each_topic import TopicOutcomes
 from lakelog.model.text import hints_for_topic
 from lakelog.storage import session_conf
@@ -37,17 +37,13 @@ class Republished:
 
 def republish(lake: BaseLake, change: Reverted | Restored) -> Republished:
     """Bring the topic's published table up to date, if it has one. An error is returned, because the change stands."""
-    from lakelog.api.publishing import publish_audited
+    from lakelog.api.republishing import publish_change
 
     try:
         with hints_for_topic(change.topic), translate_crashes():
             with session_conf.operation(lake._context.session):
-                return Republished(change, publish_audited(lake.topic(change.topic)._context))
+                return Republished(change, publish_change(lake.topic(change.topic)._context))
     except LakelogError as error:
-        extend_message(
-            error,
-            after=f"The change to {change.topic} is complete, but its published table still has the earlier rows.",
-        )
         return Republished(change, error=error)
 
 

@@ -284,14 +284,14 @@ class SelfTest:
         wrong = self.topic.append([_build_record(1, "wrong", 99), _build_record(2, "wrong", 99)])
         self.topic.append([_build_record(2, "rob", 2)])
         self.topic.merge()
-        self.topic.revert(wrong)
+        self.topic.revert(wrong, publish=False)
         self.rows[2] = "rob"
         _expect_rows(self.topic.latest(), self.rows)
         return "took out one load and kept the next"
 
     def restore(self) -> str:
         """Restore the first state."""
-        self.topic.restore(self.name)
+        self.topic.restore(self.name, publish=False)
         self.rows = dict(FIRST_ROWS)
         _expect_rows(self.topic.latest(), self.rows)
         _expect(self.topic.ends(), {0: 3})

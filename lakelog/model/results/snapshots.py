@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 from dataclasses import dataclass, field
 
+from lakelog.model.results.publishing import Published
 from lakelog.model.results.result import Result
 
 
@@ -77,6 +78,9 @@ class Restored(Result):
         removed: In a dry run, the number of keys that would be removed.
         replay: If the log is kept, partition to the offset range [first, end) that the next merge applies again.
         replay_records: The number of records in those ranges.
+        undo: The call or command that undoes it. None in a dry run, or if nothing was changed.
+        published: The publish that followed, if ``publish=True`` was given and the topic has a published table.
+        warnings: Anything else that needs attention, as sentences.
     """
 
     _SHOWN = (
@@ -91,6 +95,8 @@ class Restored(Result):
         "readers",
         "dry_run",
         "repeated",
+        "undo",
+        "warnings",
     )
 
     topic: str
@@ -112,6 +118,9 @@ class Restored(Result):
     removed: int | None = None
     replay: dict[int, tuple[int, int]] = field(default_factory=dict)
     replay_records: int = 0
+    undo: str | None = None
+    published: Published | None = None
+    warnings: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True)
