@@ -316,6 +316,8 @@ class Topic(Discoverable):
         timestamp_format: str | Sequence[str] | None = None,
         decimal_comma: bool = False,
         thousands_separator: str | None = None,
+        accounting_signs: bool = False,
+        currency_symbol: str | None = None,
         file_order: str | None = None,
         expected_offset: Mapping[int, int] | None = None,
         token: str | Token | None = None,
@@ -370,6 +372,8 @@ class Topic(Discoverable):
             timestamp_format: One or more Spark patterns of timestamps in text, such as ``dd/MM/yyyy HH:mm:ss``.
             decimal_comma: Numbers have a decimal comma, as in ``19,90``.
             thousands_separator: The character that groups digits, such as the comma in ``1,250.50``.
+            accounting_signs: Negative numbers may be ``(42.10)`` or ``42.10-``, or have a typographic minus sign.
+            currency_symbol: The text that may precede or follow a number, such as ``$`` or ``EUR``.
             file_order: ``"given"`` loads files in the order of ``source``, and ``"path"`` sorts them by path. The
                 default is by path, with a warning if that changes their order.
             expected_offset: Partition to its required log end offset (KIP-27); -1 is unconditional. Records may also
@@ -417,6 +421,8 @@ class Topic(Discoverable):
             "timestamp_format": timestamp_format,
             "decimal_comma": decimal_comma,
             "thousands_separator": thousands_separator,
+            "accounting_signs": accounting_signs,
+            "currency_symbol": currency_symbol,
             "file_order": file_order,
             "decode": decode,
         }
@@ -516,6 +522,8 @@ class Topic(Discoverable):
         timestamp_format: str | Sequence[str] | None = None,
         decimal_comma: bool = False,
         thousands_separator: str | None = None,
+        accounting_signs: bool = False,
+        currency_symbol: str | None = None,
         file_order: str | None = None,
         identity: str | InputIdentity,
         chunk: int = 1_000_000,
@@ -542,6 +550,8 @@ class Topic(Discoverable):
             timestamp_format: One or more Spark patterns of timestamps in text, such as ``dd/MM/yyyy HH:mm:ss``.
             decimal_comma: Numbers have a decimal comma, as in ``19,90``.
             thousands_separator: The character that groups digits, such as the comma in ``1,250.50``.
+            accounting_signs: Negative numbers may be ``(42.10)`` or ``42.10-``, or have a typographic minus sign.
+            currency_symbol: The text that may precede or follow a number, such as ``$`` or ``EUR``.
             file_order: ``"path"`` (the default) sorts the files by path, and ``"given"`` keeps their order.
             identity: Identifies the input across attempts, for example by name, size and digest. The result of
                 `lakelog.ingest.identity.identify_files` also detects files that change while they are read.
@@ -577,6 +587,8 @@ class Topic(Discoverable):
             timestamp_format=timestamp_format,
             decimal_comma=decimal_comma,
             thousands_separator=thousands_separator,
+            accounting_signs=accounting_signs,
+            currency_symbol=currency_symbol,
             file_order=file_order,
         )
         return bulk_load.load_files(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -66,6 +67,8 @@ FILE_OPTIONS = _by_name(
     InputOption("timestamp_format", list, "PATTERN", "Timestamp pattern, for example 'dd/MM/yyyy HH:mm'. Repeatable."),
     InputOption("decimal_comma", bool, None, "Numbers have a decimal comma, as in 19,90."),
     InputOption("thousands_separator", str, "CHAR", "The character that groups digits, for example ',' in 1,250.50."),
+    InputOption("accounting_signs", bool, None, "Negative numbers may be (42.10), 42.10- or have a typographic minus."),
+    InputOption("currency_symbol", str, "TEXT", "The text that may precede or follow a number, such as '$' or EUR."),
 )
 # All options of an append, in the order of the help.
 INPUT_OPTIONS = _by_name(
@@ -92,6 +95,8 @@ INPUT_OPTIONS = _by_name(
 # The options that only a Kafka source has.
 KAFKA_OPTIONS = ("mirror", "resync")
 THOUSANDS_SEPARATORS = (",", ".", " ", "'", "_", "\u00a0", "\u202f", "\u2019")
+# A symbol is dropped from numbers, so it cannot be a digit, a sign or a separator.
+CURRENCY_SYMBOL = r"[^\d\s.,()+\u2212-]+\.?"
 # Text that every usable encoding can round-trip.
 SAMPLE = 'key,"value"\n'
 
@@ -118,6 +123,8 @@ class ValueFormats:
     timestamp_format: str | Sequence[str] | None = None
     decimal_comma: bool = False
     thousands_separator: str | None = None
+    accounting_signs: bool = False
+    currency_symbol: str | None = None
 
     def __post_init__(self) -> None:
         for name, example in (("date_format", "dd/MM/yyyy"), ("timestamp_format", "dd/MM/yyyy HH:mm:ss")):
@@ -128,8 +135,12 @@ class ValueFormats:
             if not patterns or not all(isinstance(pattern, str) and pattern.strip() for pattern in patterns):
                 raise InvalidRequest(f"{format_option(name, given)}: must be a pattern, for example {example!r}.")
             object.__setattr__(self, name, patterns if len(patterns) > 1 else patterns[0])
-        if not isinstance(self.decimal_comma, bool):
-            raise InvalidRequest(f"decimal_comma={self.decimal_comma!r}: must be True or False.")
+        for name in ("decimal_comma", "accounting_signs"):
+            if not isinstance(getattr(self, name), bool):
+                raise InvalidRequest(f"{name}={getattr(self, name)!r}: must be True or False.")
+        symbol = self.currency_symbol
+        if symbol is not None and not (isinstance(symbol, str) and re.fullmatch(CURRENCY_SYMBOL, symbol)):
+            raise InvalidRequest(f"{format_option('currency_symbol', symbol)}: must be a symbol or code, such as EUR.")
         option = format_option("thousands_separator", self.thousands_separator)
         if self.thousands_separator not in (None, *THOUSANDS_SEPARATORS):
             raise InvalidRequest(f"{option}: must be a comma, a period, a space, an apostrophe or an underscore.")

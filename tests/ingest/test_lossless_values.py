@@ -42,6 +42,11 @@ AMERICAN = [
     ("d", "-86400000", "1969-12-31"),
     ("d", "5", Rejected()),
 ]
+ACCOUNTING = [
+    *[("m", text, "-1250.50") for text in ("(1,250.50)", "1250.5-", "\u22121250.5", "($1,250.50)", "$-1250.5")],
+    *[("i", text, "5") for text in ("5", "$5", "$ 5", "5\xa0$")],
+    *[("i", text, Rejected()) for text in ("(-5)", "-5-", "(5-)", "(5", "1$5", "$5$", "$", "€5")],
+]
 EPOCH = [("t", "1773482400", TEN), ("n", "1773482400.000001", f"{TEN}.000001"), ("t", "1773482400000", Rejected())]
 
 
@@ -79,6 +84,12 @@ def find_mismatches(parse_rows, path, cases, **options):
             AMERICAN,
             {"thousands_separator": ",", "date_format": "epoch_millis", "timestamp_format": "M/d/yyyy h:mm a XXX"},
             id="american",
+            marks=pytest.mark.long,
+        ),
+        pytest.param(
+            ACCOUNTING,
+            {"thousands_separator": ",", "accounting_signs": True, "currency_symbol": "$"},
+            id="accounting",
             marks=pytest.mark.long,
         ),
         pytest.param(EPOCH, {"timestamp_format": "epoch_seconds"}, id="epoch", marks=pytest.mark.long),

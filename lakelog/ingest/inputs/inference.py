@@ -71,6 +71,8 @@ def types_like(
     timestamp_format: str | Sequence[str] | None = None,
     decimal_comma: bool = False,
     thousands_separator: str | None = None,
+    accounting_signs: bool = False,
+    currency_symbol: str | None = None,
     columns: str | Sequence[str] | None = None,
 ) -> dict[str, str]:
     """Infer the key and value types of a topic for a source. Nothing is created.
@@ -100,6 +102,8 @@ def types_like(
         timestamp_format=timestamp_format,
         decimal_comma=decimal_comma,
         thousands_separator=thousands_separator,
+        accounting_signs=accounting_signs,
+        currency_symbol=currency_symbol,
         columns=columns,
     )
     return split_schema(spark, _infer_schema(spark, source, options, key_columns)[0], key_columns)
@@ -313,7 +317,7 @@ def _build_type_counts(texts: Sequence[Column], formats: ValueFormats) -> Iterat
     # Nothing tells a count from 1970 from any other integer.
     has_pattern = bool(patterns) and times.EPOCH_SCALES.keys().isdisjoint(patterns)
     for index, written in enumerate(texts):
-        text = numbers.normalize_separators(written, formats)
+        text = numbers.normalize_number(written, formats)
         may_be_time = written.rlike(r"\d" if has_pattern else DATE_LIKE)
         date = F.when(may_be_time & ~written.contains(":"), times.parse_time(written, "date", formats))
         point = F.instr(text, ".")

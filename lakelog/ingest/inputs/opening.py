@@ -101,6 +101,8 @@ class FileOptions:
         timestamp_format: str | Sequence[str] | None = None,
         decimal_comma: bool = False,
         thousands_separator: str | None = None,
+        accounting_signs: bool = False,
+        currency_symbol: str | None = None,
         file_order: str | None = None,
         decode: str | Mapping[str, Any] | None = None,
     ) -> FileOptions:
@@ -109,7 +111,14 @@ class FileOptions:
         dialect.check()
         if file_order not in (None, "path", "given"):
             raise InvalidRequest(f"{format_option('file_order', file_order)}: must be 'path' or 'given'.")
-        formats = ValueFormats(date_format, timestamp_format, decimal_comma, thousands_separator)
+        formats = ValueFormats(
+            date_format=date_format,
+            timestamp_format=timestamp_format,
+            decimal_comma=decimal_comma,
+            thousands_separator=thousands_separator,
+            accounting_signs=accounting_signs,
+            currency_symbol=currency_symbol,
+        )
         if record_path is not None and not (isinstance(record_path, str) and record_path):
             raise InvalidRequest(f"{format_option('record_path', record_path)}: must name an array, such as 'data'.")
         return cls(format, dialect, decode, formats, file_order, record_path=record_path)

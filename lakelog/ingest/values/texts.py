@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.ingest.options import ValueFormats, format_option
 from lakelog.ingest.values import numbers, times
+from lakelog.model.hints import name_option, spell_option
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
 
@@ -52,7 +53,7 @@ def parse_text(text: Column, type_name: str, formats: ValueFormats | None) -> Co
         return times.parse_time(text, type_name, stated)
     if not is_number(type_name):
         return text.try_cast(type_name)
-    text = numbers.normalize_separators(text, stated)
+    text = numbers.normalize_number(text, stated)
     if type_name in numbers.FLOATS:
         return numbers.parse_float(text, type_name)
     if type_name in numbers.INTEGERS:
@@ -109,6 +110,12 @@ def list_hints(type_name: str, formats: ValueFormats | None) -> dict[str, str]:
         return hints | {"NaN": "for missing values in pandas, use a nullable type, as in astype('Int64')"}
     if type_name in numbers.INTEGERS:
         hints[numbers.ABBREVIATED] = "a spreadsheet may have rounded it; export the column with all its digits"
+    if not formats.currency_symbol:
+        priced = rf"[(\u2212-]?(?:{numbers.CURRENCY})[^\x00]+|[^\x00]+(?:{numbers.CURRENCY})\)?"
+        hints[priced] = f"if all amounts are in that currency, give its symbol as {name_option('currency_symbol')}"
+    if not formats.accounting_signs:
+        signed = rf"(?=[^\x00]*\d)(?:{numbers.ACCOUNTING_SIGN})"
+        hints[signed] = f"if it is negative, specify {spell_option('accounting_signs')}"
     if numbers.has_separators(formats):
         return hints | {r"[+-]?\d+([^\w\x00]\d+)+": "check the decimal and thousands separators that you specified"}
     return hints | {
