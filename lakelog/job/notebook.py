@@ -21,6 +21,7 @@ from lakelog.job.running.start import list_runs, start_run
 from lakelog.model.databases import Compared
 from lakelog.model.declarations import Applied
 from lakelog.model.results import Run
+from lakelog.model.text import hints_for_config
 from lakelog.model.warning import log_warning
 
 Config = str | os.PathLike[str] | Mapping[str, Any] | None
@@ -55,7 +56,8 @@ def run(lake: BaseLake, config: Config, options: RunOptions, *, stop: threading.
     """Run one topic or all, and return their reports or raise the most serious failure."""
     _reject_topic_as_config(lake, config)
     caller = _PythonCaller(stop)
-    result = start_run(lambda: _load(lake, config), options, caller, lake=lake)
+    with hints_for_config(is_file=not isinstance(config, Mapping)):
+        result = start_run(lambda: _load(lake, config), options, caller, lake=lake)
     if result.error is None:
         return list_runs(result)
     error, original = caller.failures[result.error["error"]]

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import shlex
 
-from lakelog.model.text import choose_hint, get_hinted_topic
+from lakelog.model.text import choose_hint, choose_source_hint, get_hinted_topic
+from lakelog.model.toml_text import format_value
 
 
 def quote_argument(text: str) -> str:
@@ -35,6 +36,20 @@ def spell_options(**options: object) -> str:
     """Return options as the user would add them to a call or a command. Those that are None are left out."""
     spelled = [spell_option(name, value) for name, value in options.items() if value is not None]
     return choose_hint(", ", " ").join(spelled)
+
+
+def spell_source_option(name: str, *values: object) -> str:
+    """Return a source's option as ``sync = true`` for lakelog.toml, or as ``sync=True`` for `Lake.init`.
+
+    Several values are alternatives.
+    """
+    return " or ".join(choose_source_hint(f"{name}={value!r}", f"{name} = {format_value(value)}") for value in values)
+
+
+def locate_source_option(name: str, *values: object) -> str:
+    """Return `spell_source_option`, or without a value just the name, followed by where the user sets it."""
+    place = choose_source_hint("in lake.init()", "on the source in lakelog.toml")
+    return f"{spell_source_option(name, *values) or name} {place}"
 
 
 def name_invocation() -> str:

@@ -8,6 +8,7 @@ from contextvars import ContextVar
 
 _ON_COMMAND_LINE = ContextVar("lakelog_on_command_line", default=False)
 _TOPIC = ContextVar("lakelog_hinted_topic", default="TOPIC")
+_HAS_CONFIG_FILE = ContextVar("lakelog_has_config_file", default=True)
 
 
 @contextlib.contextmanager
@@ -28,6 +29,21 @@ def hints_for_topic(topic: str | None) -> Iterator[None]:
         yield
     finally:
         _TOPIC.reset(token)
+
+
+@contextlib.contextmanager
+def hints_for_config(*, is_file: bool) -> Iterator[None]:
+    """Say whether the block's sources come from lakelog.toml, as opposed to the keywords of `Lake.init`."""
+    token = _HAS_CONFIG_FILE.set(is_file)
+    try:
+        yield
+    finally:
+        _HAS_CONFIG_FILE.reset(token)
+
+
+def choose_source_hint(keyword: str, toml: str) -> str:
+    """Return the spelling that fits the place where the user sets a source's options."""
+    return toml if _HAS_CONFIG_FILE.get() else keyword
 
 
 def get_hinted_topic() -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 
@@ -10,6 +9,7 @@ from lakelog.errors import NOTHING_WRITTEN, Refused
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.hints import locate_source_option
 from lakelog.sources.protocol import Source
 
 if TYPE_CHECKING:
@@ -38,8 +38,8 @@ def require_unmoved(
             raise Refused(
                 f"{topic.name}: {source} has data that was already loaded from {former}.",
                 effect=NOTHING_WRITTEN,
-                fix=f"If the {kind} has moved, add name = {json.dumps(former, ensure_ascii=False)} to its source in"
-                " lakelog.toml, so that it continues where it was. To load everything again, give it any other name.",
+                fix=f"If the {kind} has moved, add {locate_source_option('name', former)}, so that it continues"
+                " where it was. To load everything again, give it any other name.",
                 name="SOURCE_REPLACED",
                 expected=former,
                 actual=str(source),

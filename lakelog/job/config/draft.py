@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import sys
@@ -13,6 +12,7 @@ from typing import Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, NotReady
 from lakelog.job.config.settings import CONFIG_FILE, Settings, find_config_file, get_root_override, load
+from lakelog.model.toml_text import format_key, format_value
 
 if sys.version_info >= (3, 11):
     import tomllib
@@ -51,7 +51,7 @@ class ConfigDraft:
         Raises:
             InvalidConfig: The section is invalid, or the old one is written in a way that cannot be removed.
         """
-        lines = [f"[{kind}.{_format_key(name)}]"]
+        lines = [f"[{kind}.{format_key(name)}]"]
         for setting, value in section.items():
             if comments and setting in comments:
                 lines += [f"# {line}" for line in comments[setting].splitlines()]
@@ -98,19 +98,6 @@ class ConfigDraft:
             raise NotReady(
                 f"{self.file} cannot be written: {error.strerror}.", fix="Choose another with --config."
             ) from error
-
-
-def format_value(value: Any) -> str:
-    """Format a value as TOML. JSON's strings, numbers and booleans are also TOML's."""
-    if isinstance(value, Mapping):
-        return "{" + ", ".join(f"{_format_key(name)} = {format_value(item)}" for name, item in value.items()) + "}"
-    if isinstance(value, (list, tuple)):
-        return f"[{', '.join(map(format_value, value))}]"
-    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
-
-
-def _format_key(name: str) -> str:
-    return name if re.fullmatch(r"[A-Za-z0-9_-]+", name) else format_value(name)
 
 
 def _parse(text: str) -> dict[str, Any] | None:

@@ -9,7 +9,8 @@ from typing import Any
 from urllib.parse import unquote
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
-from lakelog.job.config.draft import ConfigDraft, format_value
+from lakelog.job.config.draft import ConfigDraft
+from lakelog.model.toml_text import format_value
 from lakelog.sources.jdbc.connection import JdbcConnection
 
 # The variables from which each database's own client takes its password.

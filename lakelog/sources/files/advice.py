@@ -8,54 +8,76 @@ from collections.abc import Mapping, Sequence
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.log.ledger import LedgerEntry
+from lakelog.model.hints import locate_source_option, spell_source_option
 from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.files.listing import File
+from lakelog.sources.files.name_order import ARRIVAL, AUTO, MODIFIED, NAME
 from lakelog.sources.files.settings import DirectorySettings
 
-WHERE = "on the source in lakelog.toml"
-KEEP_ARRIVAL = 'If the last file to arrive should win, set file_order = "arrival".'
+
+def list_exclude(name: str) -> list[str]:
+    """Return the ``exclude`` that passes over a delivery. The name of a dump in parts ends with a wildcard."""
+    return ["*".join(map(glob.escape, name.split("*"))) if name.endswith("*") else glob.escape(name)]
 
 
-def format_exclude(name: str) -> str:
-    """Format the setting that passes over a delivery. The name of a dump in parts ends with a wildcard."""
-    pattern = "*".join(map(glob.escape, name.split("*"))) if name.endswith("*") else glob.escape(name)
-    return f"exclude = [{json.dumps(pattern, ensure_ascii=False)}]"
+def _spell_order(order: str) -> str:
+    return spell_source_option("file_order", order)
+
+
+def _locate_order(*orders: str) -> str:
+    return locate_source_option("file_order", *orders)
+
+
+def _advise_arrival() -> str:
+    return f"If the last file to arrive should win, set {_spell_order(ARRIVAL)}."
+
+
+def advise_on_sync() -> str:
+    """Say how to settle whether the files are full dumps, as the end of a sentence."""
+    return f"set {locate_source_option('sync', True)}, or else {spell_source_option('sync', False)}."
 
 
 def describe_wait(done_file: str) -> str:
     """Say what a dump in parts waits for."""
     if not done_file:
         return "a part is still being written"
-    return f'{done_file} has not followed its parts; if the sender writes none, set done_file = "" on the source'
+    setting = locate_source_option("done_file", "")
+    return f"{done_file} has not followed its parts; if the sender writes none, set {setting}"
+
+
+def describe_missing_parts(count: int, previous: str, expected: int) -> str:
+    """Say why a dump that has fewer parts than the one before it waits."""
+    setting = locate_source_option("done_file", "")
+    return f"it has {format_count(count, 'part')}, and {previous} had {expected}; to load it as it is, set {setting}"
 
 
 def describe_late_dump(name: str, newer: str, *, by_name: bool) -> str:
     """Describe the hazard of a dump that seems older than a loaded one, by its name or else its modification time."""
     return (
-        f"The dump {name} arrived after {newer}, and replaces its rows. To skip older dumps, set file_order ="
-        f' "{"name" if by_name else "modified"}" {WHERE}; if this one is loaded, sync {newer} again. If the last dump'
-        ' to arrive is the newest, set file_order = "arrival".'
+        f"The dump {name} arrived after {newer}, and replaces its rows. To skip older dumps, set"
+        f" {_locate_order(NAME if by_name else MODIFIED)}; if this one is loaded, sync {newer} again. If the last dump"
+        f" to arrive is the newest, set {_spell_order(ARRIVAL)}."
     )
 
 
 def describe_equal_dump(name: str, original: str) -> str:
     """Describe the hazard of a dump that equals an earlier one, and whose name does not say which is newer."""
-    return f'The dump {_describe_copy(name, original)} If it is a new dump, set file_order = "arrival".'
+    return f"The dump {_describe_copy(name, original)} If it is a new dump, set {_spell_order(ARRIVAL)}."
 
 
 def describe_equal_changes(name: str, original: str) -> str:
     """Describe the hazard of a file that equals an earlier one, but is named like a delivery of its own."""
     return (
-        f'{_describe_copy(name, original)} If a higher number always means new changes, set file_order = "name".'
-        ' If every new name does, set file_order = "modified".'
+        f"{_describe_copy(name, original)} If a higher number always means new changes, set {_spell_order(NAME)}."
+        f" If every new name does, set {_spell_order(MODIFIED)}."
     )
 
 
 def _describe_copy(name: str, original: str) -> str:
     return (
         f"{name} was already loaded as {original}, so it brings back old rows. If it is a copy, set"
-        f" {format_exclude(name)} {WHERE}."
+        f" {locate_source_option('exclude', list_exclude(name))}."
     )
 
 
@@ -64,14 +86,14 @@ def describe_late_changes(name: str, newer: str, *, is_certain: bool) -> str:
     problem = f"{name} arrived after {newer}, and replaces later changes of its keys."
     if is_certain:
         return f"{problem} The log no longer has those loads. Append a copy without the rows that have changed since."
-    return f'{problem} To keep the later changes, set file_order = "name" {WHERE}. {KEEP_ARRIVAL}'
+    return f"{problem} To keep the later changes, set {_locate_order(NAME)}. {_advise_arrival()}"
 
 
 def describe_arrival(name: str, doubt: str) -> str:
     """Warn of a file that seems old, but loads in the order of arrival because its source has no ``file_order``."""
     return (
         f"{name} {doubt}, so it may have replaced later changes of its keys. To check the order of files and skip"
-        f' copies, set file_order = "auto" {WHERE}. {KEEP_ARRIVAL}'
+        f" copies, set {_locate_order(AUTO)}. {_advise_arrival()}"
     )
 
 
@@ -79,7 +101,7 @@ def describe_doubtful_order(name: str, other: str) -> str:
     """Warn of a file that follows another only in the alphabet."""
     return (
         f"{name} was loaded after {other} because of its name, but was modified earlier. If {other} is newer, append"
-        f' it again. To load files in the order in which they were written, set file_order = "modified" {WHERE}.'
+        f" it again. To load files in the order in which they were written, set {_locate_order(MODIFIED)}."
     )
 
 
@@ -88,7 +110,7 @@ def describe_mistyped_date(name: str, *, is_placed: bool) -> str:
     problem = f"{name} is dated long after it was written"
     if is_placed:
         return f"{problem}, so its modification time decided its place. If it replaced newer rows, revert it."
-    return f'{problem}. To place such a file by its modification time, set file_order = "auto" {WHERE}.'
+    return f"{problem}. To place such a file by its modification time, set {_locate_order(AUTO)}."
 
 
 def advise_on_mass_deletes(topic: str, allowed_hazards: Sequence[str], *, is_empty: bool) -> str:
@@ -106,14 +128,26 @@ def advise_on_mass_deletes(topic: str, allowed_hazards: Sequence[str], *, is_emp
     return f"If {condition}, accept such dumps from now on with {command}."
 
 
-def build_parts_error(topic: str, name: str, sibling: str, counts: Mapping[str, int]) -> Refused:
+def build_parts_error(topic: str, name: str, reason: str, counts: Mapping[str, int]) -> Refused:
+    """Build the error for a mass delete by a file that shares no keys with the others of its date."""
+    return Refused(
+        f"{topic}: {reason} As a whole dump, {name} would delete {format_count(counts['deleted'], 'row')}.",
+        effect=NOTHING_WRITTEN,
+        fix=f"To load the files of each date as one dump, set {locate_source_option('parts_by_date', True)}. If each"
+        f" file holds the whole table, set {spell_source_option('parts_by_date', False)}.",
+        name="SYNC_UNCONFIRMED",
+        counts=counts,
+    )
+
+
+def build_folder_error(topic: str, name: str, sibling: str, counts: Mapping[str, int]) -> Refused:
     """Build the error for a mass delete by a file that may be only a part of a dump, and so must not be confirmed."""
     return Refused(
         f"{topic}: as a whole dump, {name} would delete {format_count(counts['deleted'], 'row')}, but it shares its"
         f" folder with {sibling}.",
         effect=NOTHING_WRITTEN,
-        fix=f'If the files of a dated folder are the parts of one dump, set done_file = "" {WHERE}. Only if this file'
-        " holds the whole table, sync it by hand.",
+        fix=f"If the files of a dated folder are the parts of one dump, set {locate_source_option('done_file', '')}."
+        " Only if this file holds the whole table, sync it by hand.",
         name="SYNC_UNCONFIRMED",
         counts=counts,
     )
@@ -121,12 +155,12 @@ def build_parts_error(topic: str, name: str, sibling: str, counts: Mapping[str, 
 
 def build_order_error(first: str, second: str, readings: Sequence[str]) -> InvalidRequest:
     """Ask for the order of two deliveries. ``readings`` are the ways to read their dates, if they have any."""
-    choices = " or ".join(f'file_order = "{choice}"' for choice in readings or ("modified", "name"))
+    choices = readings or (MODIFIED, NAME)
     reason = "their dates can be read in several ways" if readings else "their names have no date that says so"
     return InvalidRequest(
         f"Cannot tell whether {first} is older than {second}: {reason}, and it was not modified earlier.",
         effect=NOTHING_WRITTEN,
-        fix=f"Set {choices} {WHERE}.",
+        fix=f"Set {_locate_order(*choices)}.",
         files=[first, second],
     )
 
@@ -138,8 +172,8 @@ def build_changed_error(source: DirectorySettings, file: File, entry: LedgerEntr
         fixes.append("Otherwise restore the old content or move the file out of the directory.")
     else:
         fixes.append(
-            f"To pass over the new content, set {format_exclude(file.name)} {WHERE}. If new deliveries reuse old names,"
-            ' set file_order = "modified".'
+            f"To pass over the new content, set {locate_source_option('exclude', list_exclude(file.name))}. If new"
+            f" deliveries reuse old names, set {_spell_order(MODIFIED)}."
         )
     return Refused(
         f"{file.path} has changed since it was appended ({format_count(entry.size, 'byte')} then, {file.size:,} now).",

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import posixpath
-from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidRecords, InvalidRequest, LakelogError, edit_message, extend_message
@@ -13,6 +11,7 @@ from lakelog.ingest.files.tasks import get_codec
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import flatten_types
 from lakelog.ingest.values.texts import is_mismatch
+from lakelog.model.hints import locate_source_option, spell_source_option
 from lakelog.model.mapping import find_references
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.files import advice
@@ -20,7 +19,6 @@ from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.deliveries import Delivery
 from lakelog.sources.files.file_rows import read_rows
 from lakelog.sources.files.listing import File
-from lakelog.sources.files.name_order import is_dated_by_folder
 from lakelog.sources.files.settings import DirectorySettings
 
 if TYPE_CHECKING:
@@ -77,20 +75,6 @@ def _is_broken(topic: Topic, source: DirectorySettings, file: File, contents: Co
     return is_damaged or expected.isdisjoint(map(fold_name, found.names))
 
 
-def explain_mass_delete(
-    error: LakelogError, topic: str, dump: Delivery, files: Iterable[File], allowed_hazards: Sequence[str]
-) -> LakelogError:
-    """Return the error for an unconfirmed dump, with a remedy that lasts. ``files`` are all those of its source."""
-    counts = error.details["counts"]
-    if not dump.has_parts and is_dated_by_folder(dump.name):
-        for file in files:
-            if file.name != dump.name and posixpath.dirname(file.name) == posixpath.dirname(dump.name):
-                return advice.build_parts_error(topic, dump.name, file.name, counts)
-    is_empty = counts["deleted"] == sum(counts.values())
-    extend_message(error, after=advice.advise_on_mass_deletes(topic, allowed_hazards, is_empty=is_empty))
-    return error
-
-
 def explain_stop(
     error: LakelogError, topic: str, source: DirectorySettings, delivery: Delivery, *, waiting: int
 ) -> None:
@@ -102,10 +86,10 @@ def explain_stop(
     if isinstance(error, InvalidRecords) and error.problems and is_mismatch(error.problems[0]["reason"]):
         extend_message(error, after=_advise_type_change())
     stop = f"The source stops here, with {format_count(waiting, 'new file')}, until that file is corrected."
-    exclude = advice.format_exclude(delivery.name)
+    exclude = advice.list_exclude(delivery.name)
     # A database's exclude names tables.
-    if exclude not in str(error) and (source.declared or not source.is_change_stream):
-        stop += f" To pass over it, and any later file of that name, set {exclude} {advice.WHERE}."
+    if spell_source_option("exclude", exclude) not in str(error) and (source.declared or not source.is_change_stream):
+        stop += f" To pass over it, and any later file of that name, set {locate_source_option('exclude', exclude)}."
     extend_message(error, after=stop)
 
 

@@ -11,7 +11,14 @@ from typing import NamedTuple
 from lakelog.ingest.inputs.opening import FORMATS
 from lakelog.log.ledger import LedgerEntry
 from lakelog.sources.files.listing import File
-from lakelog.sources.files.name_order import get_series, get_stem, has_date, is_dated_by_folder, strip_codec
+from lakelog.sources.files.name_order import (
+    get_date_text,
+    get_series,
+    get_stem,
+    has_date,
+    is_dated_by_folder,
+    strip_codec,
+)
 from lakelog.sources.files.settings import UNFINISHED_STARTS, DirectorySettings
 
 # Checksums, signatures, markers and notes that senders put beside their data.
@@ -102,12 +109,36 @@ def take_inventory(source: DirectorySettings, files: Sequence[File], entries: Ma
         if delivery.has_parts:
             delivery = delivery._replace(files=_drop_compressed_twins(delivery.files))
         inventory.deliveries.append(delivery)
-        if delivery.has_parts and needs_marker:
+        if is_dump_of_date(source, delivery):
+            # A sender who writes no marker is not expected to. The plan counts the parts instead.
+            if needs_marker and (markers or source.done_file != DirectorySettings.done_file):
+                found = [_find_marker(name, markers) for name in names]
+                inventory.markers[delivery.name] = found[0] if all(found) else None
+        elif delivery.has_parts and needs_marker:
             inventory.markers[delivery.name] = _find_marker(delivery.name, markers)
     for name in inventory.unfinished:
         if source.sync and _is_upload_of_part(source, name):
             inventory.markers[_name_dump(source, name, markers, folders)] = None
     return inventory
+
+
+def group_by_date(files: Iterable[File]) -> list[Delivery]:
+    """Group files as ``parts_by_date`` does, in the order of each date's first file. One without a date stays alone."""
+    groups: dict[str, list[File]] = {}
+    for file in files:
+        groups.setdefault(_name_date(file.name), []).append(file)
+    return [Delivery(name, parts) for name, parts in groups.items()]
+
+
+def is_dump_of_date(source: DirectorySettings, delivery: Delivery) -> bool:
+    """Return whether ``parts_by_date`` has put a delivery together."""
+    return bool(source.parts_by_date) and delivery.has_parts and has_date(delivery.files[0].name)
+
+
+def _name_date(name: str) -> str:
+    """Return the pattern for all files of a name's date, or the name itself if it has none."""
+    date = get_date_text(name)
+    return f"*{date}*" if date else name
 
 
 def _get_extension(name: str) -> str:
@@ -188,7 +219,8 @@ def _is_part_of_day(source: DirectorySettings, name: str) -> bool:
 def _is_upload_of_part(source: DirectorySettings, name: str) -> bool:
     """Return whether a part is still being written. Hidden files, such as checksums, may stay for good."""
     base = posixpath.basename(name)
-    is_part = PART.search(name) or (not base.startswith(UNFINISHED_STARTS) and _is_part_of_day(source, name))
+    is_dated_part = _is_part_of_day(source, name) or (source.parts_by_date and has_date(name))
+    is_part = PART.search(name) or (not base.startswith(UNFINISHED_STARTS) and is_dated_part)
     return bool(is_part) and source.is_unfinished(base)
 
 
@@ -197,6 +229,8 @@ def _name_dump(source: DirectorySettings, name: str, marked: Collection[str], se
 
     ``marked`` are the folders with a marker, and ``series`` those of the folders that are known to hold one dump each.
     """
+    if source.parts_by_date and has_date(name):
+        return _name_date(name)
     base = posixpath.basename(name)
     part = PART.search(name, len(name) - len(base))
     is_part_of_day = _is_part_of_day(source, name)

@@ -11,6 +11,7 @@ from lakelog.errors import LakelogError
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.model.names import quote_identifier
+from lakelog.sources.files.deliveries import group_by_date
 from lakelog.sources.files.file_rows import read_rows
 from lakelog.sources.files.listing import File
 
@@ -24,6 +25,8 @@ MIN_KEYS = 10
 # The number of rows that are compared, and of a source's first files among which a run looks for the pattern.
 MAX_ROWS = 20_000
 FIRST_FILES = 5
+# The number of one date's files whose keys are read.
+MAX_PARTS = 8
 ADVICE = "If each file holds the whole table, rows that leave it stay live."
 
 
@@ -32,16 +35,29 @@ def describe_dumps(earlier: File, later: File, options: FileOptions, keys: Seque
     # Sizes that differ this much rule it out without a read.
     if not earlier.size / 2 <= later.size <= earlier.size * 2:
         return None
-    if len(known := _read_keys(earlier, options, keys)) < MIN_KEYS:
+    if len(known := read_keys(earlier, options, keys)) < MIN_KEYS:
         return None
-    return _compare(earlier.name, known, later.name, _read_keys(later, options, keys))
+    return _compare(earlier.name, known, later.name, read_keys(later, options, keys))
 
 
 def describe_last_dumps(files: Sequence[File], options: FileOptions, keys: Sequence[str]) -> str | None:
     """Apply `describe_dumps` to the last two files that have rows. An empty or unreadable one shows nothing."""
-    with_rows = (file for file in reversed(files) if _read_keys(file, options, keys, limit=1))
+    with_rows = (file for file in reversed(files) if read_keys(file, options, keys, limit=1))
     newest = list(itertools.islice(with_rows, 2))
-    return describe_dumps(newest[1], newest[0], options, keys) if len(newest) == 2 else None
+    if len(newest) < 2:
+        return None
+    return describe_dumps(newest[1], newest[0], options, keys) or _describe_last_dates(files, options, keys)
+
+
+def _describe_last_dates(files: Sequence[File], options: FileOptions, keys: Sequence[str]) -> str | None:
+    """Say why the files of the last two dates look like two dumps in parts, or return None if they do not."""
+    dates = group_by_date(files)[-2:]
+    if len(dates) < 2 or len(dates[1].files) < 2:
+        return None
+    earlier, later = (
+        [key for file in date.files[:MAX_PARTS] for key in read_keys(file, options, keys)] for date in dates
+    )
+    return _compare(dates[0].name, earlier, dates[1].name, later)
 
 
 def find_first_dump(topic: Topic, files: Sequence[File], loaded: int, options: FileOptions) -> str | None:
@@ -63,7 +79,7 @@ def compare_with_topic(topic: Topic, file: File, options: FileOptions, *, is_ove
     An overwritten file is often a dump. It counts as one even for a small table, if it replaces a few of the keys.
     """
     keys = list_names("key", topic.types.key)
-    later = _read_keys(file, options, keys)
+    later = read_keys(file, options, keys)
     if len(later) < (2 if is_overwritten else MIN_KEYS):
         return None
     rows = (
@@ -79,7 +95,7 @@ def compare_with_topic(topic: Topic, file: File, options: FileOptions, *, is_ove
     return _compare("the topic", earlier, file.name, later)
 
 
-def _read_keys(file: File, options: FileOptions, keys: Sequence[str], limit: int = MAX_ROWS) -> Keys:
+def read_keys(file: File, options: FileOptions, keys: Sequence[str], limit: int = MAX_ROWS) -> Keys:
     """Return the keys of a file's first rows as text. Loading the file reports why it is unreadable, if it is."""
     with contextlib.suppress(LakelogError):
         rows = read_rows(file, options, keys, limit).rename(options.aliases).rows

@@ -17,6 +17,7 @@ from lakelog.ingest.files.tasks import decompress
 from lakelog.ingest.identity import BLOCK_BYTES
 from lakelog.log.ledger import Unpacked
 from lakelog.model.arguments import is_text
+from lakelog.model.hints import locate_source_option
 from lakelog.model.names import get_scheme, to_local_path
 from lakelog.model.warning import log_warning
 from lakelog.storage.filesystem import open_filesystem
@@ -196,7 +197,7 @@ def _open_file(file: File) -> Iterator[Any]:
     except OSError as error:
         raise NotReady(
             f"{file.path} cannot be read: {error}. The file was not appended.",
-            fix="To pass over it, add its name to exclude on the source in lakelog.toml.",
+            fix=f"To pass over it, add its name to {locate_source_option('exclude')}.",
         ) from error
 
 

@@ -25,7 +25,7 @@ from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.text import format_count
 from lakelog.model.warning import warn
 from lakelog.sources.append import try_append, try_record
-from lakelog.sources.files import advice, bad_files, batches, dumps
+from lakelog.sources.files import advice, bad_files, batches, dumps, parts
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.file_rows import read_rows
 from lakelog.sources.files.listing import File, ends_line, is_unchanged, list_files
@@ -228,9 +228,15 @@ class _Loader:
     def _explain_stop(self, error: LakelogError, load: Load) -> LakelogError:
         plan = self.listing.plan
         if error.name == "SYNC_UNCONFIRMED":
-            files = [*plan.loaded, *plan.new]
-            allowed = self.topic.config.names(ALLOWED_HAZARDS)
-            error = bad_files.explain_mass_delete(error, self.topic.name, load.delivery, files, allowed)
+            error = parts.explain_mass_delete(
+                error,
+                self.topic.name,
+                load.delivery,
+                source=self.source,
+                files=[*plan.loaded, *plan.new],
+                keys=list_names("key", self.topic.types.key),
+                allowed_hazards=self.topic.config.names(ALLOWED_HAZARDS),
+            )
         bad_files.explain_stop(error, self.topic.name, self.source, load.delivery, waiting=self._total - self._count)
         return error
 
@@ -291,7 +297,7 @@ class _Loader:
         if load.is_first_reuse and self._looks_for_dumps:
             options = FileOptions.of(**self.source.files)
             reason = dumps.compare_with_topic(self.topic, load.delivery.files[0], options, is_overwritten=True)
-            remedy = f"{dumps.ADVICE} To delete them, set sync = true {advice.WHERE}, or else sync = false."
+            remedy = f"{dumps.ADVICE} To delete them, {advice.advise_on_sync()}"
             if reason:
                 return apply_policy(self.topic.config, {f"{reason} {remedy}": 0})
             return {f"{name} has new content, which was loaded as further changes. {remedy}": 0}
@@ -318,7 +324,7 @@ class _Loader:
             loaded = {file.name: file for file in listing.plan.loaded}
             files = [*(loaded[name] for name in self.source.sort(loaded)), *listing.new]
             reason = dumps.find_first_dump(self.topic, files, len(loaded), options)
-        remedy = f"To delete them with the next file, set sync = true {advice.WHERE}, or else sync = false."
+        remedy = f"To delete them with the next file, {advice.advise_on_sync()}"
         return {} if reason is None else {f"{reason} {dumps.ADVICE} {remedy}": 0}
 
 

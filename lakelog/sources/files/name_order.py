@@ -85,6 +85,7 @@ class _ParsedName(NamedTuple):
     Attributes:
         has_time: A time of day follows the date.
         random_word: What looks random in the rest of the name, if anything, or * for a unique id.
+        date: The date as the name spells it, in lower case.
     """
 
     series: str
@@ -92,6 +93,7 @@ class _ParsedName(NamedTuple):
     numbers: tuple[int, ...]
     has_time: bool
     random_word: str
+    date: str
 
 
 class Ambiguity(NamedTuple):
@@ -122,6 +124,12 @@ def has_date(name: str) -> bool:
     return bool(_parse_name(name).days)
 
 
+def get_date_text(name: str) -> str:
+    """Return the date in a name as it is written there, or an empty string."""
+    match = re.search(re.escape(_parse_name(name).date), name, re.IGNORECASE)
+    return match[0] if match else ""
+
+
 def is_dated_by_folder(name: str) -> bool:
     """Return whether all of a file's date is in its folders, as in ``2026-05-06/north.csv``."""
     return has_date(name) and "/" in get_series(name).partition("@")[2]
@@ -131,14 +139,18 @@ def is_dated_by_folder(name: str) -> bool:
 def _parse_name(name: str) -> _ParsedName:
     text = UNIQUE_ID.sub("*", get_stem(name).lower())
     days: dict[str, datetime.date] = {}
+    date = ""
     # A file's own date goes before that of its folder, which may be the day on which it was archived.
     starts = dict.fromkeys([text.rfind("/") + 1, 0])
     if match := next(filter(None, (_find_date(text, start) for start in starts)), None):
         days = _read_date(match.groups())
+        date = match[0]
         text = TWELVE_HOUR_TIME.sub(_format_time, f"{text[: match.start()]}@{text[match.end() :]}")
     numbers = tuple(map(int, NUMBER.findall(text)))
     has_time = bool(TIME_OF_DAY.search(text))
-    return _ParsedName(NUMBER.sub("#", text), days, numbers, has_time, "" if has_time else _find_random_word(text))
+    return _ParsedName(
+        NUMBER.sub("#", text), days, numbers, has_time, "" if has_time else _find_random_word(text), date
+    )
 
 
 def _find_date(text: str, start: int) -> re.Match[str] | None:

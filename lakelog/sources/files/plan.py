@@ -6,6 +6,7 @@ the name, the size and the modification time leave doubt.
 
 from __future__ import annotations
 
+import functools
 import itertools
 import posixpath
 from collections.abc import Mapping, Sequence
@@ -16,7 +17,7 @@ from lakelog.log.ledger import LedgerEntry, Placement
 from lakelog.model.records import as_datetime
 from lakelog.sources.files import advice, copies
 from lakelog.sources.files.contents import Contents
-from lakelog.sources.files.deliveries import Delivery, Inventory, take_inventory
+from lakelog.sources.files.deliveries import Delivery, Inventory, is_dump_of_date, take_inventory
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.name_order import ARRIVAL, AUTO, MISTYPED_DAYS, MODIFIED, NameOrder, get_stem, strip_codec
 from lakelog.sources.files.settings import DirectorySettings
@@ -243,6 +244,8 @@ class _Planner:
         is_kept = [files[name].modified == entry.modified for name, entry in before.items() if name not in gone]
         if gone and any(is_kept):
             return f"{min(gone)} is missing"
+        if reason := self._explain_missing_parts(dump, markers.get(dump.name)):
+            return reason
         if dump.name not in markers:
             return None
         marker = markers[dump.name]
@@ -258,6 +261,30 @@ class _Planner:
         ):
             return advice.describe_wait(self.source.done_file)
         return None
+
+    def _explain_missing_parts(self, dump: Delivery, marker: File | None) -> str | None:
+        """Say that a date has fewer parts than the one before, unless its size or a new marker shows it to be whole."""
+        if not (self.source.done_file and is_dump_of_date(self.source, dump)):
+            return None
+        if marker and marker.modified >= dump.modified:
+            return None
+        earlier = [name for name in self._part_sizes if self.rank[name] < self.rank[dump.name]]
+        if not earlier:
+            return None
+        previous = max(earlier, key=self.rank.__getitem__)
+        sizes = self._part_sizes[previous].values()
+        missing_bytes = sum(sizes) - sum(file.size for file in dump.files)
+        if len(dump.files) >= len(sizes) or missing_bytes < min(sizes) / 2:
+            return None
+        return advice.describe_missing_parts(len(dump.files), previous, len(sizes))
+
+    @functools.cached_property
+    def _part_sizes(self) -> dict[str, dict[str, int]]:
+        """The sizes of the files of each loaded or new delivery."""
+        sizes: dict[str, dict[str, int]] = {}
+        for entry in self.in_force:
+            sizes.setdefault(entry.delivery, {})[entry.name] = entry.size
+        return sizes | {item.name: {file.name: file.size for file in item.files} for item in self.new}
 
     def _is_rewritten(self, file: File, entry: LedgerEntry) -> bool:
         return file.name == entry.name and file.name not in self.unchanged and not self._has_grown(file, entry)

@@ -13,6 +13,7 @@ from lakelog.ingest.files.file_order import sort_paths
 from lakelog.ingest.files.tasks import get_codec
 from lakelog.ingest.inputs.opening import FORMATS
 from lakelog.ingest.options import FILE_OPTIONS
+from lakelog.model.hints import spell_source_option
 from lakelog.model.mapping import RowMapping
 from lakelog.model.toml_tables import NonEmpty, SettingType
 from lakelog.sources.files.listing import File
@@ -41,6 +42,8 @@ class DirectorySettings(Source):
             arrives out of order is a hazard. None is the same, except that changes without an ordering column load in
             the order of their arrival, with a warning.
         done_file: The name of the file that completes a dump in parts, or "" if the sender writes none.
+        parts_by_date: With ``sync``, all files whose names have the same date are one dump. With None, an error says so
+            if they look like that.
     """
 
     KIND: ClassVar[str] = "directory"
@@ -53,6 +56,7 @@ class DirectorySettings(Source):
         "exclude": (list, NonEmpty),
         "file_order": NonEmpty,
         "done_file": str,
+        "parts_by_date": bool,
     }
 
     directory: str
@@ -67,6 +71,7 @@ class DirectorySettings(Source):
     exclude: tuple[str, ...] = ()
     file_order: str | None = None
     done_file: str = "_SUCCESS"
+    parts_by_date: bool | None = None
 
     def __post_init__(self) -> None:
         if self.file_order not in (None, *FILE_ORDERS):
@@ -84,7 +89,7 @@ class DirectorySettings(Source):
         if not all(isinstance(pattern, str) and pattern for pattern in self.exclude):
             raise InvalidConfig(
                 f"{self.directory}: exclude must list file names or patterns, got {list(self.exclude)!r}.",
-                fix='Write it as exclude = ["d2.csv", "test_*"].',
+                fix=f"Write it as {spell_source_option('exclude', ['d2.csv', 'test_*'])}.",
                 setting="exclude",
             )
         if self.sync and (self.decode or self.mapping.partial or self.mapping.preset):

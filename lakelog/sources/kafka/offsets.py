@@ -8,6 +8,7 @@ from typing import Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, Refused
 from lakelog.log.ledger import LedgerEntry
+from lakelog.model.hints import locate_source_option, spell_source_option
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.kafka.settings import KafkaSettings
 
@@ -45,8 +46,8 @@ def require_same_partitions(topic: str, source: KafkaSettings, partitions: int, 
             f"{topic}: {source} has {format_count(len(ends), 'partition')}, the topic has {partitions}. A mirror needs"
             " the same number.",
             effect=NOTHING_WRITTEN,
-            fix=f"Mirror it into a topic with partitions={len(ends)}, or remove mirror = true to partition records by"
-            " key.",
+            fix=f"Mirror it into a topic with partitions={len(ends)}, or remove {spell_source_option('mirror', True)} to"
+            " partition records by key.",
             name="MIRROR_PARTITIONS",
             partitions=partitions,
             source_partitions=len(ends),
@@ -122,10 +123,10 @@ def build_data_loss_error(topic: str, source: KafkaSettings, missing: Mapping[in
     ranges = ", ".join(
         f"offsets [{first}, {end}) of partition {index}" for index, (first, end) in sorted(missing.items())
     )
-    starting = ", ".join(f"{index} = {end}" for index, (_, end) in sorted(missing.items()))
+    starting = {index: end for index, (_, end) in sorted(missing.items())}
     return Refused(
         f"{topic}: {ranges} of {source} were deleted before they were read. This batch was not written. Restore them"
-        f" in Kafka, or accept the loss with starting_offsets = {{{starting}}}.",
+        f" in Kafka, or accept the loss with {locate_source_option('starting_offsets', starting)}.",
         name="SOURCE_TRUNCATED",
         expected={index: first for index, (first, _) in sorted(missing.items())},
         actual={index: end for index, (_, end) in sorted(missing.items())},

@@ -17,6 +17,7 @@ from lakelog.ingest.request import Request
 from lakelog.ingest.staging import hazards
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.log.loads import Appends
+from lakelog.model.hints import locate_source_option
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import build_schema
 from lakelog.model.results import Appended
@@ -78,11 +79,10 @@ def resync(
         " tombstones before they were read (delete.retention.ms)."
     )
     command = choose_hint("one load with resync=True", f"`lakelog append {topic.name} --resync`")
-    choices = '"delete" or "keep"' if is_certain else '"keep"'
-    remedy = f"Delete these keys with {command}, or set missing_keys = {choices}"
+    choices = ("delete", "keep") if is_certain else ("keep",)
+    remedy = f"Delete these keys with {command}, or set {locate_source_option('missing_keys', *choices)}."
     if source.mirror:
-        remedy = 'Mirror the source into a new topic, or set missing_keys = "keep"'
-    remedy += " on the source."
+        remedy = f"Mirror the source into a new topic, or set {locate_source_option('missing_keys', 'keep')}."
     if is_certain:
         raise Refused(
             f"{topic.name}: {problem}",

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from lakelog import InvalidConfig, Refused
-from lakelog.sources.files import bad_files, batches
+from lakelog.sources.files import bad_files, batches, parts
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.listing import File
 from tests.api.sources.deliveries.folders import START, Folder, PlannedTopic
@@ -229,7 +229,15 @@ def explain_mass_delete(topic, **counts):
     plan = topic.plan()
     error = Refused("Use --confirm.", name="SYNC_UNCONFIRMED", counts=counts)
     return str(
-        bad_files.explain_mass_delete(error, "t", plan.loads[0].delivery, [*plan.loaded, *plan.new], ["padded_key"])
+        parts.explain_mass_delete(
+            error,
+            "t",
+            plan.loads[0].delivery,
+            source=topic.source,
+            files=[*plan.loaded, *plan.new],
+            keys=["id"],
+            allowed_hazards=["padded_key"],
+        )
     )
 
 
