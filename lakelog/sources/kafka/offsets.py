@@ -46,8 +46,8 @@ def require_same_partitions(topic: str, source: KafkaSettings, partitions: int, 
             f"{topic}: {source} has {format_count(len(ends), 'partition')}, the topic has {partitions}. A mirror needs"
             " the same number.",
             effect=NOTHING_WRITTEN,
-            fix=f"Mirror it into a topic with partitions={len(ends)}, or remove {spell_source_option('mirror', True)} to"
-            " partition records by key.",
+            fix=f"Mirror it into a topic with partitions={len(ends)}, or remove {spell_source_option('mirror', True)}"
+            " to partition records by key.",
             name="MIRROR_PARTITIONS",
             partitions=partitions,
             source_partitions=len(ends),
