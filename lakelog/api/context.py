@@ -8,12 +8,14 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from lakelog.errors import Conflict, TopicNotFound, build_needs_spark_error
+from lakelog.metadata.pause import parse_pause, stop_if_paused
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model import config, delta_types
 from lakelog.model.config import TopicConfig
 from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types
+from lakelog.model.results import Pause
 from lakelog.model.retry import MAX_ATTEMPTS
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import commit_cache, reader, scratch, table_properties
@@ -79,6 +81,11 @@ class TopicContext:
         """The declared comments, by column."""
         stored = {COMMENTS: "{}", **self.properties}
         return dict(table_properties.parse_property(self.bronze, stored, COMMENTS, json.loads, optional=True))
+
+    @property
+    def pause(self) -> Pause | None:
+        """The topic's pause as of the last `refresh`, if it has one."""
+        return parse_pause(self.name, self.properties)
 
     @property
     def log(self) -> TopicLog:
@@ -152,6 +159,7 @@ class TopicContext:
             if self.cached_end is not before and self.cached_end.file is not None:
                 # The settings may have changed between the two reads. This is free if the table has no newer commit.
                 self.refresh()
+            stop_if_paused(self.name, self.properties)
             if self.cached_end.intent is None:
                 return self.cached_end
             with commit_cache.read_afresh():

@@ -12,6 +12,7 @@ from lakelog.api.lake_context import LakeContext
 from lakelog.api.topic import Topic
 from lakelog.errors import NOTHING_WRITTEN, Damaged, InvalidRequest, LakelogError, NotFound, Refused
 from lakelog.metadata import snapshot_registry
+from lakelog.metadata.pause import is_stopped
 from lakelog.metadata.progress import read_progress
 from lakelog.model.durations import parse_duration_ms
 from lakelog.model.point_in_time import EXAMPLE_TIMESTAMP, At, is_snapshot_reference, parse_version_or_time
@@ -60,6 +61,11 @@ def snapshot_lake(
             name="SNAPSHOT_EXISTS",
         )
     points = {topic.name: None for topic in topics} if when is None else _find_versions(context, topics, when, on_skip)
+    for topic in topics:
+        # The snapshot of a run would merge what a restore has left in the log.
+        if topic.name in points and is_stopped(topic._context.properties):
+            on_skip(topic.name, "it is paused.")
+            del points[topic.name]
     return [
         existing[topic.uuid].to_result(context.root)
         if topic.uuid in existing

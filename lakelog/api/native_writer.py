@@ -21,6 +21,7 @@ from lakelog.latest import adopted_keys, known_keys, redelivery
 from lakelog.log import append, bronze, native_append, state
 from lakelog.log.append import AppendOptions
 from lakelog.log.native_view import LogView
+from lakelog.metadata.pause import stop_if_paused
 from lakelog.model.config import INFERRED
 from lakelog.model.delta_types import DeltaType
 from lakelog.model.mirroring import require_mirror_source
@@ -125,6 +126,7 @@ def _admit(
     log = view.log
     token = options.parsed_token
     table_properties.require_writable(log.name, view.table.properties)
+    stop_if_paused(log.name, view.table.properties)
     if view.end.intent is not None:
         raise Conflict(
             f"{log.name}: the operation {view.end.intent.operation} is in progress or was interrupted.",

@@ -6,6 +6,7 @@ import datetime
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
@@ -20,6 +21,7 @@ from lakelog.api import (
     inspection,
     integrity,
     merge,
+    pausing,
     publishing,
     quality,
     quarantine,
@@ -76,6 +78,7 @@ from lakelog.model.results import (
     Loaded,
     Maintained,
     Merged,
+    Pause,
     Position,
     Published,
     RecordsDeleted,
@@ -146,7 +149,7 @@ class Topic(Discoverable):
             reading, explain, what_if
         Snapshot and restore: snapshot, snapshots, latest_snapshot, describe_snapshot, delete_snapshot,
             expire_snapshots, restore, export
-        Undo a load: loads, revert
+        Undo a load: loads, revert, pause, resume
         Configure: describe, configure, refresh, columns, key, value, types, uuid, spark
         Monitor and validate: status, check, verdicts, write_page, init_suites, verify, repair
         Handle quarantined records: quarantined, requeue, drop
@@ -266,8 +269,25 @@ class Topic(Discoverable):
         """
         self.refresh()
         result, self._context.cached_end = read_status(self.log, known=self._context.cached_end, now=self.clock())
-        result = publishing.add_status(self._context, result)
+        result = publishing.add_status(self._context, replace(result, pause=self._context.pause))
         return storage_use.add_storage(self.log, result) if storage else result
+
+    @_requires_spark
+    def pause(self, reason: str = "") -> Pause:
+        """Make runs skip the topic until `resume`.
+
+        The pause is stored in the lake, so it holds for every scheduler. A run in progress stops before its next batch
+        or step. The topic's own methods, such as `restore`, `revert`, `append`, `merge` and `publish`, still work.
+
+        Args:
+            reason: Why, for `status` and the reports of the runs.
+        """
+        return pausing.pause_topic(self._context, reason)
+
+    @_requires_spark
+    def resume(self) -> Pause:
+        """End the pause, so that the next run loads what the sources have. Does nothing if there is no pause."""
+        return pausing.resume_topic(self._context)
 
     @_requires_spark
     def configure(self, settings: Mapping[str, Any] | None = None, *, value: str | None = None) -> TopicDescription:

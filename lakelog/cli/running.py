@@ -31,14 +31,14 @@ From = Annotated[
 
 def append_from(call: CommandContext, topic: str, locations: Sequence[str], inputs: Inputs) -> None:
     """Append new data from a topic's sources."""
-    from lakelog.sources.append import append_from as append_from_sources
+    from lakelog.sources.append import append_unless_paused
 
     sources = select_sources(call.settings(), topic, locations, inputs)
     lake = call.lake([topic], writing=True, sources=sources)
     with show_progress(
         f"{topic}: appending from {format_count(len(sources), 'source')}", lake.spark, of="files"
     ) as on_progress:
-        done = append_from_sources(lake.topic(topic), sources, on_progress=on_progress)
+        done = append_unless_paused(lake.topic(topic), sources, on_progress=on_progress)
     if call.json:
         return output.print_json({"topic": topic, "sources": [one.to_dict() for one in done]})
     for one in done:
@@ -79,7 +79,7 @@ def run(
         # Each cycle has shown its own warnings and errors.
         return report_run(call, result, [])
     if not (quiet or call.json):
-        if all_topics and (idle := [item.topic for item in list_runs(result) if item.is_idle]):
+        if all_topics and (idle := [item.topic for item in list_runs(result) if item.is_idle and not item.pause]):
             output.print_line(f"Nothing to do: {', '.join(idle)}")
             reports.print_unloaded_files([item for item in list_runs(result) if item.is_idle])
         for taken in getattr(result, "snapshots", ()):

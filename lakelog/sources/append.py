@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import FencedEpoch, InvalidRequest, LakelogError
+from lakelog.errors import FencedEpoch, InvalidRequest, LakelogError, Refused
+from lakelog.metadata.pause import TOPIC_PAUSED, obey_pause, stop_if_paused
 from lakelog.model.results import Appended, Taken
+from lakelog.model.warning import log_warning
 from lakelog.sources.protocol import ProgressCallback, Source, ignore_progress
 from lakelog.storage import session_conf
 
@@ -15,6 +17,7 @@ if TYPE_CHECKING:
     from lakelog.log.ledger import SourceToken
 
 
+@obey_pause()
 def append_from(
     topic: Topic, sources: Sequence[Source], *, on_progress: ProgressCallback = ignore_progress
 ) -> list[Taken]:
@@ -24,6 +27,7 @@ def append_from(
 
     Raises:
         InvalidRequest: There are no sources.
+        Refused: The topic is paused (TOPIC_PAUSED).
         LakelogError: A source failed. Earlier batches stay in the log; ``details["sources"]`` lists finished sources.
     """
     if not sources:
@@ -31,6 +35,9 @@ def append_from(
             f"{topic.name} has no sources.",
             fix=f'Name files, or list sources in lakelog.toml: [topics.{topic.name}] sources = ["./in"].',
         )
+    if topic._context.pause is not None:
+        topic.refresh()
+        stop_if_paused(topic.name, topic._context.properties)
     for source in sources[1:]:
         source.check(topic)
     results: list[Taken] = []
@@ -42,6 +49,19 @@ def append_from(
         error.details = {**error.details, "sources": [result.to_dict() for result in results]}
         raise
     return results
+
+
+def append_unless_paused(
+    topic: Topic, sources: Sequence[Source], *, on_progress: ProgressCallback = ignore_progress
+) -> list[Taken]:
+    """Do what `append_from` does, but only warn of a pause, so that a scheduled append does not fail."""
+    try:
+        return append_from(topic, sources, on_progress=on_progress)
+    except Refused as error:
+        if error.name != TOPIC_PAUSED:
+            raise
+        log_warning("%s", error)
+        return []
 
 
 def try_append(

@@ -11,7 +11,7 @@ SECTIONS: Mapping[str, Sequence[str]] = {
     "Everyday commands": ("init", "replicate", "adopt", "run", "status", "sql", "revert"),
     "Get started": ("demo", "doctor"),
     "Manage topics": ("topic", "apply", "lake"),
-    "Load data": ("append", "sync", "merge", "publish"),
+    "Load data": ("append", "sync", "merge", "publish", "pause", "resume"),
     "Query": ("latest", "get", "history", "shell", "explain", "what-if"),
     "Consume the log": ("read", "changes", "commit", "lag"),
     "Validate": ("check", "quarantine", "verify", "compare"),

@@ -113,6 +113,8 @@ def print_status(
                 f" {topic.published.foreign_commits[-1]}. To discard that change, run"
                 f" `lakelog publish {topic.topic} --overwrite`."
             )
+        if topic.pause is not None:
+            output.print_line(f"{topic.topic}: {topic.pause.describe()}")
         if not details:
             continue
         for sentence in describe_freshness(topic.topic, freshness.get(topic.topic)):
@@ -225,6 +227,8 @@ def describe_state(topic: TopicStatus, freshness: Freshness | None) -> str:
     published = None if topic.published is None else topic.published.state
     if topic.intent is not None:
         return f"{topic.intent} pending"
+    if topic.pause is not None:
+        return "paused"
     if topic.last_verdict is not None and topic.last_verdict["outcome"] in (FAILED, BROKEN):
         return f"check {topic.last_verdict['outcome']}"
     if freshness.last_outcome in (FAILED, KILLED):

@@ -22,7 +22,14 @@ from lakelog.model.text import format_count, format_size
 MAX_ROWS = 20
 MAX_BARS = 40
 # The style of a state's badge. All other states are shown as failures.
-STATE_STYLES = {"ok": "done", "loading": "accepted", "load due": "due", "publish due": "due", "run interrupted": "due"}
+STATE_STYLES = {
+    "ok": "done",
+    "loading": "accepted",
+    "paused": "due",
+    "load due": "due",
+    "publish due": "due",
+    "run interrupted": "due",
+}
 
 
 @dataclass(frozen=True)

@@ -150,12 +150,14 @@ def _resolve_sources(args: Namespace, settings: Settings) -> list[Source]:
 
 def _append(work: JobContext) -> Outcome:
     from lakelog.ingest.identity import expand_glob, identify_files
-    from lakelog.sources.append import append_from
+    from lakelog.sources.append import append_unless_paused
 
     topic = work.topic
     args = work.given
     if not args.files:
-        return Outcome(json.dumps({"sources": [result.to_dict() for result in append_from(topic, work.sources)]}))
+        return Outcome(
+            json.dumps({"sources": [result.to_dict() for result in append_unless_paused(topic, work.sources)]})
+        )
     files = [path for named in args.files for path in expand_glob(named)]
     token = args.token or InputToken.of(identify_files(files).in_order(args.file_order))
     return Outcome(topic.append(files, **parse_inputs(vars(args)), token=token).to_json())
@@ -252,6 +254,14 @@ def _report_published(report: dict[str, Any], results: Sequence[Republished]) ->
     return Outcome(text) if error is None else build_failure(error, report=text)
 
 
+def _pause(work: JobContext) -> Outcome:
+    return _run_on_topics(work, "paused", lambda topic: topic.pause(work.given.reason))
+
+
+def _resume(work: JobContext) -> Outcome:
+    return _run_on_topics(work, "resumed", lambda topic: topic.resume())
+
+
 def _check(work: JobContext) -> Outcome:
     if work.given.all and work.given.page is not None:
         raise InvalidRequest("--page shows one topic, so it cannot be combined with --all.")
@@ -301,6 +311,8 @@ _COMMANDS: dict[str, Callable[[JobContext], Outcome]] = {
     "snapshot": _snapshot,
     "restore": _restore,
     "revert": _revert,
+    "pause": _pause,
+    "resume": _resume,
     "check": _check,
     "publish": _publish,
     "clean": _clean,

@@ -187,6 +187,13 @@ class RevertFlags(Flags):
 
 
 @dataclass(frozen=True)
+class PauseFlags(Flags):
+    """The options of ``pause``."""
+
+    reason: str = flag("", "Why, for status and the reports of the runs.", metavar="TEXT", may_be_empty=True)
+
+
+@dataclass(frozen=True)
 class CheckFlags(Flags):
     """The options of ``check``."""
 
@@ -265,6 +272,7 @@ JOB_FLAGS: Mapping[str, type[Flags]] = {
     "snapshot": SnapshotFlags,
     "restore": RestoreFlags,
     "revert": RevertFlags,
+    "pause": PauseFlags,
     "check": CheckFlags,
     "publish": PublishFlags,
     "clean": CleanFlags,

@@ -16,6 +16,8 @@ COMMANDS = (
     "snapshot",
     "restore",
     "revert",
+    "pause",
+    "resume",
     "check",
     "publish",
     "clean",
@@ -101,6 +103,8 @@ def _build_parser() -> Parser:
         type=_require_nonempty,
         help="the id of a load, or the name of a loaded file; may be repeated",
     )
+    add_command("pause", "Make runs skip the topic until it is resumed.", all=EVERY_TOPIC)
+    add_command("resume", "Let runs load a paused topic again.", all=EVERY_TOPIC)
     add_command("check", "Audit the latest table with the topic's expectations.", all=EVERY_TOPIC)
     add_command(
         "publish", "Update the published table, without an audit.", all="every topic that has a published table"

@@ -1,4 +1,4 @@
-"""Post to a webhook when a topic's run starts to fail, and when it succeeds again.
+"""Post to a webhook when a topic's run starts to fail or finds it paused, and when it succeeds again.
 
 The URL is a secret, so no message contains it. A webhook that fails only causes a warning.
 """
@@ -19,6 +19,7 @@ from lakelog.ingest.messages.credentials import resolve_references
 from lakelog.job.interrupt import Interrupted
 from lakelog.job.leases import lease, runs_table
 from lakelog.job.reporting.freshness import read_last_runs
+from lakelog.metadata.pause import TOPIC_PAUSED
 from lakelog.model.results import Run
 from lakelog.storage.reader import open_table
 
@@ -56,6 +57,7 @@ class Alerts:
         self._failing = {
             name: last.report["error"]["error"] for name, last in last_runs.items() if last.report["error"]
         }
+        self._failing |= {name: TOPIC_PAUSED for name, last in last_runs.items() if last.report.get("pause")}
 
     def send(self, webhook: str | None, root: str, reports: Sequence[Run], error: Mapping[str, Any] | None) -> None:
         """Post one message with the topics that changed. ``error`` is that of the whole run. Never raises."""
@@ -64,6 +66,9 @@ class Alerts:
         failing = self._failing or {}
         errors: dict[str | None, Mapping[str, Any] | None] = {report.topic: report.error for report in reports}
         errors[None] = None if any(errors.values()) else error
+        for report in reports:
+            if report.pause is not None:
+                errors[report.topic] = {"error": TOPIC_PAUSED, "message": report.pause.describe()}
         names = {topic: None if found is None else found["error"] for topic, found in errors.items()}
         changed = [topic for topic, name in names.items() if name != failing.get(topic) and name not in IGNORED_ERRORS]
         if not changed:
@@ -89,6 +94,10 @@ def build_body(root: str, errors: Mapping[str | None, Mapping[str, Any] | None])
             lines.append(f"{subject} recovered.")
             continue
         message = " ".join(error["message"].removeprefix(f"{topic}: ").split())[:MAX_MESSAGE_LENGTH]
+        if error["error"] == TOPIC_PAUSED:
+            events.append({"topic": topic, "event": "paused", "error": None, "message": message})
+            lines.append(f"{subject} is {message}")
+            continue
         events.append({"topic": topic, "event": "failed", "error": error["error"], "message": message})
         lines.append(f"{subject} failed with {error['error']}: {message}")
     if len(lines) > MAX_LINES:

@@ -39,6 +39,7 @@ GAUGES = {
     "lakelog_source_backlog": "Files, messages or table versions that a source had left after the last run.",
     "lakelog_source_retained_bytes": "Log that a replication slot kept on its server in the last run.",
     "lakelog_source_verified_timestamp_seconds": "Time at which the topic was last proven equal to a database table.",
+    "lakelog_paused_since_timestamp_seconds": "Start of the topic's pause, if the last run found it paused.",
     MAX_STALENESS: "The topic's max.staleness.ms, a limit for the age of the last successful run.",
 }
 # A scrape sees only some of the runs, so these add up all that have written the file.
@@ -108,6 +109,7 @@ def _collect_samples(run: Run, previous: Sequence[Sample]) -> Samples:
     if not run.steps:
         limits = [sample.value for sample in earlier if (sample.name, sample.labels) == (MAX_STALENESS, labels)]
     lags = [run.published] if run.published and run.published["state"] != "unknown" else []
+    pauses = [run.pause.since.timestamp()] if run.pause and run.pause.since else []
     own = [sample for sample in earlier if sample.labels.get("root") == root]
     # A continuous run writes a report again while its topic waits for a retry.
     is_counted = any((sample.name, sample.value) == (LAST_END, end) for sample in own)
@@ -134,6 +136,7 @@ def _collect_samples(run: Run, previous: Sequence[Sample]) -> Samples:
             for entry in run.backlog
             if "verified_at" in entry
         ],
+        "lakelog_paused_since_timestamp_seconds": [({}, start) for start in pauses],
         MAX_STALENESS: [({}, seconds) for seconds in limits],
         "lakelog_runs_total": _add_to_counter(own, "lakelog_runs_total", "outcome", outcomes),
         "lakelog_processed_total": _add_to_counter(own, "lakelog_processed_total", "kind", counts),

@@ -308,7 +308,8 @@ class ContinuousRun:
         return max(self._interval, min(doubled, MAX_BACKOFF_SECONDS))
 
     def _report(self, summary: RunSummary, started: float) -> None:
-        recovered = [item.topic for item in summary.runs if item.error is None and self._topics[item.topic].failures]
+        succeeded = [item.topic for item in summary.runs if item.error is None and item.pause is None]
+        recovered = [name for name in succeeded if self._topics[name].failures]
         self._remember(summary, started)
         self._write_files()
         cycle = Cycle(

@@ -71,6 +71,8 @@ class HeldLeases(Bookkeeper):
         # A first success, or one after a failure, changes what `status` shows.
         if held is None or held.report.get("outcome") != result.outcome:
             return True
+        if bool(held.report.get("pause")) != bool(result.pause):
+            return True
         period_ms = min(IDLE_RECORD_MS, (result.max_staleness_ms or 2 * IDLE_RECORD_MS) // 2)
         return not held.since <= now < held.since + period_ms - self._interval_ms
 

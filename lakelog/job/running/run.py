@@ -24,13 +24,14 @@ from lakelog.job.interrupt import Interrupted, Signals
 from lakelog.job.leases import heartbeat, lease, runs_table
 from lakelog.job.leases.lease import LEASE_MS, Lease
 from lakelog.job.reporting import report_files
-from lakelog.job.reporting.backlog import find_backlog_after_run
+from lakelog.job.reporting.backlog import find_backlog_after_run, watch_sources
 from lakelog.job.running.engines import Engines
+from lakelog.job.running.paused import run_unless_paused
 from lakelog.job.running.provenance import get_versions, has_versions, hash_configuration, read_topic_state
 from lakelog.job.running.steps import CLEANING_FINDINGS, IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext, StepResult
 from lakelog.maintenance.cleaner.findings import load_findings
 from lakelog.model.records import as_datetime
-from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, Result, Run, Step
+from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, Pause, Result, Run, Step
 from lakelog.model.retry import follow_retries
 from lakelog.model.text import hints_for_topic
 from lakelog.model.warning import log_warning, record_warnings, warn
@@ -114,6 +115,7 @@ class _RunState:
     step: str = ""
     session_conf: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
     lease: Lease | None = None
+    pause: Pause | None = None
 
     def record_retry(self, reason: str) -> None:
         """Note a retry of the current step."""
@@ -176,11 +178,13 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
         schedule={} if work is None else _pass_on(work, state.before, after),
         published=published,
         warnings=state.warnings,
+        pause=state.pause,
     )
     if work is not None and not signals.session_ended():
+        sources = watch_sources(request.sources) if state.pause else request.sources
         result = replace(
             result,
-            backlog=find_backlog_after_run(work.reader, request.sources, state.steps),
+            backlog=find_backlog_after_run(work.reader, sources, state.steps),
             max_staleness_ms=work.reader.config.number("max.staleness.ms") or None,
         )
     LOGGER.info("%s: run %s ended with outcome %s after %.1f s", result.topic, result.run, outcome, result.seconds)
@@ -264,7 +268,7 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
             state.lease = lease.renew_if_due(lake, state.lease, lease_ms=lease_ms)
             renewing = heartbeat.keep_alive(lake, state.lease, lease_ms=lease_ms)
             with contextlib.nullcontext() if is_recalled else renewing, watcher.during(step) as progress:
-                result = run_step(work, _add_lease_renewal(lake, state, progress, lease_ms))
+                result = run_unless_paused(run_step, work, _add_lease_renewal(lake, state, progress, lease_ms))
         except BaseException as error:
             if signals.session_ended() or not isinstance(error, Exception):
                 result = StepResult(INTERRUPTED)
@@ -279,6 +283,9 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
                 state.steps.append(Step(step, result.outcome, seconds, result.report, result.why))
                 with engines.starting:
                     watcher.after(state.steps[-1])
+        if result is not None and result.pause is not None:
+            state.pause = result.pause
+            break
         if result is not None and result.error is not None:
             has_records = state.counts["appended"] or state.before.get("ends") != state.before.get("merged")
             if not (step == "append" and "file" in result.error.details and has_records):

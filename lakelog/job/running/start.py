@@ -18,6 +18,7 @@ from lakelog.job.running.engines import Engines
 from lakelog.job.running.preparation import Caller, RunOptions, add_databases, explain_failure, prepare_run
 from lakelog.job.running.run import build_unstarted, execute, record, write_files
 from lakelog.job.running.run_all import RunSummary, run_all
+from lakelog.metadata.pause import obey_pause
 from lakelog.model.results import Run
 from lakelog.storage import catalog_files
 
@@ -84,6 +85,7 @@ def list_runs(result: Run | RunSummary) -> list[Run]:
     return result.runs if isinstance(result, RunSummary) else [result]
 
 
+@obey_pause()
 def _snapshot_lake(engines: Engines, summary: RunSummary, name: str, keep: str | None, caller: Caller) -> RunSummary:
     """Give every topic a snapshot of that name, and add the outcome to the summary. An earlier failure comes first."""
     try:

@@ -21,7 +21,7 @@ from lakelog.errors import Conflict, Damaged, LakelogError, NotReady
 from lakelog.maintenance.cleaner.findings import save_findings
 from lakelog.metadata.progress import COUNTS, read_progress
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.results import DONE, FAILED, NOTHING, SKIPPED, Cleaned, Merged, Published, PublishedStatus
+from lakelog.model.results import DONE, FAILED, NOTHING, SKIPPED, Cleaned, Merged, Pause, Published, PublishedStatus
 from lakelog.model.text import format_count
 from lakelog.model.warning import warn
 from lakelog.publishing import target
@@ -56,6 +56,7 @@ class StepResult:
     error: LakelogError | None = None
     counts: Mapping[str, int] = field(default_factory=dict)
     octets: Mapping[str, int] = field(default_factory=dict)
+    pause: Pause | None = None
 
 
 NO_AUTOMATIC_SNAPSHOTS = StepResult(SKIPPED, why="automatic snapshots are off (max.snapshot.interval.ms)")

@@ -11,6 +11,7 @@ from lakelog.model.results.cleaning import (
 from lakelog.model.results.consumers import Committed, GroupLag, Lag, Position, Validated
 from lakelog.model.results.erasure import Erased, Holder
 from lakelog.model.results.explanations import Explained, ExplainedPartition, ExplainedRecord, WhatIf
+from lakelog.model.results.pauses import Pause
 from lakelog.model.results.publishing import Adopted, Published, PublishedStatus
 from lakelog.model.results.quality import (
     ACCEPTED,
@@ -62,6 +63,7 @@ __all__ = [
     "PASSED",
     "PartitionCleaning",
     "PartitionStatus",
+    "Pause",
     "Position",
     "Published",
     "PublishedStatus",

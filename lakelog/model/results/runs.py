@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from lakelog.model.results.pauses import Pause
 from lakelog.model.results.result import Result, RuleName
 from lakelog.model.results.run_display import render_run
 
@@ -132,9 +133,10 @@ class Run(Result):
             slot its ``retained_bytes``.
         max_staleness_ms: The topic's ``max.staleness.ms``, or None if it has no limit.
         warnings: The text of each `LakelogWarning` of the steps. Warnings about records are in the step's report.
+        pause: The pause because of which the run skipped the topic, or its remaining steps.
     """
 
-    _SHOWN = ("topic", "outcome", "exit_code", "seconds", "counts", "error")
+    _SHOWN = ("topic", "outcome", "exit_code", "seconds", "counts", "error", "pause")
 
     run: str
     topic: str
@@ -161,6 +163,7 @@ class Run(Result):
     backlog: list[dict[str, Any]] = field(default_factory=list)
     max_staleness_ms: int | None = None
     warnings: list[str] = field(default_factory=list)
+    pause: Pause | None = None
 
     @property
     def is_idle(self) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
+from lakelog.model.results.pauses import Pause
 from lakelog.model.results.publishing import PublishedStatus
 from lakelog.model.results.result import Result
 from lakelog.model.text import format_size
@@ -82,6 +83,7 @@ class TopicStatus(Result):
         cleaning: The log cleaner's backlog.
         published: The lag of the published table, if the topic has one.
         storage: The bytes of the ``log``, ``latest``, ``published`` and ``quarantine`` tables, if they were asked for.
+        pause: Since when and why runs skip the topic, if it is paused.
     """
 
     _SHOWN = (
@@ -94,6 +96,7 @@ class TopicStatus(Result):
         "epoch",
         "intent",
         "last_verdict",
+        "pause",
     )
 
     topic: str
@@ -115,3 +118,4 @@ class TopicStatus(Result):
     cleaning: CleaningStatus | None = None
     published: PublishedStatus | None = None
     storage: dict[str, TableStorage] | None = None
+    pause: Pause | None = None

@@ -47,6 +47,10 @@ class Feed(ABC, Generic[Demand]):
     def find_demand(self, topic: Topic, source: str, origin: str) -> Demand | None:
         """Find the scanned messages of an origin that a topic's ledger lacks under the name ``source``, if any."""
 
+    @abstractmethod
+    def count(self, demand: Demand) -> int:
+        """Count a demand's files or offsets, for a backlog."""
+
     @property
     @abstractmethod
     def has_unscanned(self) -> bool:

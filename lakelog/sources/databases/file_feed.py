@@ -57,8 +57,8 @@ class FileFeed(Feed[FileDemand]):
         self._warn = warn
         files = {file.name: file for file in source.list_finished()}
         self._files = source.select_complete([files[name] for name in directory.sort_names(files, source)])
-        for name in self._scanned.keys() - files.keys():
-            del self._scanned[name]
+        # The tables of each file that has left the directory since the last run.
+        self._removed = {name: self._scanned.pop(name)["tables"] for name in self._scanned.keys() - files.keys()}
         # The digest of each file in the current chunk, and the URI of each that has messages.
         self._digests: dict[File, str] = {}
         self._uris: dict[str, str] = {}
@@ -77,8 +77,18 @@ class FileFeed(Feed[FileDemand]):
         own = replace(self._source, name=source)
         files = [file for file in self._files if origin in self._scanned.get(file.name, {}).get("tables", ())]
         listing = loading.find_new_files(topic, own, files)
+        lost = [name for name, origins in self._removed.items() if origin in origins and name not in listing.entries]
+        if lost:
+            self._warn(
+                f"{topic.name} had not loaded {', '.join(sorted(lost))}, which {self._source} no longer has. To load"
+                " those changes, put that back."
+            )
         new = set(listing.new)
         return FileDemand(own.identity, origin, listing.epoch, [file for file in files if file in new]) if new else None
+
+    def count(self, demand: FileDemand) -> int:
+        """Count the files."""
+        return len(demand.files)
 
     def read_chunk(self, demands: Sequence[FileDemand], known: Collection[str]) -> Chunk:
         """Read as many files as one append of a directory source would."""

@@ -169,6 +169,10 @@ class KafkaFeed(Feed[KafkaDemand]):
         number = max((int(name.removeprefix("range ")) for name in entries), default=0)
         return KafkaDemand(identity, origin, epoch, number, spans) if spans else None
 
+    def count(self, demand: KafkaDemand) -> int:
+        """Count the offsets. In a shared Kafka topic, some of them have the messages of other tables."""
+        return sum(end - first for first, end in demand.spans.values())
+
     def _report_loss(self, subject: str, partition: Partition, first: int, end: int) -> None:
         loss = f"Kafka deleted the offsets [{first}, {end}) of {partition[0]}-{partition[1]} before they were loaded."
         remedy = f"load the lost changes with a new snapshot, or with {compare_hint(None, 'repair')}."

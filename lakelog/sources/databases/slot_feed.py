@@ -26,6 +26,7 @@ from lakelog.ingest.columns import clean_name, list_names
 from lakelog.ingest.messages import pgoutput
 from lakelog.ingest.messages.events import TableName
 from lakelog.latest.erased_keys import describe_erased
+from lakelog.metadata.pause import obey_pause
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.databases import Compared
 from lakelog.model.mapping import RowMapping
@@ -164,8 +165,11 @@ class SlotReader(PostgreSQLReader):
                 for statement in publication.plan_statements(self._slot, server, wanted, logged.values(), self._warn):
                     self._warn(f"The next run executes {statement}")
 
+    @obey_pause()
     def _read_slot(self, server: Server, logged: Mapping[int, LoggedTable], topics: set[str]) -> None:
         """Bring the publication and the slot up to date, and append the changes of the given topics."""
+        # The slot waits for a paused topic as for one that this command leaves out.
+        topics = topics - {name for name, topic in self._topics.items() if topic._context.pause}
         loads = self._plan_loads(server, logged, self._topics)
         wanted = [load.logged for load in loads.values()]
         for statement in publication.plan_statements(self._slot, server, wanted, logged.values(), self._warn):
@@ -455,6 +459,7 @@ class SlotReader(PostgreSQLReader):
         load.position = position
         return _Pending(load, last, epoch) if changed.last >= position else None
 
+    @obey_pause()
     def _append(self, lakes: Lakes, pending: _Pending, chunk: Chunk) -> None:
         load = pending.load
         position = load.position
@@ -526,8 +531,8 @@ class SlotReader(PostgreSQLReader):
         if self._retained_bytes > RETAINED_WARNING_BYTES:
             self._warn(
                 f"The slot {self._slot.name} keeps {format_size(self._retained_bytes)} of log on the server. Look for a"
-                " long transaction or a failing topic, and limit it with max_slot_wal_keep_size. To stop replicating,"
-                f" run {self._slot.format_removal()}"
+                " long transaction or a failing or paused topic, and limit it with max_slot_wal_keep_size. To stop"
+                f" replicating, run {self._slot.format_removal()}"
             )
 
     def open_source(self, table: TableName, topic: str) -> Source:
@@ -601,7 +606,7 @@ class TableOfSlot(DatabaseSource):
         return {**self.load.reader.source.describe_settings(), "slot": self.reader.database.section["slot"]}
 
     def find_backlog(self, topic: Topic) -> Backlog | None:
-        """Return the changes that the slot keeps for a failed topic, or an empty backlog if it had none for it."""
+        """Return the changes that the slot keeps for a failed or paused topic, or an empty backlog if it had none."""
         load = self.load
         if load.waiting:
             return Backlog(load.waiting, None, self.reader.report(load))

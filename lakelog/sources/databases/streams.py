@@ -22,6 +22,7 @@ from lakelog.ingest.messages.kafka import DerivedTopic, describe_table
 from lakelog.ingest.messages.shapes import VOID, Shape, convert_to_shape, convert_to_type, merge_shapes
 from lakelog.ingest.messages.tables import format_origin, parse_origin
 from lakelog.ingest.messages.types import TableTypes
+from lakelog.metadata.pause import obey_pause
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Taken, TakenBatch
 from lakelog.model.retry import MAX_ATTEMPTS
@@ -46,7 +47,7 @@ if TYPE_CHECKING:
 
 @dataclass
 class _Load:
-    """One topic's progress. ``demand`` is current only if ``is_known``."""
+    """One topic's progress. ``demand`` is current only if ``is_known``. That of a paused topic waits in the stream."""
 
     table: TableName
     topic: str
@@ -54,6 +55,7 @@ class _Load:
     error: LakelogError | None = None
     demand: Any = None
     is_known: bool = False
+    is_paused: bool = False
 
     @property
     def origin(self) -> str:
@@ -115,7 +117,8 @@ class StreamReader(DatabaseReader):
     def _list_pending(self, topics: Mapping[TableName, str]) -> list[_Load]:
         for table, topic in topics.items():
             self._refresh(self._loads.setdefault(table, _Load(table, topic)))
-        return [load for load in self._loads.values() if load.error is None and load.demand is not None]
+        active = [load for load in self._loads.values() if load.error is None and not load.is_paused]
+        return [load for load in active if load.demand is not None]
 
     def _refresh(self, load: _Load) -> None:
         if not load.is_known and load.error is None:
@@ -127,13 +130,19 @@ class StreamReader(DatabaseReader):
 
     def _find_demand(self, load: _Load) -> Any:
         source = f"{self.database.identity}/{load.table}"
+
+        def find_in(lake: BaseLake) -> Any:
+            topic = lake.topic(load.topic)
+            load.is_paused = topic._context.pause is not None
+            return self._feed.find_demand(topic, source, load.origin)
+
         try:
-            return self._feed.find_demand(self.lakes.cheapest.topic(load.topic), source, load.origin)
+            return find_in(self.lakes.cheapest)
         except NotReady as error:
             # Only Spark reads a log whose types were widened.
             if error.name != UNSUPPORTED_FEATURE:
                 raise
-        return self._feed.find_demand(self.lakes.start_spark().topic(load.topic), source, load.origin)
+        return find_in(self.lakes.start_spark())
 
     def _add_to_index(self, chunk: Chunk) -> None:
         """Record a chunk's tables and their types, or raise `InvalidRecords` for messages without a table."""
@@ -177,6 +186,7 @@ class StreamReader(DatabaseReader):
             self, self._loads.get(table) or _Load(table, topic), f"{self.database.identity}/{table}", mapping
         )
 
+    @obey_pause()
     def _append(self, load: _Load, spark: SparkSession) -> None:
         """Append a topic's part of the current chunk. An error ends that topic's load, but not the others."""
         lake = self.lakes.start_spark()
@@ -226,6 +236,10 @@ class StreamReader(DatabaseReader):
             raise load.error
         return taken
 
+    def count_waiting(self, load: _Load) -> int:
+        """Count the files or offsets that wait for a paused topic."""
+        return self._feed.count(load.demand) if load.is_paused and load.demand is not None else 0
+
     def report(self, load: _Load, source: Source) -> Taken:
         """Report a topic's appends so far."""
         files = sum(len(batch.names) for batch in load.batches) if self._feed.UNIT == "file" else len(load.batches)
@@ -255,8 +269,10 @@ class TableOfStream(DatabaseSource):
         return {**self.reader.database.stream.describe_settings(), "name": self.name, "where": self.mapping.where}
 
     def find_backlog(self, topic: Topic) -> Backlog | None:
-        """Return an empty backlog if the stream has nothing for this table."""
+        """Return what waits for a paused topic, or an empty backlog if the stream has nothing for this table."""
         load = self.load
+        if waiting := self.reader.count_waiting(load):
+            return Backlog(waiting, None, self.reader.report(load, self))
         is_idle = load.is_known and load.demand is None and load.error is None and not load.batches
         return Backlog(0, 0, self.reader.report(load, self)) if is_idle else None
 

@@ -20,6 +20,7 @@ from lakelog.errors import NOTHING_WRITTEN, Conflict, Invalid, InvalidRequest, L
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.ingest.values.texts import is_number
 from lakelog.maintenance.delete import read_topic_uuid
+from lakelog.metadata.pause import PAUSED
 from lakelog.model.hints import copy_hint
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import format_ddl
@@ -136,13 +137,15 @@ def _build_prefix(name: str) -> str:
 
 
 def _build_plan(topic: Topic, renamed: Mapping[str, str]) -> dict[str, Any]:
+    # The topic may have been paused during the copy.
+    topic.refresh()
     stored = topic._context.properties
     suspended = {PREFIX + setting: stored.get(PREFIX + setting) for setting in SUSPENDED}
     return {
         "topic": topic.name,
         "uuid": topic.uuid,
         "published": topic.config.text(target.SETTING),
-        "properties": {**suspended, **build_succession(topic.log, renamed)},
+        "properties": {**suspended, **build_succession(topic.log, renamed), PAUSED: stored.get(PAUSED)},
     }
 
 

@@ -1,0 +1,35 @@
+"""Whether runs skip a topic."""
+
+from __future__ import annotations
+
+import datetime
+from dataclasses import dataclass
+
+from lakelog.model.results.result import Result
+from lakelog.model.text import choose_hint
+
+
+@dataclass(frozen=True)
+class Pause(Result):
+    """A topic's pause.
+
+    Attributes:
+        paused: Whether runs skip the topic. False after `Topic.resume`, which describes the pause that it ended.
+        reason: Why the topic was paused.
+        since: When it was paused.
+        repeated: The topic was in this state already.
+    """
+
+    topic: str
+    paused: bool
+    reason: str = ""
+    since: datetime.datetime | None = None
+    repeated: bool = False
+
+    def describe(self) -> str:
+        """Describe the state, to follow the topic's name."""
+        if not self.paused:
+            return "not paused." if self.repeated else "resumed. The next run loads what its sources have."
+        reason = f" ({self.reason})" if self.reason else ""
+        resume = choose_hint(f"lake.topic({self.topic!r}).resume()", f"`lakelog resume {self.topic}`")
+        return f"paused since {self.since:%Y-%m-%d %H:%M:%S} UTC{reason}. Runs skip it until you run {resume}."
