@@ -433,7 +433,13 @@ class BaseLake:
         return ResultList(lake_snapshots.list_lake_snapshots(self._context))
 
     def restore(
-        self, name: str | datetime.datetime, *, log: str = TRUNCATE, dry_run: bool = False, publish: bool | None = None
+        self,
+        name: str | datetime.datetime,
+        *,
+        log: str = TRUNCATE,
+        dry_run: bool = False,
+        publish: bool | None = None,
+        pause: bool = False,
     ) -> list[Restored]:
         """Restore every topic to a named snapshot or to a time.
 
@@ -447,6 +453,7 @@ class BaseLake:
             dry_run: Only report what would happen.
             publish: True then audits and publishes each topic. A failure is raised after the other topics are
                 published. False leaves publishing to the next run. So does the default, with a warning.
+            pause: Pause each topic before it is restored. See `Topic.pause`.
 
         Returns:
             One result per topic that was not skipped. ``repeated`` is True for those that were left alone.
@@ -457,7 +464,9 @@ class BaseLake:
         Cost: one `Topic.restore` per topic.
         """
         self._context.require_session("restore")
-        return ResultList(lake_snapshots.restore_lake(self._context, name, log=log, dry_run=dry_run, publish=publish))
+        return ResultList(
+            lake_snapshots.restore_lake(self._context, name, log=log, dry_run=dry_run, publish=publish, pause=pause)
+        )
 
     # ---- settings and storage format ----
 

@@ -9,6 +9,7 @@ from dataclasses import replace
 from lakelog.api import republishing
 from lakelog.api.inspection import describe_snapshots
 from lakelog.api.lake_context import LakeContext
+from lakelog.api.pausing import pause_for_restore
 from lakelog.api.topic import Topic
 from lakelog.errors import NOTHING_WRITTEN, Damaged, InvalidRequest, LakelogError, NotFound, Refused
 from lakelog.metadata import snapshot_registry
@@ -82,6 +83,7 @@ def restore_lake(
     log: str,
     dry_run: bool,
     publish: bool | None = False,
+    pause: bool = False,
     on_skip: OnSkip = log_skipped,
 ) -> list[Restored]:
     """Restore every topic to a named snapshot or a time. A topic that has not changed since is left alone."""
@@ -97,11 +99,13 @@ def restore_lake(
     )
     # Check every target first, so that one that is unreadable leaves the whole lake as it is.
     targets = [(topic, plan.resolve_target(topic.log, points[topic.name])) for topic in topics if topic.name in points]
-    results = [
-        _report_unchanged(topic, target, log=log, dry_run=dry_run)
-        or topic.restore(points[topic.name], log=log, dry_run=dry_run, unless_there=True, publish=False)
-        for topic, target in targets
-    ]
+    results = []
+    for topic, target in targets:
+        with pause_for_restore(topic._context, to, pause=pause, dry_run=dry_run):
+            results.append(
+                _report_unchanged(topic, target, log=log, dry_run=dry_run)
+                or topic.restore(points[topic.name], log=log, dry_run=dry_run, unless_there=True, publish=False)
+            )
     return _conclude_all([topic for topic, _ in targets], results, publish=publish)
 
 

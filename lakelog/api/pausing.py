@@ -48,24 +48,26 @@ def resume_topic(context: TopicContext) -> Pause:
 
 
 @contextlib.contextmanager
-def pause_for_restore(context: TopicContext, to: object, *, is_wanted: bool) -> Iterator[None]:
+def pause_for_restore(context: TopicContext, to: object, *, pause: bool, dry_run: bool) -> Iterator[None]:
     """Pause a topic before the restore in the block, and take the pause back if the restore is rejected."""
-    if not is_wanted:
+    if not isinstance(pause, bool):
+        raise InvalidRequest(f"pause is {pause!r}.", effect=NOTHING_WRITTEN, fix="Give True or False.")
+    if dry_run or not pause:
         yield
         return
     context.refresh()
     reason = "" if context.pause else f"restore to {getattr(to, 'id', to)}"
-    pause = pause_topic(context, reason[:MAX_REASON_LENGTH])
+    state = pause_topic(context, reason[:MAX_REASON_LENGTH])
     try:
         yield
     except (Invalid, NotFound, Refused):
-        if not pause.repeated:
+        if not state.repeated:
             resume_topic(context)
         raise
     except LakelogError as error:
-        extend_message(error, after=f"{context.name} is {pause.describe()}")
+        extend_message(error, after=f"{context.name} is {state.describe()}")
         raise
-    log_warning("%s: %s", context.name, pause.describe())
+    log_warning("%s: %s", context.name, state.describe())
 
 
 def _store(context: TopicContext, text: str | None) -> None:

@@ -1357,6 +1357,7 @@ class Topic(Discoverable):
         dry_run: bool = False,
         unless_there: bool = False,
         publish: bool | None = None,
+        pause: bool = False,
     ) -> Restored:
         """Restore the latest table to a snapshot, version or time.
 
@@ -1376,6 +1377,7 @@ class Topic(Discoverable):
                 target and nothing has been appended since.
             publish: True then audits the latest table and updates the published table, as the command does. False
                 leaves that to the next run. So does the default, with a warning.
+            pause: First `pause` the topic, so that no run loads the same input again before `resume`.
 
         Returns:
             The restored state, and the log's ``epoch`` and ``ends``. A dry run also counts the ``records`` that would
@@ -1401,7 +1403,8 @@ class Topic(Discoverable):
         if log not in (TRUNCATE, KEEP):
             raise InvalidRequest(f"log must be truncate or keep, not {log!r}.", effect="Nothing was changed.")
         republishing.check_option(publish)
-        result = restore.restore_topic(self._context, to, log=log, dry_run=dry_run, unless_there=unless_there)
+        with pausing.pause_for_restore(self._context, to, pause=pause, dry_run=dry_run):
+            result = restore.restore_topic(self._context, to, log=log, dry_run=dry_run, unless_there=unless_there)
         return republishing.conclude(self._context, result, publish=publish)
 
     # ---- cleaning and retention ----

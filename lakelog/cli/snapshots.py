@@ -17,6 +17,7 @@ from lakelog.cli.console.context import (
     register_command,
 )
 from lakelog.cli.console.republish import announce_publish, publish_and_report
+from lakelog.cli.pausing import offer_pause
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import RestoreFlags, SnapshotFlags
 from lakelog.model.durations import parse_duration_ms
@@ -207,17 +208,18 @@ def restore(
     lake = call.lake([topic] if topic else (), writing=not flags.dry_run)
     skipped: dict[str, str] = {}
 
-    def run(point: str, *, dry: bool) -> list[Any]:
+    def run(point: str, *, dry: bool, pause: bool = False) -> list[Any]:
         with output.show_spinner("comparing" if dry else "restoring"):
             if topic is not None:
-                return [lake.topic(topic).restore(point, log=flags.log, dry_run=dry, publish=False)]
+                return [lake.topic(topic).restore(point, log=flags.log, dry_run=dry, publish=False, pause=pause)]
             results = lake_snapshots.restore_lake(
-                lake._context, point, log=flags.log, dry_run=dry, on_skip=skipped.__setitem__
+                lake._context, point, log=flags.log, dry_run=dry, pause=pause, on_skip=skipped.__setitem__
             )
         _print_skipped(skipped)
         return results
 
     point = flags.to
+    pause = flags.pause
     if flags.dry_run or not call.yes:
         planned = run(point, dry=True)
         if flags.dry_run and call.json:
@@ -232,7 +234,8 @@ def restore(
             # Pin the previewed snapshot: "latest" may change while the user decides.
             point = planned[0].id
         call.confirm(f"Restore {topic or f'every topic of {lake.root}'} to {point}")
-    results = run(point, dry=False)
+        pause = pause or offer_pause(call, lake, [result.topic for result in planned])
+    results = run(point, dry=False, pause=pause)
     return publish_and_report(
         call, lake, results, reports.print_restored, no_publish=flags.no_publish, skipped=skipped if all else None
     )

@@ -117,7 +117,9 @@ def test_main_prints_one_line_and_returns(
     with pytest.raises(Refused, match=r"b\.ndjson changed while it was being read"):
         token.require_unchanged()
     taken: list[Any] = []
-    monkeypatch.setattr("lakelog.sources.append.append_from", lambda topic, sources: taken.extend(sources) or [])
+    monkeypatch.setattr(
+        "lakelog.sources.append.append_unless_paused", lambda topic, sources: taken.extend(sources) or []
+    )
     assert main(["append", "--topic=orders", "--from=/in/", "--from", "kafka://b:1/t", "--format=csv"]) is None
     assert taken == [DirectorySource("/in", files={"format": "csv"}), KafkaSource("t", "b:1")]
     taken.clear()
@@ -133,7 +135,10 @@ def test_main_prints_one_line_and_returns(
         with pytest.raises(JobFailed, match="INVALID_REQUEST"):
             main(["append", "--topic=orders", *wrong])
     assert main(["restore", "--topic=orders", "--to=friday", "--dry-run"]) is None
-    assert topic.called["restore"] == (("friday",), {"log": "truncate", "dry_run": True, "unless_there": True})
+    assert topic.called["restore"] == (
+        ("friday",),
+        {"log": "truncate", "dry_run": True, "unless_there": True, "publish": False, "pause": False},
+    )
     assert main(["merge", "--help"]) is None
 
 

@@ -226,10 +226,12 @@ def _restore(work: JobContext) -> Outcome:
     args = work.given
     skipped = dict[str, str]()
     if not args.all:
-        change = work.topic.restore(args.to, log=args.log, dry_run=args.dry_run, unless_there=True, publish=False)
+        change = work.topic.restore(
+            args.to, log=args.log, dry_run=args.dry_run, unless_there=True, publish=False, pause=args.pause
+        )
         return _publish_change(work, change)
     restored = restore_lake(
-        work.lake._context, args.to, log=args.log, dry_run=args.dry_run, on_skip=skipped.__setitem__
+        work.lake._context, args.to, log=args.log, dry_run=args.dry_run, pause=args.pause, on_skip=skipped.__setitem__
     )
     if args.dry_run or args.no_publish:
         return Outcome(json.dumps({"restored": [result.to_dict() for result in restored], "skipped": skipped}))

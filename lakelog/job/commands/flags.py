@@ -174,6 +174,7 @@ class RestoreFlags(Flags):
 
     to: str = flag("", "A snapshot's name or id, a table version, or a time.", metavar="POINT", required=True)
     log: str = flag("truncate", "What to do with log records after the restore point.", choices=("truncate", "keep"))
+    pause: bool = flag(False, "First pause the topic, so that no run loads the same input again until it is resumed.")
     dry_run: bool = flag(False, "Show what would change.")
     no_publish: bool = flag(False, NO_PUBLISH)
 
