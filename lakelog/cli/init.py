@@ -11,6 +11,7 @@ import typer
 
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, Inputs, TopicArgument, register_command
+from lakelog.cli.console.input import parse_settings
 from lakelog.cli.topics import DeletionVectors
 from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.model.config import ALL_VECTORS
@@ -49,6 +50,33 @@ def init(
     ] = None,
     pattern: Annotated[str | None, typer.Option(help="Load only files whose names match, such as '*.csv'.")] = None,
     recursive: Annotated[bool, typer.Option("--recursive", help="Also load the files in subdirectories.")] = False,
+    exclude: Annotated[
+        list[str] | None, typer.Option(metavar="PATTERN", help="Pass over the files whose names match. Repeatable.")
+    ] = None,
+    file_order: Annotated[
+        str | None,
+        typer.Option(
+            metavar="ORDER",
+            help="What makes a file newer: auto, name, year_first, month_first, day_first, modified or arrival.",
+        ),
+    ] = None,
+    done_file: Annotated[
+        str | None, typer.Option(metavar="NAME", help="The file that completes a dump in parts, or '' for none.")
+    ] = None,
+    parts_by_date: Annotated[
+        bool | None,
+        typer.Option("--parts-by-date/--no-parts-by-date", help="With --sync, the files of one date are one dump."),
+    ] = None,
+    source_option: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME=VALUE",
+            help="Any other option of the source, such as options.kafka.security.protocol=SSL. Repeatable.",
+        ),
+    ] = None,
+    topic_settings: Annotated[
+        list[str] | None, typer.Option("--set", metavar="NAME=VALUE", help="A topic setting. Repeatable.")
+    ] = None,
     start_over: Annotated[
         bool,
         typer.Option("--replace", help="Delete the topic and its published rows, so that all is loaded again."),
@@ -56,7 +84,9 @@ def init(
     deletion_vectors: DeletionVectors = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the section, and write nothing.")] = False,
     *,
-    inputs: Annotated[Inputs, ("decode", "where", *FILE_OPTIONS)],
+    inputs: Annotated[
+        Inputs, ("decode", "select", "where", "preset", "partial", "ignore_nulls", "mirror", *FILE_OPTIONS)
+    ],
 ) -> None:
     """Set up a table that follows a directory of files or a Kafka topic.
 
@@ -68,8 +98,9 @@ def init(
     from lakelog.cli.console import root
     from lakelog.cli.init_dialog import TerminalDialog
     from lakelog.job.config import init as setup
-    from lakelog.job.config import replacement, sampling, topic_setup
+    from lakelog.job.config import keywords, replacement, sampling, topic_setup
     from lakelog.job.config.draft import ConfigDraft
+    from lakelog.job.config.settings import to_toml_types
     from lakelog.publishing import target
     from lakelog.sources.files.directory import DirectorySource
     from lakelog.sources.kafka.source import KafkaSource
@@ -77,10 +108,19 @@ def init(
 
     check_topic_name(topic)
     draft = ConfigDraft(root=call.root, config=call.config)
-    options = {name: value for name, value in {"pattern": pattern, "recursive": recursive}.items() if value}
+    flags = {
+        "pattern": pattern or None,
+        "recursive": recursive,
+        "exclude": exclude or None,
+        "file_order": file_order,
+        "done_file": done_file,
+        "parts_by_date": parts_by_date,
+    }
+    others = keywords.parse_source_assignments(parse_settings(source_option, "--source-option"))
+    options = keywords.parse_source_keywords(flags | others) | to_toml_types(inputs)
     request = topic_setup.SetupRequest(
         topic=topic,
-        source_table=setup.describe_source(location, options | inputs, draft.file.parent),
+        source_table=setup.describe_source(location, options, draft.file.parent),
         folder=draft.file.parent.resolve(),
         choices=setup.Choices(key_columns, order_by, delete_when, sync),
         types=types,
@@ -88,6 +128,7 @@ def init(
         start_over=start_over,
         dry_run=dry_run,
         deletion_vectors=deletion_vectors,
+        settings=keywords.parse_topic_settings(parse_settings(topic_settings, "--set"), draft.file.parent.resolve()),
     )
     source = request.source
     if isinstance(source, DirectorySource):
@@ -105,7 +146,9 @@ def init(
     existing = draft.content.get("topics", {}).get(topic)
     is_same = existing is not None and setup.is_same_topic(existing, section, compare_value=bool(types))
     is_repeated = is_same and not start_over
-    if not is_repeated:
+    if is_repeated:
+        section = topic_setup.adjust_section(existing, section, request)
+    if not is_repeated or section != existing:
         draft.put("topics", topic, section, setup.COMMENTS)
     published = None
     if not dry_run:
@@ -120,7 +163,7 @@ def init(
         if is_repeated and deletion_vectors:
             lake.topic(topic).configure(ALL_VECTORS)
         published = target.locate(lake.topic(topic).log)
-    _print_outcome(call, published, draft, topic, existing if is_repeated else section, dry_run=dry_run)
+    _print_outcome(call, published, draft, topic, section, dry_run=dry_run)
 
 
 def _print_outcome(

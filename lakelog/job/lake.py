@@ -71,6 +71,7 @@ class Lake(BaseLake):
         recursive: bool = False,
         decode: str | Mapping[str, Any] | None = None,
         where: str | None = None,
+        settings: Mapping[str, Any] | None = None,
         deletion_vectors: bool = False,
         yes: bool = False,
         replace: bool = False,
@@ -95,15 +96,17 @@ class Lake(BaseLake):
             recursive: Also load the files in subdirectories.
             decode: The format of messages, such as ``"debezium"``, as in `Topic.append`.
             where: Load only the rows that match this SQL condition.
+            settings: Topic settings, such as ``{"quality.suites": "./expectations"}``. A repeated call applies them
+                too, and keeps those that it leaves out.
             deletion_vectors: Write only the changed rows of the latest and the published table. Not every Delta
                 reader supports this.
             yes: Accept what the data suggests for the key, the order, the deletes and ``sync``, where they are left
                 out. Otherwise the call raises an error that shows the suggestions.
             replace: Delete the topic and its published rows without asking, so that the source is loaded again.
             dry_run: Return the configuration, with any suggestions, and change nothing.
-            file_options: How the files are written, as in `Topic.append`: ``format``, ``delimiter``, ``encoding``,
-                ``null``, ``skip_lines``, ``columns``, ``date_format``, ``timestamp_format``, ``decimal_comma`` and
-                ``thousands_separator``.
+            file_options: Any other option of the source, under its name in lakelog.toml. Examples are ``exclude``,
+                ``file_order`` and ``parts_by_date`` for a directory, ``delimiter``, ``date_format`` and ``record_path``
+                for its files, ``options`` and ``mirror`` for Kafka, and ``select`` and ``name`` for both.
 
         Returns:
             A mapping in the shape of lakelog.toml, for `run` and `apply`. The topic is under ``["topics"][topic]``.
@@ -146,6 +149,7 @@ class Lake(BaseLake):
                 **file_options,
             },
             types=types,
+            settings=settings,
             deletion_vectors=deletion_vectors,
             accept=yes,
             start_over=replace,

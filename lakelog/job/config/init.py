@@ -23,7 +23,7 @@ from lakelog.model import proposals
 from lakelog.model.config import AUTO_VECTORS, INFERRED, did_you_mean
 from lakelog.model.hints import name_invocation, name_option, spell_option, spell_options
 from lakelog.model.input_settings import ALIASES, ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, PADDED_KEY, format_aliases
-from lakelog.model.mapping import RowMapping, find_references
+from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping, find_references
 from lakelog.model.names import to_local_path
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
 from lakelog.model.text import choose_hint, get_hinted_topic
@@ -43,6 +43,19 @@ if TYPE_CHECKING:
 # The value of an option that declines its proposal.
 NONE = "none"
 KEYWORDS = ("and", "or", "not", "in", "is", "like", "null", "true", "false", NONE)
+PARTS_BY_DATE = "parts_by_date"
+# The options of a source that do not affect how a row is read. Changing one does not make it another topic.
+ADJUSTABLE = (
+    "file_order",
+    "exclude",
+    "done_file",
+    PARTS_BY_DATE,
+    "options",
+    "starting_offsets",
+    "max_offsets",
+    "missing_keys",
+    "resync",
+)
 COMMENTS = {
     "key": "The columns that identify a row.",
     "value": "The other columns. To add or widen one, edit this line and run `lakelog apply`.",
@@ -132,11 +145,12 @@ def propose(topic: str, sample: Sample, given: Choices) -> Choices:
 def find_dumps(source: Source, sample: Sample, choices: Choices) -> str | None:
     """Say why the newest files look like full dumps. None if they do not, or if the choices settle the question."""
     has_deletes = choices.delete_when not in (None, NONE, "")
-    if not isinstance(source, DirectorySource) or choices.sync is not None or has_deletes:
+    if not isinstance(source, DirectorySource) or choices.sync is not None or has_deletes or not source.may_have_dumps:
         return None
     keys = _find_columns(sample, split_names(choices.key_columns), name_option("key_columns"))
     options = replace(FileOptions.of(**source.files), aliases=select_aliases(sample.renamings))
-    return describe_last_dumps(list_in_order(source), options, keys)
+    columns = source.mapping.trace_columns(dict.fromkeys(keys))
+    return describe_last_dumps(list_in_order(source), options, list(columns))
 
 
 def has_unknown_names(sample: Sample, *conditions: str | None) -> bool:
@@ -199,7 +213,7 @@ def build_section(
         settings[INFERRED] = ",".join(inferred)
         if "kafka" in source:
             source |= _describe_messages(sample, keys, source)
-        elif not (order or choices.sync or "preset" in source):
+        elif not (order or choices.sync or "preset" in source or "file_order" in source):
             source |= _choose_file_order(sample, choices)
     content = {**types, "order_by": order[0] if len(order) == 1 else order, "settings": settings, "sources": [source]}
     return {name: value for name, value in content.items() if value}, warnings
@@ -256,8 +270,8 @@ def _derive_types(
     if columns.keys() <= set(keys):
         columns[UNUSED_FIELD] = BooleanType()
     types = split_schema(spark, build_struct(columns), keys)
-    mapping = RowMapping.of(where=source.get("where"), delete_when=condition or None)
-    if mapping and spark is not None:
+    mapping = RowMapping.of(*map(source.get, MAPPING_OPTIONS))
+    if mapping.transforms and spark is not None:
         parsed = Types(*(frames.parse_type(spark, types[side], what=side) for side in ("key", "value")))
         _check_mapping(sample, mapping, parsed)
     if marker and is_marker_read:
@@ -296,7 +310,7 @@ def _describe_messages(sample: Sample, keys: Sequence[str], source: Mapping[str,
             fix=f"Leave out {name_option('key_columns')}.",
         )
     # A mapping reads a message as one row, so the value may repeat or supply the key columns.
-    has_mapping = "where" in source or "delete_when" in source
+    has_mapping = "where" in source or "delete_when" in source or "select" in source
     return {"decode": dict(sample.decode), **({} if has_mapping else {"select": "*"})}
 
 
@@ -308,6 +322,8 @@ def is_same_topic(existing: Mapping[str, Any], section: Mapping[str, Any], *, co
 
 
 def _list_sources(section: Mapping[str, Any]) -> list[Any]:
-    """List a section's sources without the settings that runs advise, which do not make it another topic."""
-    advised = dict.fromkeys(("file_order", "exclude", "done_file"))
-    return [{**source, **advised} if isinstance(source, Mapping) else source for source in section.get("sources", ())]
+    """List a section's sources without their `ADJUSTABLE` options."""
+    adjustable = dict.fromkeys(ADJUSTABLE)
+    return [
+        {**source, **adjustable} if isinstance(source, Mapping) else source for source in section.get("sources", ())
+    ]

@@ -9,22 +9,26 @@ from typing import Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.messages.decoding import normalize_decode
-from lakelog.ingest.options import FILE_OPTIONS
-from lakelog.job.config.init import NONE
+from lakelog.job.config.init import NONE, PARTS_BY_DATE
+from lakelog.job.config.settings import to_toml_types
 from lakelog.job.config.source_options import parse_decode_option
+from lakelog.model import config
 from lakelog.model.config import did_you_mean
+from lakelog.model.toml_tables import SettingType, flatten_table
+from lakelog.sources.configured import COMMON_SETTINGS
+from lakelog.sources.files.settings import DirectorySettings
+from lakelog.sources.kafka.settings import KafkaSettings
 
-# The keywords that become settings of the source, and their types on the command line.
-SOURCE_KEYWORDS: dict[str, type] = {
-    "pattern": str,
-    "recursive": bool,
-    "decode": str,
-    "where": str,
-    **{name: option.kind for name, option in FILE_OPTIONS.items()},
-}
-KEYWORDS: dict[str, type] = {
+# The keywords that become settings of the source. Its location and the choices have arguments of their own.
+SOURCE_KEYWORDS: dict[str, SettingType] = {
+    name: expected
+    for name, expected in {**DirectorySettings.SETTINGS, **KafkaSettings.SETTINGS, **COMMON_SETTINGS}.items()
+    if name not in ("bootstrap_servers", "sync", "delete_when")
+} | {"partial": bool, "ignore_nulls": bool}
+KEYWORDS: dict[str, SettingType] = {
     **dict.fromkeys(("key_columns", "order_by", "delete_when", "types"), str),
     **dict.fromkeys(("sync", "replace", "yes", "dry_run", "deletion_vectors"), bool),
+    "settings": dict,
     **SOURCE_KEYWORDS,
 }
 
@@ -50,13 +54,52 @@ def parse_source_keywords(keywords: Mapping[str, Any]) -> dict[str, Any]:
                 effect=NOTHING_WRITTEN,
                 fix=f"Use one of {', '.join(KEYWORDS)}.",
             )
-        if value is not None and value is not False:
-            settings[name] = list(value) if isinstance(value, tuple) else value
+        # False is the default of every flag but this one, whose proposal it declines.
+        if value is not None and (value is not False or name == PARTS_BY_DATE):
+            settings[name] = to_toml_types(value)
     if isinstance(decode := settings.get("decode"), str):
         settings["decode"] = parse_decode_option(decode, Path.cwd())
     elif decode is not None:
         settings["decode"] = normalize_decode(decode, "decode", Path.cwd())
     return settings
+
+
+def parse_source_assignments(assignments: Mapping[str, str | None]) -> dict[str, Any]:
+    """Return the keywords for ``--source-option NAME=VALUE``. ``options.kafka.client.id`` is an entry of a table."""
+    keywords: dict[str, Any] = {}
+    for path, text in assignments.items():
+        name, _, entry = path.partition(".")
+        expected = int if name == "starting_offsets" else SOURCE_KEYWORDS.get(name)
+        value: object = text
+        if expected is bool and text in ("true", "false"):
+            value = text == "true"
+        elif expected is int and text and text.isdecimal():
+            value = int(text)
+        if entry and isinstance(keywords.setdefault(name, {}), dict):
+            keywords[name][entry] = value
+        else:
+            keywords[name] = value
+    return keywords
+
+
+def parse_topic_settings(settings: object, folder: Path) -> dict[str, Any]:
+    """Validate topic settings, and return them for a configuration whose relative paths start at ``folder``.
+
+    Raises:
+        InvalidConfig: A name is unknown or a value is invalid.
+    """
+    if not isinstance(settings, (Mapping, type(None))):
+        raise InvalidRequest(
+            f"settings is {settings!r}.",
+            effect=NOTHING_WRITTEN,
+            fix="Give a mapping, such as {'input.hazards': 'warn'}.",
+        )
+    given = {
+        name: ",".join(map(str, value)) if isinstance(value, list) else value
+        for name, value in flatten_table(to_toml_types(settings or {}))
+    }
+    resolved = config.parse(given)
+    return given if folder == Path.cwd() else resolved
 
 
 def join_names(keyword: str, names: object) -> str | None:

@@ -14,15 +14,17 @@ from lakelog.api.lake_table import LakeTable
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
-from lakelog.job.config.init import NONE, Choices, describe_source, split_names
-from lakelog.job.config.keywords import KEYWORDS, parse_source_keywords
+from lakelog.job.config.init import ADJUSTABLE, NONE, Choices, describe_source, split_names
+from lakelog.job.config.keywords import KEYWORDS, parse_source_keywords, parse_topic_settings
 from lakelog.job.config.replacement import has_topic, make_room
 from lakelog.job.config.settings import parse_mapping
 from lakelog.job.config.topic_setup import Dialog, SetupRequest, derive_section
 from lakelog.model.config import ALL_VECTORS
+from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.names import check_topic_name, quote_identifier
 from lakelog.model.ordering import add_order_by
 from lakelog.model.records import format_ddl
+from lakelog.model.text import hints_for_config
 from lakelog.model.warning import warn
 from lakelog.sources.configured import parse_source
 from lakelog.storage import frames, table_properties
@@ -63,6 +65,7 @@ def init_topic(
     source_keywords: Mapping[str, Any],
     *,
     types: str | None,
+    settings: Mapping[str, Any] | None,
     deletion_vectors: bool,
     accept: bool,
     start_over: bool,
@@ -80,9 +83,11 @@ def init_topic(
         start_over=start_over,
         dry_run=dry_run,
         deletion_vectors=deletion_vectors,
+        settings=parse_topic_settings(settings, Path.cwd()),
     )
     is_repeated = not start_over and has_topic(lake, topic)
-    section = _repeat(lake, request) if is_repeated else _create(lake, request)
+    with hints_for_config(is_file=False):
+        section = _repeat(lake, request) if is_repeated else _create(lake, request)
     return {"root": lake.root, "topics": {topic: section}}
 
 
@@ -106,6 +111,9 @@ def _repeat(lake: BaseLake, request: SetupRequest) -> dict[str, Any]:
     _require_same_choices(context, request)
     source = _recall_source(context, request) or _sample_source(context, request)
     parse_source(source, "init", request.folder)
+    if request.settings:
+        apply_declarations(lake, {request.topic: TopicDeclaration(settings=request.settings)}, dry_run=request.dry_run)
+        context = lake.topic(request.topic)._context
     _warn_of_changed_options(context, source)
     settled = _format_settled(request, source)
     if not request.dry_run and settled != context.properties.get(SETTLED):
@@ -113,7 +121,10 @@ def _repeat(lake: BaseLake, request: SetupRequest) -> dict[str, Any]:
         table_properties.change(lake.spark, context.bronze, {SETTLED: settled})
     if request.deletion_vectors and not request.dry_run and not all(map(context.config.flag, ALL_VECTORS)):
         configure_topic(context, ALL_VECTORS, value=None)
-    return _describe_topic(context, source)
+    section = _describe_topic(context, source)
+    if request.dry_run:
+        section["settings"] |= request.settings
+    return section
 
 
 def _format_settled(request: SetupRequest, source: Mapping[str, Any]) -> str:
@@ -126,16 +137,28 @@ def _format_settled(request: SetupRequest, source: Mapping[str, Any]) -> str:
 
 
 def _select_options(source: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings of a source that `Lake.init` has keywords for, except ``decode``, which may hold secrets."""
-    return {name: source[name] for name in KEYWORDS if name != "decode" and source.get(name, False) is not False}
+    """Return the settings of a source that `Lake.init` has keywords for, except those that may hold secrets."""
+    return {
+        name: value
+        for name, value in source.items()
+        if name in KEYWORDS
+        and name not in ("decode", "options")
+        and value is not False
+        and (name, value) != ("select", "*")
+    }
 
 
 def _warn_of_changed_options(context: TopicContext, source: Mapping[str, Any]) -> None:
-    """Warn if the source is read differently from now on, whether an option was corrected or forgotten."""
+    """Warn if the source is read differently from now on, whether an option was corrected or forgotten.
+
+    Runs advise the `ADJUSTABLE` options, so only leaving one out again gets a warning.
+    """
     new = _select_options(source)
     old = json.loads(context.properties.get(SETTLED, "{}")).get(LAST_OPTIONS, new)
     changes = [
-        f"{name} from {old.get(name)!r} to {new.get(name)!r}" for name in old | new if old.get(name) != new.get(name)
+        f"{name} from {old.get(name)!r} to {new.get(name)!r}"
+        for name in old | new
+        if old.get(name) != new.get(name) and not (name in ADJUSTABLE and name in new)
     ]
     if changes:
         warn(

@@ -346,16 +346,16 @@ def parse_mapping(content: Mapping[str, Any], root: str) -> Settings:
     Raises:
         InvalidConfig: The mapping has an unknown key or a value of the wrong type.
     """
-    settings = _parse_content(_to_toml_types(content), _Origin(MAPPING_NAME, Path.cwd()))
+    settings = _parse_content(to_toml_types(content), _Origin(MAPPING_NAME, Path.cwd()))
     return replace(settings, root=root, is_mapping=True)
 
 
-def _to_toml_types(value: Any) -> Any:
+def to_toml_types(value: Any) -> Any:
     """Copy a Python value as TOML would have it: with lists for tuples, text for paths, and no entry for None."""
     if isinstance(value, Mapping):
-        return {str(name): _to_toml_types(item) for name, item in value.items() if item is not None}
+        return {str(name): to_toml_types(item) for name, item in value.items() if item is not None}
     if isinstance(value, (list, tuple)):
-        return [_to_toml_types(item) for item in value]
+        return [to_toml_types(item) for item in value]
     # Without a slash, a path would be taken for the name of a catalog table.
     return os.path.abspath(value) if isinstance(value, os.PathLike) else value
 

@@ -5,24 +5,32 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.job.config import init, layouts, renamings, sampling
 from lakelog.job.config.init import NONE, Choices
+from lakelog.job.config.map_columns import propose_maps
+from lakelog.job.config.mapped_sample import map_sample
 from lakelog.job.config.sampling import Sample
 from lakelog.model.config import ALL_VECTORS, AUTO_VECTORS
 from lakelog.model.hints import name_invocation, name_option, replace_hint, spell_option
 from lakelog.model.mapping import find_references
+from lakelog.model.records import format_ddl
+from lakelog.model.toml_tables import flatten_table
 from lakelog.sources.configured import parse_source
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.dumps import ADVICE
+from lakelog.sources.files.parts import find_parts
+from lakelog.sources.kafka import reader as kafka_reader
+from lakelog.sources.kafka import secrets
 from lakelog.sources.kafka.source import KafkaSource
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
+    from pyspark.sql.types import DataType
 
     from lakelog.sources.protocol import Source
 
@@ -38,6 +46,7 @@ class SetupRequest:
         accept: Accept the proposals for the open choices.
         start_over: Delete the topic if it exists.
         deletion_vectors: Use deletion vectors in the latest and the published table.
+        settings: Topic settings, which replace those that ``init`` would choose.
     """
 
     topic: str
@@ -49,6 +58,7 @@ class SetupRequest:
     start_over: bool
     dry_run: bool
     deletion_vectors: bool
+    settings: Mapping[str, Any] = field(default_factory=dict)
 
     @property
     def source(self) -> Source:
@@ -96,21 +106,27 @@ def derive_section(
     request = _settle_record_path(_settle_pattern(request, dialog), dialog)
     source = request.source
     choices = request.choices
-    keys = init.split_names(choices.key_columns)
+    keys = _list_input_keys(request)
     if isinstance(source, KafkaSource):
         with dialog.show_progress(f"reading {source}"):
             sample = sampling.sample_kafka(start_spark(), source, keys)
     else:
         assert isinstance(source, DirectorySource)
         sample = sampling.sample_directory(start_spark, source, keys, _list_named_columns(request))
+    unmapped = sample
+    sample = map_sample(start_spark, sample, source.mapping)
     if request.types:
         sample = init.declare_types(start_spark(), sample, request.types)
     needs_spark = not request.dry_run
-    if isinstance(sample, Sample):
-        choices = _settle_choices(request, dialog, sample)
+    if isinstance(sample, Sample) and isinstance(unmapped, Sample):
+        sample = _settle_maps(dialog, sample)
+        choices = _settle_choices(request, dialog, sample, unmapped)
+        request = _settle_parts(replace(request, choices=choices), dialog)
         needs_spark |= init.has_unknown_names(sample, choices.delete_when, request.source_table.get("where"))
     spark = start_spark() if needs_spark else None
-    section, warnings = init.build_section(spark, sample, choices, request.source_table, defaults)
+    section, warnings = init.build_section(
+        spark, sample, choices, request.source_table, {**defaults, **request.settings}
+    )
     if isinstance(sample, Sample):
         warnings += renamings.describe_renamings(request.topic, sample.renamings)
     for warning in warnings:
@@ -118,12 +134,42 @@ def derive_section(
     if request.deletion_vectors:
         others = {name: value for name, value in section.get("settings", {}).items() if name != AUTO_VECTORS}
         section["settings"] = {**others, **ALL_VECTORS}
+    if request.settings:
+        section["settings"] = {**section.get("settings", {}), **request.settings}
+    if isinstance(source, KafkaSource) and source.mirror:
+        section["partitions"] = _count_partitions(start_spark(), source)
     return section
+
+
+def adjust_section(existing: Mapping[str, Any], derived: Mapping[str, Any], request: SetupRequest) -> dict[str, Any]:
+    """Return a topic's section with the settings and the `init.ADJUSTABLE` options of a repeated ``init``."""
+    (source,) = existing["sources"]
+    proposed = {
+        name: value
+        for name, value in derived["sources"][0].items()
+        if name == init.PARTS_BY_DATE and name not in source
+    }
+    given = {name: value for name, value in request.source_table.items() if name in init.ADJUSTABLE}
+    section = {**existing, "sources": [{**source, **proposed, **given}]}
+    if request.settings:
+        section["settings"] = {**dict(flatten_table(existing.get("settings", {}))), **request.settings}
+    return section
+
+
+def _count_partitions(spark: SparkSession, source: KafkaSource) -> int:
+    resolved = secrets.resolve_options(source.options, str(source))
+    connection = kafka_reader.Connection(source.bootstrap_servers, source.topic, resolved.options, resolved.secrets)
+    return len(kafka_reader.fetch_end_offsets(spark, connection))
+
+
+def _list_input_keys(request: SetupRequest) -> list[str]:
+    """List the key columns under the names that they have before ``select``."""
+    return list(request.source.mapping.trace_columns(dict.fromkeys(init.split_names(request.choices.key_columns))))
 
 
 def _list_named_columns(request: SetupRequest) -> list[str]:
     """List the words in the options, other than the key's, that may be names of columns."""
-    paths = find_references(request.choices.delete_when, request.source_table.get("where"), request.types)
+    paths = find_references(request.choices.delete_when, *request.source.mapping.expressions, request.types)
     return [*init.split_names(request.choices.order_by), *(path[0] for path in paths)]
 
 
@@ -137,7 +183,7 @@ def _settle_pattern(request: SetupRequest, dialog: Dialog) -> SetupRequest:
     source = request.source
     if not isinstance(source, DirectorySource) or source.decode or "pattern" in request.source_table:
         return request
-    tables = layouts.find_tables(source, init.split_names(request.choices.key_columns))
+    tables = layouts.find_tables(source, _list_input_keys(request))
     if not tables:
         return request
     listed = "; ".join(f"{spell_option('pattern', name)} has {', '.join(tables[name][:6])}" for name in tables)
@@ -158,15 +204,41 @@ def _settle_record_path(request: SetupRequest, dialog: Dialog) -> SetupRequest:
     files = sampling.choose_files(source)
     # The array of one file may be empty.
     for file in dict.fromkeys((files[-1], files[0])):
-        if paths := layouts.find_record_paths(file, source, init.split_names(request.choices.key_columns)):
+        if paths := layouts.find_record_paths(file, source, _list_input_keys(request)):
             reason = f"{file.name} seems to have its records in {' or '.join(paths)}."
             alternative = f"If the outer object is the record, name its key with {name_option('key_columns')}."
             return _propose_option(request, dialog, "record_path", paths[0], reason=reason, alternative=alternative)
     return request
 
 
+def _settle_parts(request: SetupRequest, dialog: Dialog) -> SetupRequest:
+    """Make the files of each date one dump if they share no keys."""
+    source = request.source
+    if not isinstance(source, DirectorySource) or not source.sync:
+        return request
+    reason = find_parts(source, init.split_names(request.choices.key_columns))
+    if reason is None:
+        return request
+    alternative = f"If each file holds the whole table, add {spell_option(init.PARTS_BY_DATE, False)}."
+    return _propose_option(request, dialog, init.PARTS_BY_DATE, True, reason=reason, alternative=alternative)
+
+
+def _settle_maps(dialog: Dialog, sample: Sample) -> Sample:
+    """Use a MAP for objects whose names are data, unless the user declines. Like any type, it needs no acceptance."""
+
+    def accept(reason: str, data_type: DataType) -> bool:
+        answer = dialog.offer(f"{reason} Use {format_ddl(data_type)}?")
+        if answer is None:
+            dialog.inform(
+                f"{reason} Using {format_ddl(data_type)}. To choose another type, use {name_option('types')}."
+            )
+        return answer is not False
+
+    return replace(sample, schema=propose_maps(sample, accept))
+
+
 def _propose_option(
-    request: SetupRequest, dialog: Dialog, name: str, value: str, *, reason: str, alternative: str
+    request: SetupRequest, dialog: Dialog, name: str, value: object, *, reason: str, alternative: str
 ) -> SetupRequest:
     """Add a setting to the source if the user accepts it. Raises `InvalidRequest` if nobody decides."""
     option = spell_option(name, value)
@@ -181,10 +253,15 @@ def _propose_option(
     return replace(request, source_table={**request.source_table, name: value})
 
 
-def _settle_choices(request: SetupRequest, dialog: Dialog, sample: Sample) -> Choices:
-    """Settle the open choices by asking, or else by accepting the proposals. Nothing is guessed silently."""
+def _settle_choices(request: SetupRequest, dialog: Dialog, sample: Sample, unmapped: Sample) -> Choices:
+    """Settle the open choices by asking, or else by accepting the proposals. Nothing is guessed silently.
+
+    The delete condition reads the columns of ``unmapped``, the sample before ``select``.
+    """
     given = request.choices
     proposed = init.propose(request.topic, sample, given)
+    if request.source.mapping.select and not request.source.mapping.preset:
+        proposed = replace(proposed, delete_when=init.propose(request.topic, unmapped, given).delete_when)
     proposals = {name: text for name, text in vars(proposed).items() if text is not None}
     if answered := dialog.ask(request, sample, proposals):
         return answered
