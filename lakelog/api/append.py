@@ -26,7 +26,7 @@ from lakelog.ingest.staging.spark import Batch
 from lakelog.latest import adopted_keys, redelivery
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.latest.key_updates import flag_unknown_keys
-from lakelog.latest.known_keys import read_known_keys
+from lakelog.latest.known_keys import find_unused_columns, read_known_keys
 from lakelog.latest.partial import NO_RULES, complete_records
 from lakelog.latest.skipped_rows import flag_skipped_rows
 from lakelog.log import append
@@ -376,6 +376,7 @@ def parse_input(
         resolve_changes(wider, request),
         new_columns=tuple(name for name in list_names("value", value) if name not in expected),
         read_known_keys=functools.partial(read_known_keys, log),
+        find_unused_columns=functools.partial(find_unused_columns, log),
     )
 
 

@@ -91,7 +91,13 @@ class NativeWriter:
         logging.getLogger("lakelog").debug("%s: appending with the native writer, without Spark", log.name)
         # Stage outside the table lock, so that other writers get their turn.
         records = collect_input(log, source)
-        stage = functools.partial(stage_input, listed=options.problems, look_up=known_keys.look_up_keys, file=file)
+        stage = functools.partial(
+            stage_input,
+            listed=options.problems,
+            look_up=known_keys.look_up_keys,
+            find_unused=known_keys.find_unused_columns,
+            file=file,
+        )
         batch = stage(log, records, now)
         attempts = Attempts(log.table, "the append failed", effect=NOTHING_WRITTEN, limit=bronze.ATTEMPTS)
         while attempts.start_next():

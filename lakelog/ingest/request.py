@@ -70,6 +70,8 @@ class Request:
         require_unchanged: Raises SOURCE_CHANGED if a text file has changed since it was opened.
         new_columns: The columns that ``unknown.columns=add`` adds for these records.
         read_known_keys: Reads the topic's keys, for the hazards of single rows. None if the rows were checked before.
+        find_unused_columns: Returns those of some value columns that an input may lack without a hazard.
+        is_whole_dump: The rows are all the differences between a dump and the whole table.
     """
 
     rows: DataFrame
@@ -92,6 +94,8 @@ class Request:
     require_unchanged: Callable[[], None] = lambda: None
     new_columns: tuple[str, ...] = ()
     read_known_keys: Callable[[], DataFrame | None] | None = None
+    find_unused_columns: Callable[[list[str]], list[str]] = lambda names: []
+    is_whole_dump: bool = False
 
 
 def list_warning_columns(rows: DataFrame) -> list[str]:

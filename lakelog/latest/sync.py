@@ -34,23 +34,33 @@ class Difference:
 
     Attributes:
         request: The new, changed and `CONFIRMED` rows, and a tombstone for each live key that the dump lacks.
+            For a whole dump, also its late rows.
         counts: The number of keys with each of the `OUTCOMES`.
         live: The number of live rows before the dump.
         tied: The number of deletes that have the version of the row they delete.
+        is_only_late: There are late rows, and nothing else to append.
     """
 
     request: Request
     counts: dict[str, int]
     live: int
     tied: int
+    is_only_late: bool = False
 
 
 def compare_dump(
-    log: TopicLog, dump: Request, current: DataFrame, now: int, is_erased: Column | None = None
+    log: TopicLog,
+    dump: Request,
+    current: DataFrame,
+    now: int,
+    is_erased: Column | None = None,
+    *,
+    is_whole: bool = False,
 ) -> Difference:
     """Compare a dump with each key's latest record, as returned by `fresh.read_fresh_rows`.
 
-    A new row is left out if its key meets ``is_erased``.
+    A new row is left out if its key meets ``is_erased``. ``is_whole`` means that ``current`` has every key. Late rows
+    are then appended too: they lose now, but win if the load that outranks them is reverted.
 
     Raises:
         InvalidRecords: A row is invalid, has no key, or repeats a key. Such rows are never quarantined, because
@@ -87,12 +97,16 @@ def compare_dump(
         )
     live = current.filter("NOT tombstone").count()
     counts["unchanged"] = live - sum(group["was_live"] for group in groups) + counts[CONFIRMED]
-    records = _build_records(rows.filter("outcome NOT IN ('late', 'erased')"))
+    keeps_late = F.lit(is_whole)
+    if is_erased is not None:
+        keeps_late &= ~F.coalesce(is_erased, F.lit(False))
+    records = _build_records(rows.filter("outcome != 'erased'").filter(F.expr("outcome != 'late'") | keeps_late))
     return Difference(
-        Request(records, warnings=warnings),
+        Request(records, warnings=warnings, is_whole_dump=is_whole),
         {name: counts[name] for name in OUTCOMES},
         live,
         sum(group["tied"] for group in groups),
+        is_only_late={group["outcome"] for group in groups} - {"erased"} == {"late"},
     )
 
 

@@ -174,7 +174,7 @@ def stage_batch(
 
 def _build_conditions(log: TopicLog, request: Request, batch: Batch, options: AppendOptions) -> bronze.AppendConditions:
     conditions = build_conditions(log, options, lambda: compute_expected_ends(batch))
-    return replace(conditions, mirrored=request.mirrored)
+    return replace(conditions, mirrored=request.mirrored, whole_dump=options.dump if request.is_whole_dump else None)
 
 
 def build_conditions(

@@ -34,6 +34,8 @@ VALIDATION_SETTINGS = (
 )
 # Error name: the log changed after the read that the append was based on.
 LOG_MOVED = "LOG_MOVED"
+# The field that marks the control rows of a whole dump.
+WHOLE = "whole"
 
 
 @dataclass(frozen=True)
@@ -46,6 +48,7 @@ class AppendConditions:
         token: The idempotency token.
         mirrored: Set if the records keep their source offsets.
         as_of: If set, every partition must still have this end offset and state.
+        whole_dump: Set if the records are all the differences between a dump and ``as_of``, to the dump's paths.
     """
 
     expectations: Mapping[int, ExpectedEnd] = field(default_factory=dict)
@@ -53,6 +56,7 @@ class AppendConditions:
     token: Token | None = None
     mirrored: MirroredRanges | None = None
     as_of: LogEnd | None = None
+    whole_dump: tuple[str, ...] | None = None
 
     def list_guarded_partitions(self, partitions: Collection[int]) -> list[int]:
         """List the partitions the guard must check. An append with only a token checks partition 0."""

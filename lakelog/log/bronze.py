@@ -9,6 +9,7 @@ log end can be read even after cleaning has emptied the log. See docs/reference/
 
 from __future__ import annotations
 
+import json
 import logging
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -18,11 +19,11 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import NOTHING_WRITTEN, Conflict, Damaged, FencedEpoch, TopicNotFound
 from lakelog.ingest.staging.spark import Batch
 from lakelog.log import direct_insert, guard, ledger
+from lakelog.log.append_conditions import WHOLE, require_same_settings
 from lakelog.log.append_conditions import AppendConditions as AppendConditions
-from lakelog.log.append_conditions import require_same_settings
 from lakelog.log.conditions import check_expected_offsets
 from lakelog.log.state import build_state_row, require_writable
-from lakelog.log.tokens import TokenAlreadyCommitted
+from lakelog.log.tokens import QuarantineMarker, TokenAlreadyCommitted
 from lakelog.metadata import segments
 from lakelog.metadata.commit_metadata import build_metadata
 from lakelog.metadata.log_rows import RECORD_COLUMNS, build_control_frame, build_control_row, build_log_schema, open_log
@@ -35,7 +36,7 @@ from lakelog.model.mirroring import require_mirror_source
 from lakelog.model.names import TableRef, format_sql_list
 from lakelog.model.records import Types, build_lookup, build_timestamp, build_zero
 from lakelog.model.retry import Attempts
-from lakelog.model.segments import OffsetAssignment, PartitionBatch, Tail, assign_offsets
+from lakelog.model.segments import MAX_NAMED_FILES, OffsetAssignment, PartitionBatch, Tail, assign_offsets
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
@@ -136,7 +137,17 @@ def plan_append(
         spans = {index: (placed.start, placed.end) for index, placed in assignments.items()}
         records = sum(share.records for share in shares.values())
         control_rows += conditions.token.rows(batch_id, end.epoch, spans, records, end.ends())
+    if conditions.whole_dump is not None:
+        for index in range(len(assignments)):
+            control_rows[index] = _add_field(control_rows[index], WHOLE, True)
+        if not assignments and not isinstance(conditions.token, QuarantineMarker):
+            control_rows[0] = _add_field(control_rows[0], WHOLE, conditions.whole_dump[:MAX_NAMED_FILES])
     return AppendPlan(assignments, tails, control_rows, metadata)
+
+
+def _add_field(control_row: tuple[Any, ...], name: str, value: object) -> tuple[Any, ...]:
+    *columns, control = control_row
+    return (*columns, json.dumps({**json.loads(control), name: value}, sort_keys=True))
 
 
 def append(

@@ -71,6 +71,8 @@ class LedgerEntry:
         taken_ms: The ingestion time in milliseconds.
         more: Source-specific state needed to resume after it.
         reverted: It is a file whose records were reverted. A file with other content may take its name.
+        reload: It is reverted, and is to be loaded again even if it is unchanged.
+        unplaced: It is reverted, and the log has no load of it whose place a new file could take.
         revision: The number of earlier files of this name.
         unpacked: What it holds, if it is a compressed file.
         dump: The name of the dump that it is a part of, if any.
@@ -92,6 +94,8 @@ class LedgerEntry:
     dump: str = ""
     skipped: str = ""
     settings: str = ""
+    reload: bool = False
+    unplaced: bool = False
     is_empty: bool = field(default=False, compare=False)
     earlier: tuple[LedgerEntry, ...] = field(default=(), compare=False, repr=False)
 
@@ -294,6 +298,8 @@ def _parse_entry(content: Mapping[str, Any], appended_ms: int) -> LedgerEntry:
         dump=content.get("dump", ""),
         skipped=content.get("skipped", ""),
         settings=content.get("settings", ""),
+        reload=content.get("reload", False),
+        unplaced=content.get("unplaced", False),
         is_empty=content.get("records") == 0,
     )
 

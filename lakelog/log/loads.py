@@ -30,6 +30,7 @@ class Appends:
     Attributes:
         batches: The batch rows of each load, newest load first.
         tokens: The token and ledger rows of each load, each with its parsed content.
+        has_versions: The topic's ordering rule compares versions.
     """
 
     def __init__(self, log: TopicLog, version: int | None = None) -> None:
@@ -37,6 +38,7 @@ class Appends:
             "SELECT `partition`, segment, `offset`, epoch, batch, control, unix_millis(appended_at) AS ms FROM t"
             " WHERE segment >= 0 AND control IS NOT NULL AND batch IS NOT NULL ORDER BY `partition`, `offset`"
         )
+        self.has_versions = log.rule.versioned
         self.tokens: dict[str, list[tuple[dict[str, Any], dict[str, Any]]]] = {}
         batches: dict[str, list[BatchRow]] = {}
         for row in stored:
@@ -67,14 +69,14 @@ class Appends:
 
     def is_dump(self, batch: str) -> bool:
         """Return whether a load has the differences of a dump, and is not reverted."""
-        return any("dump" in row.content and row.records for row in self.batches[batch])
+        return any("dump" in row.content and row.records > row.kept for row in self.batches[batch])
 
     def _describe(self, batch: str) -> Load:
         rows = self.batches[batch]
         contents = [content for _, content in self.tokens.get(batch, ())]
         entries = [content for content in contents if content["type"] == ledger.ROW_TYPE]
         reverts = [revert for row in rows for revert in row.reverts]
-        remaining = sum(row.records for row in rows)
+        remaining = sum(row.records - row.kept for row in rows)
         files = _list_files(rows) or sorted(entry["name"] for entry in entries if ledger.is_file_entry(entry))
         reverted = {part.file for row in rows for part in row.file_ranges if row.is_reverted(part.first)}
         copied = rows[0].content.get("copy_of")

@@ -63,8 +63,8 @@ class Reverted(Result):
         changed: The number of keys that get another row.
         removed: The number of keys that go.
         samples: Up to 20 of those keys, each with ``key``, ``change``, and its value ``before`` and ``after``.
-        derived: The number of keys for which a later partial update or dump relied on the load's values. Their rows
-            may still be wrong.
+        derived: The number of keys for which a later partial update, corrected file or sync of some keys relied on
+            the load's values. Their rows may still be wrong.
         derived_keys: Up to 10,000 of those keys.
         readers: Consumer groups that have read the load. They are notified on their next read.
         snapshots: Snapshots that contain the load. They are kept, and restoring one brings the load back.
@@ -72,6 +72,9 @@ class Reverted(Result):
         version: The version of the latest table afterwards, or None if nothing was written.
         source: The ``source`` of the records in the quarantine, or None if nothing was written.
         repeated: Everything was already reverted, and nothing was done.
+        dumps: The full dumps that followed, by file or id. The table still equals the newest of them.
+        kept: The number of records that stay in the log, because those dumps had the same rows.
+        reloads: The files that the next run loads again.
         undo: The call or command that undoes it. None in a dry run, or if nothing was changed.
         published: The publish that followed, if ``publish=True`` was given and the topic has a published table.
         warnings: Anything else that needs attention, as sentences.
@@ -108,6 +111,9 @@ class Reverted(Result):
     source: str | None = None
     dry_run: bool = False
     repeated: bool = False
+    dumps: list[str] = field(default_factory=list)
+    kept: int = 0
+    reloads: list[str] = field(default_factory=list)
     undo: str | None = None
     published: Published | None = None
     warnings: list[str] = field(default_factory=list)
@@ -115,7 +121,10 @@ class Reverted(Result):
 
 @dataclass(frozen=True)
 class OffsetRange:
-    """The offsets [first, end) of a load in one partition. In a mirror, there can be fewer ``records`` than offsets."""
+    """The offsets [first, end) of a load in one partition. In a mirror, there can be fewer ``records`` than offsets.
+
+    A reverted range has only the records that later dumps agreed with. ``kept_by`` has the ids of those dumps.
+    """
 
     batch: str
     partition: int
@@ -123,6 +132,7 @@ class OffsetRange:
     end: int
     records: int
     file: str | None = None
+    kept_by: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -139,7 +149,7 @@ class BatchRow:
 
     @property
     def records(self) -> int:
-        """The number of records, without the reverted ones."""
+        """The number of records, without those that a revert removed."""
         return int(self.content.get("records", 0))
 
     @property
@@ -153,9 +163,23 @@ class BatchRow:
         return self.end - self.records - self.holes
 
     @property
-    def reverts(self) -> list[Mapping[str, int]]:
+    def reverts(self) -> list[Mapping[str, Any]]:
         """The reverted ranges, each with ``first``, ``end``, ``records`` and the time ``at``."""
         return list(self.content.get("reverted", ()))
+
+    @property
+    def kept_ranges(self) -> list[OffsetRange]:
+        """The reverted ranges in which some records stay for later dumps."""
+        return [
+            OffsetRange(self.batch, self.partition, item["first"], item["end"], item["kept"], kept_by=tuple(item["by"]))
+            for item in self.reverts
+            if "kept" in item
+        ]
+
+    @property
+    def kept(self) -> int:
+        """The number of those records."""
+        return sum(part.records for part in self.kept_ranges)
 
     @property
     def file_ranges(self) -> list[OffsetRange]:
@@ -187,17 +211,33 @@ class BatchRow:
             first = stop
         return ranges
 
-    def revert(self, ranges: Iterable[OffsetRange], at: int) -> dict[str, Any]:
-        """Return the content after a revert, which turns the records of these ranges into holes."""
-        added = [{"first": part.first, "end": part.end, "records": part.records, "at": at} for part in ranges]
-        records = sum(revert["records"] for revert in added)
-        counts = {"records": self.records - records, "holes": self.holes + records}
-        return {**self.content, **counts, "reverted": [*self.reverts, *added]}
+    def revert(self, ranges: Iterable[OffsetRange], at: int, kept: Iterable[OffsetRange] = ()) -> dict[str, Any]:
+        """Return the content after a revert, which turns the records of these ranges into holes, except ``kept``."""
+        reverts = {revert["first"]: revert for revert in self.reverts}
+        staying = {part.first: part for part in kept if (part.batch, part.partition) == (self.batch, self.partition)}
+        removed = 0
+        for part in ranges:
+            before = reverts.get(part.first, {"records": part.records, "at": at})
+            revert: dict[str, Any] = {
+                "first": part.first,
+                "end": part.end,
+                "records": before["records"],
+                "at": before["at"],
+            }
+            if rest := staying.get(part.first):
+                revert |= {"kept": rest.records, "by": list(rest.kept_by)}
+            reverts[part.first] = revert
+            removed += part.records - revert.get("kept", 0)
+        counts = {"records": self.records - removed, "holes": self.holes + removed}
+        return {**self.content, **counts, "reverted": list(reverts.values())}
 
 
 def find_origin(rows: Iterable[BatchRow], partition: int, offset: int) -> tuple[str | None, str | None]:
-    """Return the load and the file of a record, as far as they are known."""
+    """Return the load and the file of a record, as far as they are known. A kept record is its dump's."""
     for row in rows:
         if row.partition == partition and row.first <= offset < row.end:
+            for kept in row.kept_ranges:
+                if kept.first <= offset < kept.end and len(kept.kept_by) == 1:
+                    return kept.kept_by[0], None
             return row.batch, next((part.file for part in row.file_ranges if part.first <= offset < part.end), None)
     return None, None

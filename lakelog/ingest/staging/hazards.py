@@ -112,6 +112,8 @@ def check_hazards(
         if len(sources) > 1:
             subject += f" (like {format_count(len(sources) - 1, 'other file')})"
         absent = [name for bit, name in enumerate(names, 1) if mask >> bit & 1]
+        unused = request.find_unused_columns(absent)
+        absent = [name for name in absent if name not in unused]
         # A column that a later file of the batch adds has no values to lose.
         missing = [name for name in absent if name not in request.new_columns]
         sentences = describe_missing(subject, missing, log.rule.columns, only_keys=bool(mask & 1))

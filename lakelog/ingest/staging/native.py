@@ -95,11 +95,13 @@ def stage_input(
     *,
     listed: int,
     look_up: native_hazards.LookUp = lambda log, keys: (),
+    find_unused: Callable[[TopicLog, list[str]], list[str]] = lambda log, names: [],
     file: str = "",
 ) -> NativeBatch:
     """Convert, validate and summarize the result of `collect_input`.
 
     ``look_up`` reads the keys of records that may be a hazard, and ``file`` is where the records came from.
+    ``find_unused`` returns the columns that the input may lack.
 
     Raises:
         InvalidRequest: Columns or expected offsets are invalid.
@@ -115,7 +117,7 @@ def stage_input(
         else:
             parser = RowParser(collected, log.types, policy)
             rows = _validate_all(log, parser.read_rows(), parser.parse, now, listed)
-            found = _find_hazards(log, parser, rows)
+            found = _find_hazards(log, parser, rows, find_unused(log, list(parser.missing)))
             zeros = parser.count_leading_zeros(log.types)
     except NewColumn as column:
         raise build_needs_spark_error(f"Adding the column {column} to {log.name}", log.root) from None
@@ -156,14 +158,15 @@ def _validate_all(
     return rows
 
 
-def _find_hazards(log: TopicLog, parser: RowParser, rows: Sequence[Record]) -> dict[str, int]:
+def _find_hazards(log: TopicLog, parser: RowParser, rows: Sequence[Record], unused: Sequence[str]) -> dict[str, int]:
     """Describe the effect of missing columns on the records that are not explicit deletes."""
     has_value = "value" in parser.columns
     affected = [row for row in rows if not row.tombstone and not (has_value and row.value is None)]
     if not parser.missing or not affected:
         return {}
     only_keys = all(row.value is None for row in affected)
-    sentences = hazards.describe_missing("The input", parser.missing, log.rule.columns, only_keys=only_keys)
+    missing = [name for name in parser.missing if name not in unused]
+    sentences = hazards.describe_missing("The input", missing, log.rule.columns, only_keys=only_keys)
     return dict.fromkeys(sentences, len(affected))
 
 
