@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Sequence, Set
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import TYPE_CHECKING, Any
 
+from lakelog.api.sql_time_travel import PinnedQuery
 from lakelog.api.topic import Topic
 from lakelog.errors import Damaged, InvalidConfig, InvalidRequest, NotFound, NotReady, TopicNotFound
 from lakelog.latest import views
@@ -31,7 +32,7 @@ OFFSET = re.compile(r"(?i)(?<![\"'\w])offset(?![\"'\w])")
 EXPLAIN_OPTIONS = re.compile(r"\(\s*(?:ANALYZE|FORMAT)\b[\w\s,]*\)", re.IGNORECASE)
 
 
-def query_topics(topics: Sequence[str], opened: Callable[[str], Topic], query: str, at: At) -> Rows:
+def query_topics(topics: Sequence[str], opened: Callable[[str], Topic], query: PinnedQuery, at: At) -> Rows:
     """Run a read-only query against the topics' views.
 
     SHOW and DESCRIBE see the views of all topics and read no rows. They skip unreadable views they do not name. See
@@ -43,19 +44,23 @@ def query_topics(topics: Sequence[str], opened: Callable[[str], Topic], query: s
 
 
 def _register_and_query(
-    topics: Sequence[str], open_topic: Callable[[str], Topic], query: str, at: At, computed_views: Set[str]
+    topics: Sequence[str], open_topic: Callable[[str], Topic], pinned: PinnedQuery, at: At, computed_views: Set[str]
 ) -> Rows:
     """Register the referenced views and run the query. ``computed_views`` are referenced by computed names."""
     db = connect_duckdb()
+    query = pinned.text
+    for name, read in pinned.reads.items():
+        (rows,) = open_topic(read.name.topic).read_views([read.name.view], read.at).values()
+        db.register(name, rows.toArrow())
     _, keyword = classify_statement(query)
     internal_views = _list_internal_views(db) if keyword in METADATA_KEYWORDS else frozenset()
     existing: list[str] = []
-    any_registered = False
+    any_registered = bool(pinned.reads)
     # The error to raise for each unavailable view, if the query turns out to need it.
     view_errors: dict[str, NotFound] = {}
     for name in topics:
         available = views.list_available_views(name, topics)
-        referenced = views.find_referenced_views(name, topics, query, computed_views)
+        referenced = views.find_referenced_views(name, topics, pinned.other_names, computed_views)
         try:
             if referenced or keyword in METADATA_KEYWORDS:
                 topic = open_topic(name)
@@ -127,6 +132,11 @@ def execute_query(db: duckdb.DuckDBPyConnection, query: str, existing: Sequence[
     """
     with translate_duckdb_errors(existing, query):
         result = _execute_interruptibly(db, _validate_read_only(db, query))
+    return to_rows(result)
+
+
+def to_rows(result: pyarrow.Table) -> Rows:
+    """Wrap a result that is in memory."""
 
     def read(order_by: Sequence[str], limit: int | None) -> Iterator[pyarrow.RecordBatch]:
         rows = sort_table(result, order_by)

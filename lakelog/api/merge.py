@@ -20,7 +20,7 @@ from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import suite_loader
 from lakelog.quality.merge_gate import Acceptance, MergeGate
-from lakelog.snapshots import take
+from lakelog.snapshots import retention, take
 from lakelog.storage import commit_cache
 from lakelog.storage.lost_executors import survives_lost_executors
 from lakelog.storage.table_properties import FORMAT_VERSION
@@ -65,6 +65,8 @@ def merge_topic(
                 end = context.prepare_write(pin=True)
                 log = context.log
             plan = plan_merge(log, options, now=context.clock(), known=end, from_rows=attempts.is_retry)
+            if plan.pending is not None and expected_version is None and retention.renew_quiet_state(log):
+                continue
             if gate is not None and plan.winners is not None:
                 gate.admit(plan.winners)
             merged = commit_merge(log, plan)

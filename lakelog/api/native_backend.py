@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 from lakelog.api.context import TopicContext
 from lakelog.api.inspection import list_snapshot_positions
 from lakelog.api.read_state import read_fresh_state, read_history_state
+from lakelog.errors import NotFound
 from lakelog.latest import native_scan as latest_scan
 from lakelog.latest import views
 from lakelog.latest.key_filter import KeyFilter
@@ -17,13 +18,14 @@ from lakelog.latest.native_ranking import NativeReader
 from lakelog.log import native_scan as log_scan
 from lakelog.log import validate_position
 from lakelog.metadata.progress import read_progress, require_within_log
+from lakelog.metadata.retained_versions import find_retained_version
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.arguments import require_partition
 from lakelog.model.delta_types import DeltaType
-from lakelog.model.point_in_time import At, is_snapshot_reference, parse_version_or_time
+from lakelog.model.point_in_time import At, is_snapshot_reference
 from lakelog.model.results import Snapshot
 from lakelog.snapshots import native_scan as snapshot_scan
-from lakelog.snapshots.time_travel import Point, find_snapshot
+from lakelog.snapshots.time_travel import Point, find_snapshot, resolve_version
 from lakelog.storage.deltars import time_travel
 from lakelog.storage.deltars.rows import Rows
 from lakelog.storage.deltars.table import Table
@@ -159,9 +161,15 @@ class NativeBackend:
         if is_snapshot_reference(at):
             entry = find_snapshot(self._context.log, str(at), any_point=True)
             return snapshot_scan.open_snapshot(self._context.name, self._context.root, self._context.silver, entry)
-        point = parse_version_or_time(at)
+        point = resolve_version(self._context.log, at)
         if point is None:
             table = latest_scan.open_latest_table(self._context.silver)
             read_progress(self._context.log, silver=table)
             return table
-        return time_travel.open_table_at(self._context.silver, point, now=self._context.clock())
+        try:
+            return time_travel.open_table_at(self._context.silver, point, now=self._context.clock())
+        except NotFound:
+            retained = find_retained_version(None, self._context.silver, point)
+            if retained is None:
+                raise
+        return Table(self._context.silver, retained)

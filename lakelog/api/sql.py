@@ -9,14 +9,17 @@ from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from lakelog.api.context import TopicContext
-from lakelog.api.duckdb_query import query_topics
+from lakelog.api.duckdb_query import query_topics, to_rows
 from lakelog.api.lake_context import LakeContext
 from lakelog.api.read_state import read_fresh_state, read_history_state
 from lakelog.api.spark_query import validate_query
+from lakelog.api.sql_history import parse_history_request, tabulate_versions
+from lakelog.api.sql_time_travel import VIEW, PastRead, PinnedQuery, define_past_table, pin_query
 from lakelog.api.topic import Topic
 from lakelog.errors import InvalidRequest, LakelogError, NotFound, TopicNotFound, build_needs_spark_error
 from lakelog.latest import derived_views, fresh, history, views
 from lakelog.model.point_in_time import At
+from lakelog.model.queries import classify_statement
 from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import time_travel
 from lakelog.storage.deltars.stores import require_native
@@ -30,22 +33,32 @@ def run_query(context: LakeContext, query: str, *, at: At, engine: str) -> DataF
     """Run a read-only SQL query against the lake's topics."""
     if engine == "duckdb":
         require_native(context.root)
-        return cast(
-            "DataFrame", query_topics(context.list_topics(), partial(_open_registered_native, context), query, at)
-        )
+        classify_statement(query)
+        open_topic = partial(_open_registered_native, context)
+        if request := parse_history_request(context, query, engine):
+            return cast(
+                "DataFrame", to_rows(tabulate_versions(open_topic(request.topic).versions(limit=request.limit)))
+            )
+        pinned = pin_query(context, query, at, engine)
+        return cast("DataFrame", query_topics(context.list_topics(), open_topic, pinned, at))
     if engine != "spark":
         raise InvalidRequest(f"engine={engine!r}: must be one of spark, duckdb.")
     if context.session is None:
         raise build_needs_spark_error("lake.sql without engine='duckdb'", context.root)
-    query = validate_query(context.spark, query)
-    return views.retry_with_computed_views(lambda computed_views: _query_spark(context, query, at, computed_views))
+    classify_statement(query)
+    if request := parse_history_request(context, query, engine):
+        versions = context.open_topic(request.topic).versions(limit=request.limit)
+        return context.spark.createDataFrame(tabulate_versions(versions))
+    pinned = pin_query(context, query, at, engine)
+    pinned = pinned._replace(text=validate_query(context.spark, pinned.text))
+    return views.retry_with_computed_views(lambda computed_views: _query_spark(context, pinned, at, computed_views))
 
 
-def _query_spark(context: LakeContext, query: str, at: At, computed_views: Set[str]) -> DataFrame:
+def _query_spark(context: LakeContext, query: PinnedQuery, at: At, computed_views: Set[str]) -> DataFrame:
     """Plan a validated query in Spark. ``computed_views`` are referenced by computed names."""
     from pyspark.errors import AnalysisException
 
-    definitions: dict[str, str] = {}
+    definitions = {name: _define_past_read(context, read) for name, read in query.reads.items()}
     existing: list[str] = []
     # Unavailable views: the version does not exist, or the topic is still listed after an interrupted deletion.
     version_errors: dict[str, NotFound] = {}
@@ -53,7 +66,7 @@ def _query_spark(context: LakeContext, query: str, at: At, computed_views: Set[s
     topics = context.list_topics()
     for name in topics:
         available = views.list_available_views(name, topics)
-        referenced = views.find_referenced_views(name, topics, query, computed_views)
+        referenced = views.find_referenced_views(name, topics, query.other_names, computed_views)
         if not referenced:
             existing += available
             continue
@@ -74,7 +87,7 @@ def _query_spark(context: LakeContext, query: str, at: At, computed_views: Set[s
             version_errors |= dict.fromkeys(referenced, error)
     if version_errors and not definitions:
         raise next(iter(version_errors.values()))
-    statement = views.prepend_views(definitions, query)
+    statement = views.prepend_views(definitions, query.text)
     try:
         # A snapshot stays readable beyond Delta's retention. `_define_views` has already validated the version.
         with ignore_retention_for_analysis(context.spark):
@@ -94,6 +107,19 @@ def _query_spark(context: LakeContext, query: str, at: At, computed_views: Set[s
                 else version_errors.get(view, not_found)
             ) from error
         raise InvalidRequest(f"Invalid query: {first_line}", name="INVALID_QUERY") from error
+
+
+def _define_past_read(context: LakeContext, read: PastRead) -> str:
+    """Return the SELECT statement for a view or table of a topic as of a point."""
+    name = read.name
+    if name.kind != VIEW:
+        return define_past_table(context.open_topic(name.topic).log, read)
+    if name.view in views.list_derived_view_names(name.topic):
+        raise InvalidRequest(
+            f"{name.view} uses the current log, so it cannot be combined with time travel (at {read.at}).",
+            fix="Use one or the other.",
+        )
+    return _define_views(context, name.topic, read.at)[name.view]
 
 
 def _define_views(context: LakeContext, name: str, at: At) -> dict[str, str]:

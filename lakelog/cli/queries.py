@@ -20,7 +20,7 @@ from lakelog.cli.console.context import (
 )
 from lakelog.cli.console.input import open_stdin, parse_key, parse_settings, require_choice
 from lakelog.errors import InvalidRequest, LakelogWarning, NotFound
-from lakelog.model.point_in_time import is_snapshot_reference, parse_version_or_time
+from lakelog.model.point_in_time import is_snapshot_reference, parse_published_version, parse_version_or_time
 from lakelog.model.queries import classify_statement
 from lakelog.model.warning import redirect_warnings, warn
 
@@ -28,7 +28,7 @@ commands = typer.Typer()
 At = Annotated[
     str | None,
     typer.Option(
-        "--at", metavar="POINT", help="Read as of a snapshot name, a table version, or a time (ISO 8601, UTC)."
+        "--at", metavar="POINT", help="Read as of a snapshot name, a version, published:N, or a time (ISO 8601, UTC)."
     ),
 ]
 Fresh = Annotated[bool, typer.Option("--fresh", help="Include records that are not merged yet.")]
@@ -57,7 +57,8 @@ def sql(
 
     A topic named orders has the views orders (live rows), orders_deleted (tombstones), orders_log (log records),
     orders_fresh (live rows including unmerged records) and orders_history (every value of each key). --at does not
-    apply to orders_log, and cannot be used with the last two.
+    apply to orders_log, and cannot be used with the last two. Delta's DESCRIBE HISTORY, VERSION AS OF and
+    TIMESTAMP AS OF work on a topic.
     """
     _check_at(at)
     if query == "-":
@@ -66,10 +67,10 @@ def sql(
     _, keyword = classify_statement(query)
     require_choice("--engine", engine, ("spark", "duckdb"))
     lake = call.lake() if engine == "spark" else call.open_for_reading(engine="native")
-    if at is not None and at.isdecimal() and len(lake.topics()) > 1:
+    if at is not None and (at.isdecimal() or parse_published_version(at) is not None) and len(lake.topics()) > 1:
         raise InvalidRequest(
-            f"--at {at}: each topic has its own version numbers. Pass a time, or read one topic with"
-            f" `lakelog latest TOPIC --at {at}`."
+            f"--at {at}: each topic has its own version numbers. Pass a time, write VERSION AS OF '{at}' after"
+            f" the topic's name, or read one topic with `lakelog latest TOPIC --at {at}`."
         )
     with _defer_warnings(), output.show_spinner("querying"), _translate_query_errors(engine), lake.reading(at):
         result = lake.sql(query, at=at, engine=engine)
@@ -192,7 +193,7 @@ def _translate_query_errors(engine: str) -> Iterator[None]:
 def _check_at(at: str | None) -> None:
     from lakelog.api.base_lake import system_clock
 
-    if not is_snapshot_reference(at):
+    if not is_snapshot_reference(at) and parse_published_version(at) is None:
         try:
             parse_version_or_time(at, now=system_clock())
         except InvalidRequest as error:

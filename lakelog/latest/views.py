@@ -14,11 +14,13 @@ from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from typing import TYPE_CHECKING, TypeVar
 
 from lakelog.errors import NotFound
+from lakelog.metadata import published_table
 from lakelog.metadata.log_rows import RECORD_COLUMNS
 from lakelog.model.config import did_you_mean
-from lakelog.model.names import TableRef, quote_identifier, quote_schema
+from lakelog.model.names import TableRef, quote_identifier, quote_literal, quote_schema
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.spark_functions import F
+from lakelog.model.table_comments import SIGNATURE, describe_view
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import log_warning
 from lakelog.model.widening import build_widening_sql
@@ -136,14 +138,21 @@ def prepend_views(definitions: Mapping[str, str], query: str) -> str:
 
 
 def create(log: TopicLog) -> None:
-    """Create or replace a topic's views in its catalog schema. Does nothing for a path-based lake."""
+    """Create or replace a topic's views in its catalog schema. A comment that the user wrote is kept."""
     if "/" in log.root:
         return
     skipped: list[str] = []
     for name, select in build_view_queries(log.name, log.silver, log.table, log.types).items():
         with skip_if_restricted(skipped), tables.translate_errors(log.name):
-            if name != log.name or not is_table(log.spark, log.root, name):
-                log.spark.sql(f"CREATE OR REPLACE VIEW {quote_schema(log.root)}.{quote_identifier(name)} AS {select}")
+            qualified = f"{quote_schema(log.root)}.{quote_identifier(name)}"
+            comment = describe_view(log.name, name, published_table.locate(log))
+            if log.spark.catalog.tableExists(qualified):
+                existing = log.spark.catalog.getTable(qualified)
+                if name == log.name and existing.tableType != "VIEW":
+                    continue
+                if existing.description and not existing.description.endswith(SIGNATURE):
+                    comment = existing.description
+            log.spark.sql(f"CREATE OR REPLACE VIEW {qualified} COMMENT {quote_literal(comment)} AS {select}")
     if skipped:
         log_warning("%s Query the topic with `lakelog sql` or Lake.sql().", skipped[0])
 

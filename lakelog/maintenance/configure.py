@@ -72,7 +72,11 @@ def change_settings(
     retention.require_sufficient_retention(log, after, now=now)
     table_properties.change(log.spark, log.table, {PREFIX + name: text for name, text in changes.items()})
     retention.apply_retention(log, after, now=now)
-    if derived_views.SETTINGS.intersection(settings):
+    # The comments of the views name the published table.
+    is_redirected = after.text("publish.table") != log.config.text("publish.table")
+    if is_redirected:
+        views.create(dataclasses.replace(log, config=after))
+    if is_redirected or derived_views.SETTINGS.intersection(settings):
         derived_views.create(dataclasses.replace(log, config=after, rule=rule))
 
 

@@ -12,10 +12,14 @@ from lakelog.latest import derived_views, upsert, views
 from lakelog.log import bronze, state
 from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.names import TableRef
+from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.retry import Attempts
+from lakelog.model.table_comments import describe_published, describe_table
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import table_properties
+from lakelog.publishing.ownership import find_owned
+from lakelog.storage import table_properties, tables
+from lakelog.storage.catalog import skip_if_restricted
+from lakelog.storage.statement import lock_for_commit
 from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION
 
 
@@ -38,8 +42,26 @@ def upgrade(log: TopicLog, *, now: int) -> list[str]:
         _record_merged_batches(log, now=now)
         table_properties.change(log.spark, log.silver, {FORMAT: str(FORMAT_VERSION)})
         changes.append(f"{log.silver}: format {FORMAT_VERSION}")
+    changes += _add_comments(log)
     views.create(log)
     derived_views.create(log)
+    return changes
+
+
+def _add_comments(log: TopicLog) -> list[str]:
+    """Give a comment to each of the topic's catalog tables that has none."""
+    comments = {table: describe_table(table) for table in (log.table, log.silver, log.quarantine)}
+    published = find_owned(log)
+    if published is not None and published.path is None:
+        comments[published] = describe_published(log.name)
+    changes = []
+    for table, comment in comments.items():
+        if comment is None or table_properties.read(log.spark, table) is None:
+            continue
+        if not tables.read_detail(log.spark, table)["description"]:
+            with skip_if_restricted([]), lock_for_commit(log.spark, table), tables.translate_errors(table):
+                log.spark.sql(f"COMMENT ON TABLE {table.sql()} IS {quote_literal(comment)}")
+                changes.append(f"{table}: a comment")
     return changes
 
 

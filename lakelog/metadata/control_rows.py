@@ -8,8 +8,8 @@ import json
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from lakelog.metadata.retained_versions import read_retained
 from lakelog.model.names import TableRef
-from lakelog.storage import tables
 from lakelog.storage.reader import TableReader, open_table
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ CONTROL_COLUMNS = frozenset({"bucket", "partition", "offset", "epoch", "control"
 def read_control_rows(spark: SparkSession, table: TableRef, at: int | None = None) -> list[dict[str, Any]]:
     """Read silver's control rows, now or at a version that is within the table's retention."""
     if at is not None:
-        tables.read(spark, table, at)  # Raises NotFound for an expired version.
+        read_retained(spark, table, at)  # Raises NotFound for an expired version.
     return collect_control_rows(open_table(spark, table, at))
 
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime
+import re
 
 from lakelog.errors import InvalidRequest
 from lakelog.model.arguments import is_int
 from lakelog.model.snapshot_id import ID, NAME
+from lakelog.model.text import choose_hint
 
 # A version, a timestamp, or a snapshot name or ID. Each may be given as a string. None means the current version.
 At = int | str | datetime.date | datetime.datetime | None
@@ -15,6 +18,31 @@ Time = datetime.datetime | None
 EXAMPLE_TIMESTAMP = "2026-05-06T12:00:00"
 # int() accepts this many digits under every PYTHONINTMAXSTRDIGITS setting.
 MAX_VERSION_DIGITS = 640
+PUBLISHED_VERSION = re.compile(rf"published:(\d{{1,{MAX_VERSION_DIGITS}}})", re.IGNORECASE)
+
+
+def versions_hint(topic: str) -> str:
+    """Return the call or command that lists a topic's versions."""
+    return choose_hint(f"lake.topic({topic!r}).versions()", f"`lakelog versions {topic}`")
+
+
+def parse_published_version(at: object) -> int | None:
+    """Return the number in ``published:N``, or None for any other point."""
+    match = PUBLISHED_VERSION.fullmatch(at) if isinstance(at, str) else None
+    return int(match[1]) if match else None
+
+
+def parse_written_time(at: object) -> datetime.datetime | None:
+    """Return a point as a time that has a zone only if one was given, or None if it is not a time."""
+    if isinstance(at, str) and not at.isdecimal() and not is_snapshot_reference(at):
+        with contextlib.suppress(ValueError):
+            return datetime.datetime.fromisoformat(at.replace("Z", "+00:00"))
+    if isinstance(at, datetime.datetime):
+        # pandas' NaT differs from itself.
+        return at if at == at else None
+    if isinstance(at, datetime.date):
+        return datetime.datetime.combine(at, datetime.time.min)
+    return None
 
 
 def is_snapshot_reference(at: At) -> bool:

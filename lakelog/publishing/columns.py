@@ -8,6 +8,7 @@ from lakelog.errors import InvalidConfig, Refused
 from lakelog.latest import views
 from lakelog.model.names import TableRef, quote_identifier, quote_literal
 from lakelog.model.records import UNUSED_FIELD, Types, format_ddl, list_flat_columns
+from lakelog.model.table_comments import describe_published
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_struct
 from lakelog.publishing import target
@@ -114,7 +115,10 @@ def create(log: TopicLog, table: TableRef) -> None:
 
     def run(properties: dict[str, str]) -> None:
         pairs = ", ".join(f"{quote_literal(name)} = {quote_literal(text)}" for name, text in properties.items())
-        log.spark.sql(f"CREATE TABLE IF NOT EXISTS {table.sql()} ({columns}) USING delta TBLPROPERTIES ({pairs})")
+        log.spark.sql(
+            f"CREATE TABLE IF NOT EXISTS {table.sql()} ({columns}) USING delta"
+            f" COMMENT {quote_literal(describe_published(log.name))} TBLPROPERTIES ({pairs})"
+        )
 
     with lock_for_commit(log.spark, table, creating=True), tables.translate_errors(table):
         try:

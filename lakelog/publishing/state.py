@@ -7,7 +7,6 @@ covers a history that no longer has the last publish.
 
 from __future__ import annotations
 
-import hashlib
 import json
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, fields, replace
@@ -19,6 +18,8 @@ from lakelog.metadata.commit_effects import read_effect
 from lakelog.metadata.commit_metadata import FULL_HISTORY_LIMIT, get_metadata, preserves_data
 from lakelog.metadata.control_rows import collect_control_rows
 from lakelog.metadata.progress import Progress
+from lakelog.metadata.published_table import compute_digest, identify_commit, identify_lineage
+from lakelog.metadata.retained_versions import keeps_live_rows as keeps_live_rows
 from lakelog.model.names import TableRef
 from lakelog.model.results import PublishedStatus
 from lakelog.model.topic_log import TopicLog
@@ -26,7 +27,6 @@ from lakelog.publishing import columns, target
 from lakelog.publishing.conversion import fold_name
 from lakelog.storage import commit_cache
 from lakelog.storage.commit_file import is_absent
-from lakelog.storage.commits import get_commit_tag
 from lakelog.storage.errors import NOT_DELTA_CONDITIONS, get_condition
 from lakelog.storage.reader import open_table
 
@@ -75,8 +75,8 @@ class Cursor:
             log.name,
             log.uuid,
             int(commit["version"]),
-            _identify(commit),
-            _hash(merged.uuid, merged.generation, merged.restore),
+            identify_commit(commit),
+            identify_lineage(merged),
             [offset for _, offset in sorted(merged.next.items())],
             _hash_types(log),
             log.config.text(target.TIME_SETTING),
@@ -100,16 +100,8 @@ class Cursor:
         return json.dumps({"lakelog": OPERATION, **asdict(self), "checked": checked})
 
 
-def _hash(*parts: object) -> str:
-    return hashlib.sha256(json.dumps(parts).encode()).hexdigest()[:16]
-
-
-def _identify(commit: Any) -> str:
-    return _hash(commit["operation"], get_commit_tag(commit))
-
-
 def _hash_types(log: TopicLog) -> str:
-    return _hash(log.types.key.simpleString(), log.types.value.simpleString(), *sorted(log.comments.items()))
+    return compute_digest(log.types.key.simpleString(), log.types.value.simpleString(), *sorted(log.comments.items()))
 
 
 @dataclass(frozen=True)
@@ -235,7 +227,9 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
     published = state.cursor if state and state.cursor and state.cursor.uuid == log.uuid else None
     commits = _read_commits(log, published, version)
     first = commits[0]
-    is_known = published is not None and first["version"] == published.version and _identify(first) == published.source
+    is_known = (
+        published is not None and first["version"] == published.version and identify_commit(first) == published.source
+    )
     changes = [commit for commit in commits[is_known:] if not keeps_live_rows(commit)]
     is_untouched = state is not None and not state.diverged and not state.foreign
     is_intact = is_known and is_untouched
@@ -284,11 +278,6 @@ def _read_commits(log: TopicLog, published: Cursor | None, version: int | None) 
         # The margin allows for further commits since the newest was read.
         commits = silver.history(commits[0]["version"] - first + 5)
     return [commit for commit in reversed(commits) if first <= commit["version"] <= last] or commits[:1]
-
-
-def keeps_live_rows(commit: Any) -> bool:
-    """Return whether a commit leaves the live rows of the latest or the published table as they are."""
-    return preserves_data(commit) or get_metadata(commit).get("lakelog") in ("clean", "maintain")
 
 
 def _are_merges(log: TopicLog, published: Cursor, changes: Sequence[Any], commits: Sequence[Any]) -> bool:

@@ -2,54 +2,23 @@
 
 from __future__ import annotations
 
-import hashlib
-import posixpath
 from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidConfig
-from lakelog.model.names import TableRef, to_local_path
-from lakelog.model.topic_log import TopicLog
+from lakelog.metadata.published_table import DEFAULT_NAME as DEFAULT_NAME
+from lakelog.metadata.published_table import SETTING as SETTING
+from lakelog.metadata.published_table import is_enabled as is_enabled
+from lakelog.metadata.published_table import list_inner_parts, normalize
+from lakelog.metadata.published_table import locate as locate
+from lakelog.metadata.published_table import resolve as resolve
+from lakelog.model.names import TableRef
 from lakelog.storage import table_properties
-from lakelog.storage.location import resolve_local_path
 from lakelog.storage.table_properties import FORMAT
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-SETTING = "publish.table"
 TIME_SETTING = "publish.time.column"
-# The table's name in the topic's directory, or its suffix in a catalog, under ``publish.table=true``.
-DEFAULT_NAME = "published"
-
-
-def locate(log: TopicLog) -> TableRef | None:
-    """Return the topic's published table, which may not exist yet, or None if the topic is not published."""
-    return resolve(log.spark, log.root, log.name, log.config.text(SETTING))
-
-
-def is_enabled(setting: str | bool) -> bool:
-    """Return whether a stored or declared value of ``publish.table`` turns publishing on."""
-    return str(setting).lower() not in ("", "false")
-
-
-def resolve(spark: SparkSession | None, root: str, topic: str, setting: str) -> TableRef | None:
-    """Return the table that a value of ``publish.table`` names for a topic."""
-    if not is_enabled(setting):
-        return None
-    beside = TableRef.of(root, topic, DEFAULT_NAME)
-    if setting == "true":
-        return beside
-    location = setting.replace("{topic}", topic)
-    if "/" not in location:
-        return TableRef(name=tuple(location.split(".")))
-    path = location.rstrip("/")
-    if _list_inner_parts(root, path)[1:] == [DEFAULT_NAME]:
-        return TableRef(path=path)
-    # The usual lock file would be two levels above the table, in a directory that is not lakelog's.
-    local_root = resolve_local_path(spark, root) if "/" in root else None
-    digest = hashlib.sha256(_normalize(path).encode()).hexdigest()[:16]
-    lock = f"{path}/_lakelog/locks/{DEFAULT_NAME}" if local_root is None else f"{local_root}/_lakelog/locks/{digest}"
-    return TableRef(path=path, lock=to_local_path(lock))
 
 
 def require_separate(spark: SparkSession, root: str, topic: str, setting: str) -> None:
@@ -61,9 +30,9 @@ def require_separate(spark: SparkSession, root: str, topic: str, setting: str) -
     table = resolve(spark, root, topic, setting)
     if table is None:
         return
-    path = _normalize(str(table))
-    inner = _list_inner_parts(root, str(table))
-    if table.path is not None and f"{_normalize(root)}/".startswith(f"{path}/"):
+    path = normalize(str(table))
+    inner = list_inner_parts(root, str(table))
+    if table.path is not None and f"{normalize(root)}/".startswith(f"{path}/"):
         problem = f"contains the lake {root}"
     elif (
         inner[1:] != [DEFAULT_NAME] and inner and (inner[0] in ("_lakelog", topic) or _is_topic(spark, root, inner[0]))
@@ -87,7 +56,7 @@ def is_same(table: TableRef, other: TableRef | None) -> bool:
     """Return whether two references spell the same table."""
     if other is None or table.path is None or other.path is None:
         return other is not None and str(table).lower() == str(other).lower()
-    return _normalize(table.path) == _normalize(other.path)
+    return normalize(table.path) == normalize(other.path)
 
 
 def is_live_view(spark: SparkSession, root: str, topic: str, table: TableRef | None) -> bool:
@@ -100,14 +69,3 @@ def is_live_view(spark: SparkSession, root: str, topic: str, table: TableRef | N
 
 def _is_topic(spark: SparkSession, root: str, name: str) -> bool:
     return table_properties.read(spark, TableRef.of(root, name, "bronze")) is not None
-
-
-def _normalize(location: str) -> str:
-    return posixpath.normpath(to_local_path(location) or location)
-
-
-def _list_inner_parts(root: str, path: str) -> list[str]:
-    """Split a path below the lake's root into its parts. Return an empty list for any other path."""
-    prefix = f"{_normalize(root).rstrip('/')}/"
-    path = _normalize(path)
-    return path.removeprefix(prefix).split("/") if "/" in root and path.startswith(prefix) else []

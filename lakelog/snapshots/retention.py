@@ -9,19 +9,49 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from lakelog.errors import InvalidConfig
+from lakelog.errors import Conflict, Damaged, InvalidConfig, NotFound
 from lakelog.latest import silver
 from lakelog.metadata import snapshot_registry
+from lakelog.metadata.retained_versions import compute_age_ms
 from lakelog.metadata.snapshot_registry import SnapshotEntry
 from lakelog.model.config import TopicConfig
 from lakelog.model.records import as_datetime
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import table_properties
+from lakelog.storage.catalog import skip_if_restricted
 from lakelog.storage.reader import open_table, read_commit_ages
 
 # Extra time for a restore that starts just before its snapshot expires.
 SLACK_MS = 3_600_000
 DAY_MS = 86_400_000
+# A table without a commit for this long is quiet. A daily schedule stays below it.
+QUIET_MS = 36 * 3_600_000
+# The version that `renew_quiet_state` last repeated.
+RENEWED = f"{table_properties.PREFIX}renewed.version"
+DEFAULT_CHECKPOINT_INTERVAL = 10
+
+
+def renew_quiet_state(log: TopicLog, *, restoring: bool = False) -> bool:
+    """Repeat a quiet table's state in a new version if the next commit could expire it. Return whether it did.
+
+    Delta deletes the commits before a checkpoint once the last of them is older than the retention, however recently
+    its rows were replaced. Every tenth commit writes a checkpoint, and so does a RESTORE.
+    """
+    try:
+        table = open_table(log.spark, log.silver)
+        newest = table.history(1)[0]
+        if compute_age_ms(newest) < QUIET_MS:
+            return False
+        interval = int(table.properties.get("delta.checkpointInterval", DEFAULT_CHECKPOINT_INTERVAL))
+        if not restoring and (newest["version"] + 1) % interval:
+            return False
+        with skip_if_restricted([]):
+            table_properties.change(log.spark, log.silver, {RENEWED: str(newest["version"])})
+            return True
+    except (Conflict, Damaged, NotFound):
+        # Another writer has just committed, or there is no state to keep.
+        pass
+    return False
 
 
 def compute_retention_ms(ages: dict[int, int], entries: Sequence[SnapshotEntry], *, now: int) -> int:

@@ -15,17 +15,21 @@ from urllib.parse import unquote
 from lakelog.errors import Damaged, LakelogError, NotFound
 from lakelog.latest import erased, silver
 from lakelog.metadata import snapshot_registry
-from lakelog.metadata.control_rows import collect_control_rows
+from lakelog.metadata.control_rows import collect_control_rows, read_last_merge_time
+from lakelog.metadata.retained_versions import find_retained_version, iterate_commits, keeps_live_rows, read_retained
 from lakelog.metadata.snapshot_registry import SnapshotEntry
 from lakelog.model.names import TableRef, strip_file_scheme
-from lakelog.model.point_in_time import At, is_snapshot_reference, parse_version_or_time
+from lakelog.model.point_in_time import At, is_snapshot_reference, parse_published_version, parse_version_or_time
 from lakelog.model.positions import SnapshotPosition
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Snapshot
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
+from lakelog.snapshots.published_versions import find_source_version
+from lakelog.snapshots.time_checks import warn_about_zone
 from lakelog.storage import history, tables
+from lakelog.storage.deltars.table import Table
 from lakelog.storage.errors import build_vacuumed_version_error, find_missing_file
 from lakelog.storage.location import resolve_local_path
 from lakelog.storage.reader import open_table
@@ -62,10 +66,36 @@ def resolve(log: TopicLog, point: Point) -> StateLocation:
     if is_snapshot_reference(point):
         entry = find_snapshot(log, str(point), any_point=True)
         return locate(log, entry)
+    version = resolve_version(log, point)
+    if version is not None:
+        try:
+            tables.read(log.spark, log.silver, version)
+        except NotFound:
+            version = find_retained_version(log.spark, log.silver, version) or version
+    return StateLocation(version)
+
+
+def resolve_version(log: TopicLog, point: At) -> int | None:
+    """Resolve a version, ``published:N`` or a time to a version of the latest table. Needs no Spark session."""
+    if (published := parse_published_version(point)) is not None:
+        return find_source_version(log, published)
     at = parse_version_or_time(point)
-    if isinstance(at, datetime.datetime):
-        at = tables.find_version_at(log.spark, log.silver, at)
-    return StateLocation(at)
+    if not isinstance(at, datetime.datetime):
+        return at
+    warn_about_zone(log.spark, point)
+    try:
+        if log.spark:
+            return tables.find_version_at(log.spark, log.silver, at)
+        return Table(log.silver).find_version_at(at)
+    except NotFound:
+        # The oldest state can be older than its remaining commits. Its control rows tell since when it held.
+        *_, oldest = iterate_commits(open_table(log.spark, log.silver))
+        if keeps_live_rows(oldest):
+            with contextlib.suppress(Damaged, NotFound):
+                merged_ms = read_last_merge_time(log.spark, log.silver, oldest["version"])
+                if merged_ms is not None and as_datetime(merged_ms) <= at:
+                    return int(oldest["version"])
+        raise
 
 
 def to_snapshot_position(entry: SnapshotEntry) -> SnapshotPosition:
@@ -120,7 +150,7 @@ def _open_stored(log: TopicLog, place: StateLocation) -> DataFrame:
             log.name, place.entry, collect_control_rows(open_table(log.spark, log.silver, place.version))
         )
         return rows
-    return tables.read(log.spark, log.silver, place.version)
+    return read_retained(log.spark, log.silver, place.version)
 
 
 def locate(log: TopicLog, entry: SnapshotEntry) -> StateLocation:
@@ -229,17 +259,20 @@ def _find_vacuumed_version(log: TopicLog, points: Sequence[Point], missing_path:
     Return None if there is none, or if the current version is affected too.
     """
     newest = tables.read_latest_version(log.spark, log.silver)
+    # A snapshot is read at its own version, even if that number resolves to a later one with the same rows.
+    versions = [point for point in points if isinstance(point, int)]
     for point in points:
-        try:
+        with contextlib.suppress(NotFound):
             place = resolve(log, point)
-        except NotFound:
-            continue
-        if place.copy is not None or place.version is None or place.version >= newest:
+            if place.copy is None and place.version is not None:
+                versions.append(place.version)
+    for version in dict.fromkeys(versions):
+        if version >= newest:
             continue
         with tables.translate_errors(log.silver):
-            uses_file = missing_path in _list_files(history.read_pinned(log.spark, log.silver, place.version))
+            uses_file = missing_path in _list_files(history.read_pinned(log.spark, log.silver, version))
         if uses_file:
-            return place.version if _is_readable_without(log, missing_path) else None
+            return version if _is_readable_without(log, missing_path) else None
     return None
 
 

@@ -11,6 +11,7 @@ from lakelog.errors import Conflict, NotFound
 from lakelog.model.names import TableRef, quote_identifier, quote_literal, quote_schema
 from lakelog.model.retry import Attempts
 from lakelog.model.spark_functions import F
+from lakelog.model.table_comments import describe_table
 from lakelog.storage import commit_cache, commit_file, errors, session_conf, table_properties
 from lakelog.storage.catalog import (
     DELETION_VECTORS,
@@ -84,6 +85,8 @@ def create(
         writer = writer.partitionedBy(*[F.col(name) for name in partitioned_by])
     for name, value in split_long_values(rows.sparkSession, table, properties).items():
         writer = writer.tableProperty(name, value)
+    if comment := describe_table(table):
+        writer = writer.tableProperty("comment", comment)
     spark = rows.sparkSession
     tag = create_commit_tag(user_metadata)
     with (

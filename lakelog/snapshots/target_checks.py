@@ -1,0 +1,70 @@
+"""Warn about the target of a restore that may not be the state that the user wants."""
+
+from __future__ import annotations
+
+import contextlib
+
+from lakelog.errors import Damaged, InvalidRequest, NotFound, NotReady
+from lakelog.metadata.progress import open_silver, parse_commit_progress
+from lakelog.metadata.retained_versions import iterate_commits, keeps_live_rows
+from lakelog.model import limits
+from lakelog.model.point_in_time import versions_hint
+from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import warn
+from lakelog.snapshots import time_travel
+from lakelog.snapshots.plan import RestoreTarget
+from lakelog.snapshots.published_versions import find_source_version
+from lakelog.snapshots.states import find_state, read_states
+from lakelog.snapshots.time_travel import Point, StateLocation
+from lakelog.storage import tables
+from lakelog.storage.statement import small_statement
+
+
+def warn_about_target(log: TopicLog, to: Point, target: RestoreTarget) -> None:
+    """Warn if a version number is ambiguous, or if no row would change. A damaged table can still be restored."""
+    unreadable = (Damaged, InvalidRequest, NotFound, NotReady)
+    if str(to).isdecimal():
+        with contextlib.suppress(*unreadable):
+            _warn_if_ambiguous(log, int(str(to)), target)
+    with contextlib.suppress(*unreadable):
+        if _has_current_rows(log, target):
+            warn(
+                f"this restore changes no row, because the latest table already has the rows of version"
+                f" {target.version}. To undo a change, choose the version before it from {versions_hint(log.name)}.",
+                subject=log.name,
+            )
+
+
+def _warn_if_ambiguous(log: TopicLog, number: int, target: RestoreTarget) -> None:
+    source = find_source_version(log, number)
+    if source == target.version:
+        return
+    states = read_states(log, since=min(source, target.version))
+    other = find_state(states, source)
+    if other is not None and target.version not in other.versions:
+        warn(
+            f"{number} means version {number} of the latest table. Version {number} of the published table is another"
+            f" state: version {other.commit['version']} in {versions_hint(log.name)}. If you meant that one, restore to"
+            f" published:{number}.",
+            subject=log.name,
+        )
+
+
+def _has_current_rows(log: TopicLog, target: RestoreTarget) -> bool:
+    """Return whether the target is known to have the current live rows. Only a small table's rows are compared."""
+    silver = open_silver(log)
+    newest = silver.history(1)[0]
+    if keeps_live_rows(newest):
+        newest = next((commit for commit in iterate_commits(silver) if not keeps_live_rows(commit)), newest)
+    if target.place.copy is None and target.version >= newest["version"]:
+        return True
+    current = parse_commit_progress(newest)
+    if current is not None and current.generation == target.state.generation:
+        added = {name: count - target.state.totals()[name] for name, count in current.totals().items()}
+        has_newer_values = log.rule.strategy == "column" and added["updated"] > added["duplicates"]
+        if added["inserted"] > added["deleted"] or has_newer_values:
+            return False
+    if silver.size() > limits.SMALL_TABLE_BYTES:
+        return current is not None and current.snapshot_id == target.id
+    with tables.translate_errors(log.silver), small_statement(log.spark):
+        return time_travel.diff_locations(log, target.place, StateLocation(None)).isEmpty()
