@@ -16,11 +16,17 @@ from lakelog.metadata import snapshot_registry
 from lakelog.metadata.pause import is_stopped
 from lakelog.metadata.progress import read_progress
 from lakelog.model.durations import parse_duration_ms
-from lakelog.model.point_in_time import EXAMPLE_TIMESTAMP, At, is_snapshot_reference, parse_version_or_time
+from lakelog.model.point_in_time import (
+    EXAMPLE_TIMESTAMP,
+    At,
+    is_snapshot_reference,
+    parse_published_version,
+    parse_version_or_time,
+)
 from lakelog.model.results import Restored, Snapshot
 from lakelog.model.snapshot_id import Keep, check_name
 from lakelog.model.warning import log_warning
-from lakelog.snapshots import plan, time_travel
+from lakelog.snapshots import plan, time_checks, time_travel
 
 # Called with the name of a topic that is left out, and the reason.
 OnSkip = Callable[[str, str], None]
@@ -33,7 +39,11 @@ def log_skipped(topic: str, reason: str) -> None:
 
 def parse_time(point: At) -> datetime.datetime:
     """Parse a time for all topics. A version number is rejected, because each topic counts its own."""
-    when = None if is_snapshot_reference(point) else parse_version_or_time(point)
+    when = (
+        None
+        if is_snapshot_reference(point) or parse_published_version(point) is not None
+        else parse_version_or_time(point)
+    )
     if not isinstance(when, datetime.datetime):
         raise InvalidRequest(
             f"{point!r} is not a time, and each topic has its own versions. For all topics, give a time such as"
@@ -50,6 +60,7 @@ def snapshot_lake(
     check_name(name)
     parse_duration_ms(keep)
     when = None if at is None else parse_time(at)
+    time_checks.warn_about_zone(context.session, at)
     existing = {
         entry.uuid: entry for entry in snapshot_registry.read_entries(context.spark, context.root) if entry.name == name
     }
@@ -91,6 +102,8 @@ def restore_lake(
         raise InvalidRequest(f"log must be truncate or keep, not {log!r}.", effect="Nothing was changed.")
     republishing.check_option(publish)
     when = None if is_snapshot_reference(to) else parse_time(to)
+    time_checks.require_past(to)
+    time_checks.warn_about_zone(context.session, to)
     topics = context.open_all(context.open_registered)
     points = (
         _find_snapshots(context, topics, str(to), on_skip)
@@ -104,7 +117,7 @@ def restore_lake(
         with pause_for_restore(topic._context, to, pause=pause, dry_run=dry_run):
             results.append(
                 _report_unchanged(topic, target, log=log, dry_run=dry_run)
-                or topic.restore(points[topic.name], log=log, dry_run=dry_run, unless_there=True, publish=False)
+                or topic.restore(when or points[topic.name], log=log, dry_run=dry_run, unless_there=True, publish=False)
             )
     return _conclude_all([topic for topic, _ in targets], results, publish=publish)
 

@@ -25,6 +25,7 @@ from lakelog.model.results import Appended
 from lakelog.model.retry import Attempts
 from lakelog.model.snapshot_id import is_on_epoch_history
 from lakelog.model.text import format_count
+from lakelog.snapshots import retention
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -39,6 +40,8 @@ def revert_loads(context: TopicContext, loads: Sequence[Any], *, dry_run: bool) 
     while attempts.start_next():
         known = context.prepare_operation(dry_run=dry_run)
         log = context.log
+        if not dry_run:
+            retention.renew_quiet_state(log)
         require_writable(log, known)
         state = read_topic_state(log, known)
         appends = Appends(log, state.end.version)

@@ -92,6 +92,7 @@ from lakelog.model.results import (
     Synced,
     TopicDescription,
     TopicStatus,
+    TopicVersion,
     Truncated,
     Validated,
     Verdict,
@@ -103,7 +104,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.quality import pages
 from lakelog.quality.requeue import Correction
 from lakelog.quality.selection import Fix, Selection
-from lakelog.snapshots import change_feed, time_travel
+from lakelog.snapshots import change_feed, time_travel, timeline
 from lakelog.snapshots.plan import KEEP, TRUNCATE
 from lakelog.snapshots.time_travel import Point
 from lakelog.storage.local_spark.crashes import translate_crashes
@@ -149,7 +150,7 @@ class Topic(Discoverable):
             reading, explain, what_if
         Snapshot and restore: snapshot, snapshots, latest_snapshot, describe_snapshot, delete_snapshot,
             expire_snapshots, restore, export
-        Undo a load: loads, revert, pause, resume
+        Undo a load: versions, loads, revert, pause, resume
         Configure: describe, configure, refresh, columns, key, value, types, uuid, spark
         Monitor and validate: status, check, verdicts, write_page, init_suites, verify, repair
         Handle quarantined records: quarantined, requeue, drop
@@ -1187,6 +1188,21 @@ class Topic(Discoverable):
         if name is not None:
             check_name(name)
         return snapshots.take_snapshot(self._context, name, lifetime_ms=lifetime_ms, note=note, at=at)
+
+    def versions(self, *, limit: int | None = None) -> ResultList[TopicVersion]:
+        """List the states of the topic's rows, newest first, with their files, published versions and snapshots.
+
+        Pass a ``version``, or ``"published:N"``, to `restore` or as ``at``. Commits that change no row, such as a
+        compaction, belong to the state before them, so the numbers can have gaps.
+
+        Args:
+            limit: The maximum number of states. By default, all that are in the history are listed.
+
+        Cost: the histories of the latest and the published table, and one read of the log's control rows.
+        """
+        validate_int("limit", limit, least=1)
+        self.refresh()
+        return timeline.list_versions(self.log, limit)
 
     def loads(self, *, limit: int | None = None) -> list[Load]:
         """List up to ``limit`` appends in the log, newest first, with their files and the versions that merged them.

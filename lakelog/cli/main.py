@@ -32,6 +32,7 @@ from lakelog.cli import (
     records,
     running,
     snapshots,
+    versions,
 )
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, Config, Debug, Json, Root, Yes, register_command
@@ -96,6 +97,7 @@ for section in (
     queries,
     consumers,
     monitoring,
+    versions,
     loads,
     snapshots,
     cleaning,

@@ -19,7 +19,7 @@ from lakelog.metadata.progress import read_progress
 from lakelog.model.config import RULE_SETTINGS
 from lakelog.model.log_state import TRUNCATE
 from lakelog.model.names import quote_identifier, quote_literal, quote_schema
-from lakelog.model.table_comments import SIGNATURE, VIEWS, describe_view
+from lakelog.model.table_comments import DERIVED_MARKER, describe_view, is_derived_comment
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import tables
 from lakelog.storage.catalog import skip_if_restricted
@@ -27,8 +27,6 @@ from lakelog.storage.catalog import skip_if_restricted
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-# Identifies the temporary views that lakelog may replace and drop.
-COMMENT = "Computed by lakelog from the log and the latest table"
 # The settings that the definitions depend on.
 SETTINGS = frozenset({*RULE_SETTINGS, "quality.suites"})
 
@@ -50,7 +48,7 @@ def create(log: TopicLog, *, temporary: bool = False) -> None:
             if is_taken(log.spark, name):
                 continue
             if temporary:
-                log.spark.sql(query).withMetadata("_offset", {"comment": COMMENT}).createOrReplaceTempView(view)
+                log.spark.sql(query).withMetadata("_offset", {"comment": DERIVED_MARKER}).createOrReplaceTempView(view)
             else:
                 comment = quote_literal(describe_view(log.name, view, published_table.locate(log)))
                 log.spark.sql(f"CREATE OR REPLACE VIEW {name} COMMENT {comment} AS {query}")
@@ -71,16 +69,8 @@ def is_taken(spark: SparkSession, name: str) -> bool:
     table = spark.catalog.getTable(name)
     if table.isTemporary:
         # Spark does not report the comment of a temporary view, so one of its columns carries it.
-        return all(column.description != COMMENT for column in spark.catalog.listColumns(name))
-    is_signed = table.tableType == "VIEW" and (table.description or "").endswith(SIGNATURE)
-    # Views from release 0.5 and earlier have `COMMENT`.
-    return not (is_signed and _is_derived_comment(table.name, str(table.description))) and table.description != COMMENT
-
-
-def _is_derived_comment(view: str, comment: str) -> bool:
-    """Tell the comment of a derived view from that of a topic with the same name, such as ``orders_history``."""
-    topic, _, suffix = view.lower().rpartition("_")
-    return comment.startswith(VIEWS[f"_{suffix}"].format(topic=topic))
+        return all(column.description != DERIVED_MARKER for column in spark.catalog.listColumns(name))
+    return not is_derived_comment(table.name, table.description or "")
 
 
 def _qualify(schema: str, view: str) -> str:

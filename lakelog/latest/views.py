@@ -20,7 +20,7 @@ from lakelog.model.config import did_you_mean
 from lakelog.model.names import TableRef, quote_identifier, quote_literal, quote_schema
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.spark_functions import F
-from lakelog.model.table_comments import SIGNATURE, describe_view
+from lakelog.model.table_comments import describe_view, is_user_comment
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import log_warning
 from lakelog.model.widening import build_widening_sql
@@ -150,7 +150,7 @@ def create(log: TopicLog) -> None:
                 existing = log.spark.catalog.getTable(qualified)
                 if name == log.name and existing.tableType != "VIEW":
                     continue
-                if existing.description and not existing.description.endswith(SIGNATURE):
+                if existing.description and is_user_comment(existing.description):
                     comment = existing.description
             log.spark.sql(f"CREATE OR REPLACE VIEW {qualified} COMMENT {quote_literal(comment)} AS {select}")
     if skipped:

@@ -8,6 +8,8 @@ from lakelog.model.names import TableRef
 
 # Ends each comment. One without it is the user's, and is never replaced.
 SIGNATURE = "Managed by lakelog."
+# Identifies a derived view that is temporary, or from release 0.5 or earlier.
+DERIVED_MARKER = "Computed by lakelog from the log and the latest table"
 # A table's comment is written once, so it must hold whether or not the topic is published later.
 TABLE_ADVICE = "Query the topic's published table instead, or the view {topic} if it has none."
 TABLES = {
@@ -40,6 +42,19 @@ def describe_table(table: TableRef) -> str | None:
         content = name.removeprefix("lakelog_")
         return f"The lake's bookkeeping ({content}). For data, query a topic's published table or view. {SIGNATURE}"
     return None
+
+
+def is_user_comment(comment: str) -> bool:
+    """Return whether someone else wrote a comment."""
+    return comment != DERIVED_MARKER and not comment.endswith(SIGNATURE)
+
+
+def is_derived_comment(view: str, comment: str) -> bool:
+    """Return whether a comment is that of a derived view, and not of a topic with a name like ``orders_history``."""
+    topic, _, suffix = view.lower().rpartition("_")
+    if suffix not in ("fresh", "history") or is_user_comment(comment):
+        return False
+    return comment.startswith((DERIVED_MARKER, VIEWS[f"_{suffix}"].format(topic=topic)))
 
 
 def describe_published(topic: str) -> str:

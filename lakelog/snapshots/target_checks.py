@@ -10,7 +10,6 @@ from lakelog.metadata.retained_versions import iterate_commits, keeps_live_rows
 from lakelog.model import limits
 from lakelog.model.point_in_time import versions_hint
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.warning import warn
 from lakelog.snapshots import time_travel
 from lakelog.snapshots.plan import RestoreTarget
 from lakelog.snapshots.published_versions import find_source_version
@@ -20,34 +19,35 @@ from lakelog.storage import tables
 from lakelog.storage.statement import small_statement
 
 
-def warn_about_target(log: TopicLog, to: Point, target: RestoreTarget) -> None:
-    """Warn if a version number is ambiguous, or if no row would change. A damaged table can still be restored."""
+def list_target_warnings(log: TopicLog, to: Point, target: RestoreTarget) -> list[str]:
+    """Say if a version number is ambiguous, or if no row would change. A damaged table can still be restored."""
+    warnings = []
     unreadable = (Damaged, InvalidRequest, NotFound, NotReady)
-    if str(to).isdecimal():
-        with contextlib.suppress(*unreadable):
-            _warn_if_ambiguous(log, int(str(to)), target)
+    with contextlib.suppress(*unreadable):
+        if str(to).isdecimal() and (other := _find_other_state(log, int(str(to)), target)) is not None:
+            warnings.append(
+                f"The number {to} means a version of the latest table. Version {to} of the published table is another"
+                f" state: version {other} in {versions_hint(log.name)}. If you meant that one, restore to"
+                f" published:{to}."
+            )
     with contextlib.suppress(*unreadable):
         if _has_current_rows(log, target):
-            warn(
-                f"this restore changes no row, because the latest table already has the rows of version"
-                f" {target.version}. To undo a change, choose the version before it from {versions_hint(log.name)}.",
-                subject=log.name,
+            warnings.append(
+                f"This restore changes no row: the latest table already has the rows of version {target.version}. To"
+                f" undo a change, choose the version before it from {versions_hint(log.name)}."
             )
+    return warnings
 
 
-def _warn_if_ambiguous(log: TopicLog, number: int, target: RestoreTarget) -> None:
-    source = find_source_version(log, number)
+def _find_other_state(log: TopicLog, published: int, target: RestoreTarget) -> int | None:
+    """Return the version of the state that a published version has, unless that is the target's state."""
+    source = find_source_version(log, published)
     if source == target.version:
-        return
-    states = read_states(log, since=min(source, target.version))
-    other = find_state(states, source)
-    if other is not None and target.version not in other.versions:
-        warn(
-            f"{number} means version {number} of the latest table. Version {number} of the published table is another"
-            f" state: version {other.commit['version']} in {versions_hint(log.name)}. If you meant that one, restore to"
-            f" published:{number}.",
-            subject=log.name,
-        )
+        return None
+    state = find_state(read_states(log, since=min(source, target.version)), source)
+    if state is None or target.version in state.versions:
+        return None
+    return int(state.commit["version"])
 
 
 def _has_current_rows(log: TopicLog, target: RestoreTarget) -> bool:

@@ -15,7 +15,7 @@ SECTIONS: Mapping[str, Sequence[str]] = {
     "Query": ("latest", "get", "history", "shell", "explain", "what-if"),
     "Consume the log": ("read", "changes", "commit", "lag"),
     "Validate": ("check", "quarantine", "verify", "compare"),
-    "Snapshot and restore": ("loads", "snapshot", "restore"),
+    "Snapshot and restore": ("versions", "loads", "snapshot", "restore"),
     "Compact and remove data": ("clean", "maintain", "truncate", "erase"),
 }
 

@@ -172,7 +172,7 @@ class SnapshotFlags(Flags):
 class RestoreFlags(Flags):
     """The options of ``restore``."""
 
-    to: str = flag("", "A snapshot's name or id, a table version, or a time.", metavar="POINT", required=True)
+    to: str = flag("", "A snapshot's name or id, a version, published:N, or a time.", metavar="POINT", required=True)
     log: str = flag("truncate", "What to do with log records after the restore point.", choices=("truncate", "keep"))
     pause: bool = flag(False, "First pause the topic, so that no run loads the same input again until it is resumed.")
     dry_run: bool = flag(False, "Show what would change.")

@@ -31,6 +31,7 @@ from lakelog.model.results.snapshots import Maintained, Restored, Snapshot, Snap
 from lakelog.model.results.status import CleaningStatus, PartitionStatus, TableStorage, TopicStatus
 from lakelog.model.results.topics import Repaired, TopicDeleted, TopicDescription, Upgraded, Verified
 from lakelog.model.results.transfer import Exported, Imported, Truncated
+from lakelog.model.results.versions import TopicVersion
 from lakelog.model.results.writes import Appended, Loaded, Merged, Synced
 
 __all__ = [
@@ -88,6 +89,7 @@ __all__ = [
     "TopicDeleted",
     "TopicDescription",
     "TopicStatus",
+    "TopicVersion",
     "Truncated",
     "Upgraded",
     "Validated",

@@ -46,6 +46,7 @@ READING = (
     "history orders",
     "lag orders",
     "loads orders",
+    "versions orders",
     "status orders",
 )
 

@@ -167,7 +167,7 @@ def test_expired_version_is_rejected_but_snapshot_is_readable(root: str, tmp_pat
     newest = DeltaTable(str(silver)).version()
     lake = Lake(str(tmp_path / "lake"))
     topic = lake.topic("orders")
-    for point in (1, str(newest - 1)):
+    for point in (0, "0"):
         for read in (
             topic.latest,
             topic.deleted,

@@ -66,6 +66,7 @@ WORK_WITHOUT_SPARK = {
     "to_arrow",
     "to_pandas",
     "to_polars",
+    "versions",
 }
 ANSWERED = {"clock", "describe", "has_session", "is_lake", "reading", "root", "snapshots", "topic", "topics"}
 
