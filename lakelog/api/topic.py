@@ -106,6 +106,7 @@ from lakelog.quality.requeue import Correction
 from lakelog.quality.selection import Fix, Selection
 from lakelog.snapshots import change_feed, time_travel, timeline
 from lakelog.snapshots.plan import KEEP, TRUNCATE
+from lakelog.snapshots.removed_inputs import find_lost_files
 from lakelog.snapshots.time_travel import Point
 from lakelog.storage.local_spark.crashes import translate_crashes
 
@@ -271,6 +272,8 @@ class Topic(Discoverable):
         self.refresh()
         result, self._context.cached_end = read_status(self.log, known=self._context.cached_end, now=self.clock())
         result = publishing.add_status(self._context, replace(result, pause=self._context.pause))
+        if result.epoch:
+            result = replace(result, lost_files=find_lost_files(self.log))
         return storage_use.add_storage(self.log, result) if storage else result
 
     @_requires_spark
@@ -1228,7 +1231,8 @@ class Topic(Discoverable):
 
         Args:
             loads: Ids or unique prefixes of ids, names of loaded files, or results of `append` or `loads`. A file name
-                reverts only that file, even if its load had others.
+                reverts only that file, even if its load had others. A file that a restore has removed is kept out of
+                later runs.
             dry_run: Return the counts and sample rows without changing anything.
             publish: True then audits the latest table and updates the published table, as the command does. False
                 leaves that to the next run. So does the default, with a warning.
@@ -1379,8 +1383,10 @@ class Topic(Discoverable):
 
         With ``log="truncate"``, later records move from the log to quarantine (reason RESTORED), and a new epoch
         fences the writers and readers of the old one. The tokens of those records are released, so their batches can
-        be appended again. A partition whose log no longer contains every row of the snapshot is emptied and restarts
-        at the snapshot's end offset. With ``log="keep"``, only the latest table is rewound, and the next merge replays
+        be appended again. Records of the restored state that an earlier restore or revert removed return to the log. A
+        partition whose log cannot supply every row of that state is emptied and restarts at the snapshot's end offset.
+
+        With ``log="keep"``, only the latest table is rewound, and the next merge replays
         the log. Configuration, types and other snapshots are never changed.
 
         The restore is atomic. If it is interrupted, `status` shows it as pending and the next write finishes it.
@@ -1396,6 +1402,7 @@ class Topic(Discoverable):
             pause: First `pause` the topic, so that no run loads the same input again before `resume`.
 
         Returns:
+            The inputs that are ``reloading`` or ``lost``, and the calls to ``keep_out``, ``bring_back`` and ``undo``.
             The restored state, and the log's ``epoch`` and ``ends``. A dry run also counts the ``records`` that would
             leave the log, and the keys that would be ``added``, ``changed`` and ``removed``.
 
@@ -1790,6 +1797,7 @@ class Topic(Discoverable):
         key: Any = None,
         source: str | None = None,
         token: str | None = None,
+        file: str | None = None,
         since: Time = None,
         until: Time = None,
         closed: bool = False,
@@ -1801,6 +1809,7 @@ class Topic(Discoverable):
             key: Only records with this key (a dict for a STRUCT key). Closed records have no key.
             source: Only records with this ``source``.
             token: Only records from the append with this idempotency token.
+            file: Only records from the file with this name or path.
             since: Only records quarantined at or after this time.
             until: Only records quarantined before this time.
             closed: Return requeued and dropped records instead. They have no content, and have the extra columns
@@ -1816,7 +1825,7 @@ class Topic(Discoverable):
 
             orders.quarantined(rule="amount_not_negative").show()
         """
-        selection = Selection(rule=rule, key=key, source=source, token=token, since=since, until=until)
+        selection = Selection(rule=rule, key=key, source=source, token=token, since=since, until=until, file=file)
         return quarantine.read_quarantined(self._context, selection, closed=closed)
 
     @_requires_spark
@@ -1830,6 +1839,7 @@ class Topic(Discoverable):
         end: int | None = None,
         source: str | None = None,
         token: str | None = None,
+        file: str | None = None,
         fix: Mapping[str, str] | None = None,
         corrected: Any = None,
         overwrite: bool = False,
@@ -1856,6 +1866,7 @@ class Topic(Discoverable):
             end: Only records that a restore removed from below this offset.
             source: Only records with this ``source``.
             token: Only records from the append with this idempotency token.
+            file: Only records from the file with this name or path.
             fix: SQL expressions by target column: a key or value field, ``_timestamp``, ``_headers``, ``_tombstone``
                 or ``_partition``. Expressions can reference all of these and ``_raw``.
             corrected: Replacement records in any form that `append` accepts. Supply one per selected record, in the
@@ -1882,7 +1893,7 @@ class Topic(Discoverable):
         """
         if fix and corrected is not None:
             raise InvalidRequest("Give a fix or corrected records, not both.")
-        selection = Selection(rule, key, partition, first, end, source, token)
+        selection = Selection(rule, key, partition, first, end, source, token, file=file)
         correction = Correction(Fix(fix or {}), corrected)
         return quarantine.requeue_records(self._context, selection, correction, overwrite=overwrite, dry_run=dry_run)
 
@@ -1898,6 +1909,7 @@ class Topic(Discoverable):
         end: int | None = None,
         source: str | None = None,
         token: str | None = None,
+        file: str | None = None,
         dry_run: bool = False,
     ) -> Dropped:
         """Permanently discard quarantined records. Without filters, all records are dropped.
@@ -1914,6 +1926,7 @@ class Topic(Discoverable):
             end: Only records that a restore removed from below this offset.
             source: Only records with this ``source``.
             token: Only records from the append with this idempotency token.
+            file: Only records from the file with this name or path.
             dry_run: Only report what would happen.
 
         Returns:
@@ -1926,5 +1939,5 @@ class Topic(Discoverable):
         """
         if not reason.strip():
             raise InvalidRequest(f"{self.name}: dropping records requires a reason, which is stored with them.")
-        selection = Selection(rule, key, partition, first, end, source, token)
+        selection = Selection(rule, key, partition, first, end, source, token, file=file)
         return quarantine.drop_records(self._context, selection, reason, dry_run=dry_run)

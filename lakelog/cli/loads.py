@@ -81,7 +81,10 @@ def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.pr
     if result.repeated:
         return line(f"{result.topic}: {what} is already reverted, nothing was changed")
     records = format_count(result.records, "record")
-    if result.dry_run:
+    if not result.records and result.version is None:
+        action = "would revert" if result.dry_run else "reverted"
+        line(f"{result.topic}: {action} {what}, which has no records in the log")
+    elif result.dry_run:
         line(f"{result.topic}: would revert {what}, {records}")
         line(f"  keys: {result.added} to add, {result.changed} to change, {result.removed} to remove")
     else:

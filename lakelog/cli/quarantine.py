@@ -21,6 +21,7 @@ First = Annotated[int | None, typer.Option("--from", min=0, help="Lowest origina
 End = Annotated[int | None, typer.Option("--to", min=0, help="End of the original offsets (exclusive).")]
 Source = Annotated[str | None, typer.Option(help="Only records from this source, as shown by quarantine list.")]
 Token = Annotated[str | None, typer.Option(help="Only records from the append with this token.")]
+File = Annotated[str | None, typer.Option(help="Only records from the file with this name or path.")]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Count the matching records without changing anything.")]
 LIST_COLUMNS = (
     "reason",
@@ -51,6 +52,7 @@ def list_quarantine(
     key: Key = None,
     source: Source = None,
     token: Token = None,
+    file: File = None,
     since: Annotated[
         str | None, typer.Option(metavar="TIME", help="Only records quarantined at or after this time.")
     ] = None,
@@ -75,7 +77,7 @@ def list_quarantine(
     columns = CLOSED_COLUMNS if closed else LIST_COLUMNS
     with translate_errors(topic):
         records: Any = target.quarantined(
-            rule=rule, key=parse_key(key, target), source=source, token=token, closed=closed, **times
+            rule=rule, key=parse_key(key, target), source=source, token=token, file=file, closed=closed, **times
         )
         rows.print_frame(records.orderBy(*build_sort_order()).select(*columns), format, limit=limit, whole=call.json)
 
@@ -91,6 +93,7 @@ def requeue(
     end: End = None,
     source: Source = None,
     token: Token = None,
+    file: File = None,
     fix: Annotated[
         list[str] | None, typer.Option(metavar="COLUMN=SQL", help="Set a column to an SQL expression; may be repeated.")
     ] = None,
@@ -114,6 +117,7 @@ def requeue(
             end=end,
             source=source,
             token=token,
+            file=file,
             fix=fixes or None,
             corrected=corrected,
             overwrite=overwrite,
@@ -135,6 +139,7 @@ def drop(
     end: End = None,
     source: Source = None,
     token: Token = None,
+    file: File = None,
     dry_run: DryRun = False,
 ) -> None:
     """Permanently drop quarantined records, after confirmation."""
@@ -147,6 +152,7 @@ def drop(
         "end": end,
         "source": source,
         "token": token,
+        "file": file,
     }
     result = target.drop(reason, **filters, dry_run=True)
     if not dry_run:

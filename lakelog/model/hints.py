@@ -52,6 +52,16 @@ def locate_source_option(name: str, *values: object) -> str:
     return f"{spell_source_option(name, *values) or name} {place}"
 
 
+def spell_command(command: str, topic: str, *arguments: object, **options: object) -> str:
+    """Return a command on a topic, ready to run. In Python, its last word is the method of `Topic`."""
+    parts = [choose_hint(repr(argument), quote_argument(str(argument))) for argument in arguments]
+    parts += filter(None, [spell_options(**options)])
+    return choose_hint(
+        f"lake.topic({topic!r}).{command.rpartition(' ')[2]}({', '.join(parts)})",
+        " ".join(["lakelog", command, topic, *parts]),
+    )
+
+
 def name_invocation() -> str:
     """Return what the user has run: "the call" or "the command"."""
     return choose_hint("the call", "the command")

@@ -159,6 +159,24 @@ class PartitionState:
             batch, epoch=number, epochs=(*before, (number, first)), start=first, forgotten=first, **changes
         )
 
+    def resume(self, batch: str, earlier: PartitionState, first: int, *, number: int) -> PartitionState:
+        """Return the next state of a log that has the records of an ``earlier`` state again, up to offset ``first``.
+
+        The epochs since that state are forgotten, because they had other records at those offsets.
+        """
+        offsets: dict[str, Any] = {
+            name: min(getattr(earlier, name), first)
+            for name in ("origin", "cleaned", "deletes_from", "records_from", "rolled")
+        }
+        return self.next(
+            batch,
+            epoch=number,
+            epochs=(*(pair for pair in earlier.epochs if pair[1] <= first), (number, first)),
+            start=earlier.start,
+            forgotten=max(earlier.forgotten, first),
+            **offsets,
+        )
+
     @property
     def row_offset(self) -> int:
         """The state row's ``offset`` value. It is negative, and lowest for the latest row."""

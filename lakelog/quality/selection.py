@@ -60,6 +60,7 @@ class Selection:
     token: str | None = None
     since: datetime.datetime | None = None
     until: datetime.datetime | None = None
+    file: str | None = None
 
     def filter_rows(self, rows: DataFrame, key: DataType) -> DataFrame:
         """Filter quarantine rows. ``key`` is the topic's key type.
@@ -75,6 +76,8 @@ class Selection:
         for name, value in (("partition", self.partition), ("source", self.source), ("token", self.token)):
             if value is not None:
                 rows = rows.filter(F.col(name) == F.lit(value))
+        if self.file is not None:
+            rows = rows.filter((F.col("file") == self.file) | F.col("file").endswith(f"/{self.file}"))
         for name, lower, upper in (
             ("offset", self.first, self.end),
             ("time", parse_version_or_time(self.since), parse_version_or_time(self.until)),

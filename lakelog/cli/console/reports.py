@@ -14,6 +14,7 @@ from lakelog.cli.console.output import (
     print_topic_created,
     print_warnings,
 )
+from lakelog.cli.console.removed_inputs import describe_removed
 from lakelog.model.cleaning_policy import NO_COMPACTION
 from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.results import (
@@ -128,6 +129,8 @@ def print_restored(result: Restored, *, line: Callable[[str], None] = print_line
     if result.leaving:
         moved = f"{format_count(result.records or 0, 'record')} would move" if result.dry_run else "moved"
         line(f"  {moved} from the log to quarantine{format_offset_ranges(result.leaving)}")
+    if result.returning:
+        line(f"  {'would return' if result.dry_run else 'returned'} to the log{format_offset_ranges(result.returning)}")
     if result.anew:
         line(
             f"  the log of partition {', '.join(map(str, result.anew))} restarts at the snapshot, because it no longer"
@@ -142,6 +145,8 @@ def print_restored(result: Restored, *, line: Callable[[str], None] = print_line
         line(f"  consumer groups that have read past the restore point: {', '.join(result.readers)}")
     if result.later:
         line(f"  later snapshots, which are kept: {', '.join(result.later)}")
+    for text in describe_removed(result):
+        line(f"  {text}")
     if result.undo:
         line(f"  to undo: {result.undo}")
     for warning in result.warnings:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from lakelog.cli.console import output
+from lakelog.cli.console.removed_inputs import describe_lost_files
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, TopicNotFound
 from lakelog.model.results import BROKEN, FAILED, INTERRUPTED
 from lakelog.model.results.run_display import describe_unloaded_files
@@ -113,6 +114,8 @@ def print_status(
                 f" {topic.published.foreign_commits[-1]}. To discard that change, run"
                 f" `lakelog publish {topic.topic} --overwrite`."
             )
+        for sentence in describe_lost_files(topic.topic, topic.lost_files):
+            output.print_message(f"{topic.topic}: {sentence}")
         if topic.pause is not None:
             output.print_line(f"{topic.topic}: {topic.pause.describe()}")
         if not details:
@@ -233,6 +236,8 @@ def describe_state(topic: TopicStatus, freshness: Freshness | None) -> str:
         return f"check {topic.last_verdict['outcome']}"
     if freshness.last_outcome in (FAILED, KILLED):
         return f"run {freshness.last_outcome}"
+    if topic.lost_files:
+        return "rows lost"
     if freshness.stale:
         return "stale"
     if published == "changed":

@@ -27,7 +27,7 @@ from lakelog.model.results.quality import (
 )
 from lakelog.model.results.result import Result, ResultList, format_warnings
 from lakelog.model.results.runs import DONE, INTERRUPTED, NOTHING, SKIPPED, Run, Step, Taken, TakenBatch
-from lakelog.model.results.snapshots import Maintained, Restored, Snapshot, SnapshotDeleted
+from lakelog.model.results.snapshots import Maintained, RemovedInput, Restored, Snapshot, SnapshotDeleted
 from lakelog.model.results.status import CleaningStatus, PartitionStatus, TableStorage, TopicStatus
 from lakelog.model.results.topics import Repaired, TopicDeleted, TopicDescription, Upgraded, Verified
 from lakelog.model.results.transfer import Exported, Imported, Truncated
@@ -70,6 +70,7 @@ __all__ = [
     "PublishedStatus",
     "QUARANTINED",
     "RecordsDeleted",
+    "RemovedInput",
     "Repaired",
     "Requeued",
     "Restored",

@@ -59,6 +59,27 @@ class SnapshotDeleted(Result):
 
 
 @dataclass(frozen=True)
+class RemovedInput(Result):
+    """A file, a source's position or a direct append whose records a restore takes out of the log.
+
+    Attributes:
+        name: The file's name in its directory, or a position such as ``version 7`` or ``partition 0 [5, 9)``.
+        source: The source that loaded it, or None for a direct append.
+        load: The id of its load.
+        records: The number of its records.
+        requeue: In a topic's status, the call or command that appends those records again. A dump has none.
+    """
+
+    _SHOWN = ("name", "records", "requeue")
+
+    name: str
+    source: str | None
+    load: str
+    records: int
+    requeue: str | None = None
+
+
+@dataclass(frozen=True)
 class Restored(Result):
     """The result of a restore, or its plan in a dry run.
 
@@ -81,6 +102,13 @@ class Restored(Result):
         undo: The call or command that undoes it. None in a dry run, or if nothing was changed.
         published: The publish that followed, if ``publish=True`` was given and the topic has a published table.
         warnings: Anything else that needs attention, as sentences.
+        returning: Partition to the offset range [first, end) that an earlier version of the log supplies.
+        reloading: The removed files and positions that their sources will read again, oldest first.
+        lost: The removed inputs that nothing will load again: files that have left their directory, the batches of
+            a stream, and direct appends. Their records are in the quarantine.
+        suspect: The name of the first removed input. The following commands assume that it is the bad one.
+        keep_out: The calls or commands that keep it out of later runs.
+        bring_back: The calls or commands that bring back all other removed inputs, if some of them are lost.
     """
 
     _SHOWN = (
@@ -95,6 +123,10 @@ class Restored(Result):
         "readers",
         "dry_run",
         "repeated",
+        "reloading",
+        "lost",
+        "keep_out",
+        "bring_back",
         "undo",
         "warnings",
     )
@@ -121,6 +153,12 @@ class Restored(Result):
     undo: str | None = None
     published: Published | None = None
     warnings: list[str] = field(default_factory=list)
+    returning: dict[int, tuple[int, int]] = field(default_factory=dict)
+    reloading: list[RemovedInput] = field(default_factory=list)
+    lost: list[RemovedInput] = field(default_factory=list)
+    suspect: str | None = None
+    keep_out: list[str] = field(default_factory=list)
+    bring_back: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True)

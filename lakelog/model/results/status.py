@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from lakelog.model.results.pauses import Pause
 from lakelog.model.results.publishing import PublishedStatus
 from lakelog.model.results.result import Result
+from lakelog.model.results.snapshots import RemovedInput
 from lakelog.model.text import format_size
 
 
@@ -83,6 +84,7 @@ class TopicStatus(Result):
         cleaning: The log cleaner's backlog.
         published: The lag of the published table, if the topic has one.
         storage: The bytes of the ``log``, ``latest``, ``published`` and ``quarantine`` tables, if they were asked for.
+        lost_files: The files whose records a restore removed, and which have left their source's directory.
         pause: Since when and why runs skip the topic, if it is paused.
     """
 
@@ -96,6 +98,7 @@ class TopicStatus(Result):
         "epoch",
         "intent",
         "last_verdict",
+        "lost_files",
         "pause",
     )
 
@@ -119,3 +122,4 @@ class TopicStatus(Result):
     published: PublishedStatus | None = None
     storage: dict[str, TableStorage] | None = None
     pause: Pause | None = None
+    lost_files: list[RemovedInput] = field(default_factory=list)
