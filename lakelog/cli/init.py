@@ -91,8 +91,9 @@ def init(
     """Set up a table that follows a directory of files or a Kafka topic.
 
     Infers the columns, adds a section to lakelog.toml and creates the topic. Afterwards, `lakelog run --all` loads and
-    publishes it. In a terminal, it proposes the key, the ordering column, the delete condition and --sync. Without one,
-    it stops and prints its proposals, unless --yes accepts them. For small files, the proposals need no Java.
+    publishes it. In a terminal, it proposes the key, the ordering column, the delete condition, --sync and the formats
+    of dates and numbers. Without one, it stops and prints its proposals, unless --yes accepts them. For files, the
+    proposals need no Java.
     """
     from lakelog.api.declarations import apply_declarations
     from lakelog.cli.console import root
@@ -140,10 +141,12 @@ def init(
     if types or isinstance(source, KafkaSource) or importlib.util.find_spec("pyspark") is None:
         open_lake()
 
+    existing = draft.content.get("topics", {}).get(topic)
+    if existing is not None and not start_over:
+        request = topic_setup.recall_formats(request, existing)
     dialog = TerminalDialog(call)
     section = topic_setup.derive_section(request, dialog, lambda: open_lake().spark, settings.defaults)
 
-    existing = draft.content.get("topics", {}).get(topic)
     is_same = existing is not None and setup.is_same_topic(existing, section, compare_value=bool(types))
     is_repeated = is_same and not start_over
     if is_repeated:

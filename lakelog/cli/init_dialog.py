@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import Any
@@ -43,6 +43,18 @@ class TerminalDialog(Dialog):
     def offer(self, text: str) -> bool | None:
         """Ask a question whose default is yes."""
         return typer.confirm(text, True, err=True) if self._call.will_prompt else None
+
+    def choose(self, text: str, choices: Sequence[str], *, default: int | None) -> int | None:
+        """List numbered choices, and ask for a number."""
+        if not self._call.will_prompt:
+            return None
+        numbers = [str(index + 1) for index in range(len(choices))]
+        for number, choice in zip(numbers, choices, strict=True):
+            self.inform(f"{number}. {choice}")
+        answer = None
+        while answer not in numbers:
+            answer = typer.prompt(text, default=None if default is None else numbers[default], err=True)
+        return numbers.index(answer)
 
     def show_progress(self, text: str) -> AbstractContextManager[object]:
         """Show a spinner."""

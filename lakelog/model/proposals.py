@@ -22,6 +22,8 @@ DELETED_NAME = re.compile(r"(.*_)?(deleted|removed)(_at|_on|_date|_time|_flag)?"
 MONEY_NAME = re.compile(
     r"(^|_)(amount|amt|balance|cost|discount|eur|fee|gbp|payment|price|rate|revenue|salary|tax|total|usd)s?(_|$)"
 )
+LABEL_NAME = re.compile(r"(.*_)?(ids|codes|tags|list|phone|mobile|tel|fax|zip|postcode|ip|ip_address|account|ref)")
+TIME_NAME = re.compile(r"(^|_)(date|datum|day|time|timestamp|created|updated|modified|changed)(_|$)|_(at|on)$")
 DELETE_WORDS = ("d", "del", "delete", "deleted", "remove", "removed")
 TRUE_WORDS = ("1", "t", "true", "y", "yes")
 FALSE_WORDS = ("0", "f", "false", "n", "no")
@@ -73,6 +75,8 @@ def propose_deletes(types: Mapping[str, str], rows: Rows) -> DeleteMarker | None
     """Return the column and condition that most likely mark a row as deleted, or None."""
     for name, type_name in types.items():
         words = _split_words(name)
+        if not (OPERATION_NAME.fullmatch(words) or DELETED_NAME.fullmatch(words)):
+            continue
         column = name if re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII) else quote_identifier(name)
         texts = sorted({str(row[name]) for row in rows if row.get(name) not in (None, "")})
         if OPERATION_NAME.fullmatch(words) and type_name == "string":
@@ -99,6 +103,16 @@ def propose_deletes(types: Mapping[str, str], rows: Rows) -> DeleteMarker | None
 def is_key_name(name: str) -> bool:
     """Return whether a column's name suggests that it identifies something."""
     return KEY_NAME.fullmatch(_split_words(name)) is not None
+
+
+def is_label_name(name: str) -> bool:
+    """Return whether a column's name suggests identifiers or lists, whose punctuation is part of their value."""
+    return is_key_name(name) or LABEL_NAME.fullmatch(_split_words(name)) is not None
+
+
+def is_time_name(name: str) -> bool:
+    """Return whether a column's name suggests dates or times."""
+    return TIME_NAME.search(_split_words(name)) is not None
 
 
 def is_money(name: str) -> bool:

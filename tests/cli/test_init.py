@@ -116,7 +116,7 @@ def test_stray_file_is_left_out(cli):
 @pytest.mark.parametrize(
     ("values", "advice", "option", "kind"),
     [
-        (("12/31/2025 10:00", "1/2/2026 9:00"), "--timestamp-format", "'M/d/yyyy H:mm'", "TIMESTAMP"),
+        (("12/31/2025 10:00", "1/2/2026 9:00"), "--date-format", "M/d/yyyy", "TIMESTAMP"),
         (("2026-05-06 10:00:00", "NULL"), "--null", "NULL", "TIMESTAMP"),
         (("", ""), "--types", "'updated_at TIMESTAMP'", "TIMESTAMP"),
         (("09", "100"), "--types", "'updated_at BIGINT'", "BIGINT"),
@@ -139,7 +139,7 @@ def test_doubtful_input_is_reported(spark, cli):
     assert "subdirectories, such as old" in warnings
     assert "No row has a value for sold_on" in warnings
     assert "\\N is loaded as text in stock" in warnings
-    assert "weight, whose numbers have a comma" in warnings
+    assert "--decimal-comma ('19,90' is 19.90; leaves text in unit_price)" in warnings
     assert "seems to mark deletes with op IN ('D', 'd')" in warnings
     assert "seems" not in succeed(cli, INIT.replace("op =", "upper(op) =") + " --dry-run").err
 

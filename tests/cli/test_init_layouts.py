@@ -110,14 +110,11 @@ def test_keys_of_a_fixed_width_are_allowed_their_padding(init):
     assert "input.hazards.allowed" not in init({"1.csv": "id,qty\nA1 ,1\nA1,2\n"})["settings"]
 
 
-def test_a_file_that_unpacks_to_too_much_is_left_to_spark(tmp_path, monkeypatch):
-    def start_spark():
-        raise InterruptedError
-
-    monkeypatch.setattr(sampling, "MAX_LOCAL_BYTES", 10_000)
-    (tmp_path / "1.csv.gz").write_bytes(gzip.compress((ORDERS + "1,2\n" * 3000).encode()))
-    with pytest.raises(InterruptedError):
-        sampling.sample_directory(start_spark, DirectorySource(str(tmp_path)), ["id"])
+def test_only_the_start_of_a_file_that_unpacks_to_much_is_read(tmp_path, monkeypatch):
+    monkeypatch.setattr(sampling, "SAMPLE_BYTES", 20_000)
+    (tmp_path / "1.csv.gz").write_bytes(gzip.compress((ORDERS + "1,2\n" * 30_000).encode()))
+    sample = sampling.sample_directory(pytest.fail, DirectorySource(str(tmp_path)), ["id"])
+    assert (sample.schema.simpleString(), len(sample.rows)) == ("struct<id:bigint,qty:bigint>", 5000)
 
 
 @pytest.mark.parametrize(

@@ -15,8 +15,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import InvalidConfig, InvalidRequest
 from lakelog.ingest.columns import fold_name, is_inferred, is_struct, list_awaited, list_names
-from lakelog.ingest.inputs.guessing import guess_type
-from lakelog.ingest.inputs.inference import SPARE_DIGITS
+from lakelog.ingest.inputs.guessing import SPARE_DIGITS, guess_type
 from lakelog.ingest.inputs.tabular import TabularInput, flatten_type, flatten_types
 from lakelog.ingest.request import RecordSource
 from lakelog.ingest.values.scalars import INTEGER_LIMITS, MICROS_PER_DAY

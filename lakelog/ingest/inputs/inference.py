@@ -3,6 +3,7 @@
 DataFrames and Parquet files have a schema. CSV and NDJSON are read in full, and each column gets the narrowest of
 BIGINT, DECIMAL, DOUBLE, BOOLEAN, DATE and TIMESTAMP that preserves all its values (``007`` is a STRING; Python's
 ``True`` is a BOOLEAN). All other columns, including empty ones, are STRING. Decimals get room for larger values.
+The rules for text are those of `guessing`.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from lakelog.ingest.columns import clean_name, fold_name, is_index, is_struct, m
 from lakelog.ingest.files import arrow
 from lakelog.ingest.files.lines import read_lines
 from lakelog.ingest.files.ndjson import ORIENT_HINT
+from lakelog.ingest.inputs import guessing
 from lakelog.ingest.inputs.json_lines import JsonLines
 from lakelog.ingest.inputs.opening import (
     FileOptions,
@@ -43,18 +45,11 @@ from lakelog.model.widening import build_struct, map_leaves
 from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
-    from pyspark.sql import Column, SparkSession
+    from pyspark.sql import Column, DataFrame, SparkSession
     from pyspark.sql.types import DataType, StructType
 
-# Patterns of numbers and times. Numbers follow JSON, so text with leading zeros or a plus sign stays a string.
-INTEGER_PATTERN = r"^-?(0|[1-9]\d*)$"
-DECIMAL_PATTERN = r"^-?(0|[1-9]\d*)(\.\d+)?$"
-FLOAT_PATTERN = r"^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$"
-# Text that may be a date. Testing this first avoids failing casts, which are slow.
-DATE_LIKE = r"^(\d+[-/. ]\w+[-/. ]\d|[A-Za-z]+ \d+,? \d{4})"
-BOOLEANS = ("true", "false", "True", "False", "TRUE", "FALSE")
-# A decimal gets at least this many more integer digits than the sample has.
-SPARE_DIGITS = 4
+# No number or time is this long.
+MAX_EXAMPLE_LENGTH = 300
 
 
 def types_like(
@@ -206,7 +201,7 @@ def _widen_decimals(schema: StructType, *, integer_digits: int) -> StructType:
         scale = leaf.scale
         if scale or digits < integer_digits:
             scale = min(max(scale, 2), 38 - digits)
-        return DecimalType(18 if digits + SPARE_DIGITS + scale <= 18 else 38, scale)
+        return DecimalType(18 if digits + guessing.SPARE_DIGITS + scale <= 18 else 38, scale)
 
     return cast("StructType", map_leaves(schema, widen))
 
@@ -256,7 +251,7 @@ def _infer_schema(
         with tables.translate_errors(subject), tables.translate_input_errors(), frames.activate_session(spark):
             opened = open_files(spark, paths, options, key_columns)
             assert isinstance(opened, (TabularInput, JsonLines))
-            return infer_columns(opened, paths[0])
+            return _infer_columns(opened, paths[0])
     if hasattr(source, "sparkSession"):
         frame = source
     elif arrow.is_arrow(source):
@@ -268,7 +263,7 @@ def _infer_schema(
     return StructType([field for field in frame.schema.fields if field.name not in (arrow.SRC, arrow.PROBLEM)]), ()
 
 
-def infer_columns(opened: TabularInput | JsonLines, name: str) -> tuple[StructType, tuple[str, ...]]:
+def _infer_columns(opened: TabularInput | JsonLines, name: str) -> tuple[StructType, tuple[str, ...]]:
     """Return the columns of an open input, and notes on what was detected or skipped. Errors call it ``name``."""
     notes: tuple[str, ...] = ()
     with frames.activate_session(opened.origin.rows.sparkSession):
@@ -285,67 +280,45 @@ def infer_columns(opened: TabularInput | JsonLines, name: str) -> tuple[StructTy
 
 def _infer_csv_schema(table: TabularInput) -> StructType:
     names = list(table.columns)
-    texts = [F.when(text != "", text) for text in map(F.col, map(quote_identifier, names))]
-    problem = F.min(F.concat(SRC, F.lit(", line "), F.col(LINE).cast("string"), F.lit(": "), CORRUPT))
-    summary = table.rows.agg(problem.alias("problem"), *_build_type_counts(texts, table.origin.formats)).collect()[0]
-    if summary["problem"] is not None:
-        raise InvalidRequest(f"{strip_file_scheme(summary['problem'])}.")
-    return _build_text_schema(names, summary)
+    texts = F.expr(f"transform(array({', '.join(map(quote_identifier, names))}), text -> nullif(text, ''))")
+    problem = F.concat(SRC, F.lit(", line "), F.col(LINE).cast("string"), F.lit(": "), CORRUPT)
+    types = _infer_texts(table.rows, texts, len(names), table.origin.formats, problem=problem)
+    return build_struct(dict(zip(names, types, strict=True)))
 
 
 def infer_text_types(table: TabularInput, names: Sequence[str]) -> StructType:
     """Infer the types of string columns in one Spark job. A column of only NULLs is VOID."""
-    texts = [F.col(quote_identifier(name)) for name in names]
-    summary = table.rows.agg(*_build_type_counts(texts, table.origin.formats)).collect()[0]
-    with frames.activate_session(table.rows.sparkSession):
-        return _build_text_schema(names, summary)
+    types = _infer_texts(table.rows, F.array(*map(quote_identifier, names)), len(names), table.origin.formats)
+    return build_struct(dict(zip(names, types, strict=True)))
 
 
-def _build_text_schema(names: Sequence[str], summary: Any) -> StructType:
-    from pyspark.sql.types import StructType
+def _infer_texts(
+    rows: DataFrame, texts: Column, count: int, formats: ValueFormats, *, problem: Column | None = None
+) -> list[DataType]:
+    """Infer a type for each position in an array of ``count`` strings, or raise the first ``problem`` of a row.
 
-    fields = [
-        f"{quote_identifier(name)} {_choose_narrowest_type(summary, index).replace('timestamp', LTZ)}"
-        for index, name in enumerate(names)
-    ]
-    return cast(StructType, StructType.fromDDL(", ".join(fields)))
-
-
-def _build_type_counts(texts: Sequence[Column], formats: ValueFormats) -> Iterator[Column]:
-    """Yield, for each string column, the aggregate counts from which `_choose_narrowest_type` picks a type."""
-    patterns = [*times.choose_patterns("date", formats), *formats.list_patterns("timestamp_format")]
-    # Nothing tells a count from 1970 from any other integer.
-    has_pattern = bool(patterns) and times.EPOCH_SCALES.keys().isdisjoint(patterns)
-    for index, written in enumerate(texts):
-        text = numbers.normalize_number(written, formats)
-        may_be_time = written.rlike(r"\d" if has_pattern else DATE_LIKE)
-        date = F.when(may_be_time & ~written.contains(":"), times.parse_time(written, "date", formats))
-        point = F.instr(text, ".")
-        fraction = F.when(point > 0, F.length(text) - point).otherwise(0)
-        digits = F.length(F.regexp_replace(F.split_part(text, F.lit("."), F.lit(1)), "-", ""))
-        yield F.struct(
-            F.count(written).alias("texts"),
-            F.count(F.when(text.rlike(INTEGER_PATTERN), text.try_cast("bigint"))).alias("bigint"),
-            F.count(F.when(text.rlike(DECIMAL_PATTERN), 1)).alias("decimal"),
-            F.max(digits).alias("digits"),
-            F.max(fraction).alias("scale"),
-            F.count(F.when(text.rlike(FLOAT_PATTERN), text.try_cast("double"))).alias("double"),
-            F.count(F.when(written.isin(*BOOLEANS), 1)).alias("boolean"),
-            F.count(date).alias("date"),
-            F.count(F.when(may_be_time, times.parse_time(written, "timestamp", formats))).alias("timestamp"),
-        ).alias(f"f{index}")
-
-
-def _choose_narrowest_type(summary: Any, index: int) -> str:
-    """Return the narrowest type that holds every value of a column."""
-    counts = summary[f"f{index}"]
-    for type_name in ("date", "timestamp", "bigint", "decimal", "double", "boolean"):
-        if counts["texts"] and counts[type_name] == counts["texts"]:
-            if type_name != "decimal":
-                return type_name
-            if counts["digits"] + counts["scale"] <= 38:
-                return f"decimal({counts['digits'] + counts['scale']},{counts['scale']})"
-    return "string" if counts["texts"] else "void"
+    Spark only picks two examples of each kind of value. Its plan has the same size for any number of columns.
+    """
+    cells = rows.select(F.lit(problem).cast("string").alias("problem"), F.posexplode(texts).alias("position", "text"))
+    text = F.col("text")
+    number = numbers.normalize_number(text, formats)
+    # Testing this first avoids failing casts, which are slow.
+    may_be_time = text.rlike(guessing.choose_time_filter(formats))
+    kinds = (
+        F.when(number.rlike(guessing.NUMBER_PATTERN), F.translate(text, "123456789", "0" * 9)).alias("shape"),
+        text.isin(*guessing.BOOLEANS).alias("is_boolean"),
+        F.when(may_be_time & ~text.contains(":"), times.parse_time(text, "date", formats)).isNull().alias("no_date"),
+        F.when(may_be_time, times.parse_time(text, "timestamp", formats)).isNull().alias("no_timestamp"),
+    )
+    example = F.substring(text, 1, MAX_EXAMPLE_LENGTH)
+    extremes = (F.min(example).alias("lowest"), F.max(example).alias("highest"), F.min("problem").alias("problem"))
+    groups = cells.groupBy("position", *kinds).agg(*extremes).collect()
+    if problems := [group["problem"] for group in groups if group["problem"]]:
+        raise InvalidRequest(f"{strip_file_scheme(min(problems))}.")
+    examples: list[set[str]] = [set() for _ in range(count)]
+    for group in groups:
+        examples[group["position"]] |= {group["lowest"], group["highest"]} - {None}
+    return [guessing.find_narrowest_type(found, formats) for found in examples]
 
 
 def _infer_ndjson_schema(origin: Request, first_path: str) -> StructType:
@@ -379,8 +352,8 @@ def _infer_ndjson_schema(origin: Request, first_path: str) -> StructType:
             )
             for path in leaves
         ]
-        facts = lines.agg(*_build_type_counts(texts, origin.formats)).collect()[0]
-        typed = {path: _choose_narrowest_type(facts, index) for index, path in enumerate(leaves)}
+        types = _infer_texts(lines, F.array(*texts), len(texts), origin.formats)
+        typed = {path: data_type.typeName() for path, data_type in zip(leaves, types, strict=True)}
     return _refine_types(schema, (), typed)
 
 

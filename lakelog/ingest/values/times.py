@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
@@ -59,18 +60,24 @@ def parse_time(text: Column, type_name: str, formats: ValueFormats) -> Column:
         # d/M/yyyy and M/d/yyyy both read 2/4/2026. The lambda evaluates the readings once.
         distinct = F.array_distinct(F.array_compact(F.array(*readings)))
         stated = F.transform(F.array(distinct), lambda found: F.when(F.size(found) == 1, F.get(found, 0)))[0]
-    resembles_iso = any(pattern.startswith("yyyy-d") for pattern in patterns)
-    return stated if resembles_iso else F.coalesce(stated, _parse_iso(text, type_name, fallback=text))
+    return stated if resembles_iso(patterns) else F.coalesce(stated, _parse_iso(text, type_name, fallback=text))
+
+
+def resembles_iso(patterns: Sequence[str]) -> bool:
+    """Return whether a pattern gives ISO 8601 dates another meaning."""
+    return any(pattern.startswith("yyyy-d") for pattern in patterns)
 
 
 def _parse_stated(text: Column, type_name: str, pattern: str) -> Column:
     if pattern in EPOCH_SCALES:
         scale = EPOCH_SCALES[pattern]
         return convert_micros((parse_decimal(text, 18, scale) * 10**scale).cast("bigint"), type_name)
-    if type_name == "date" and "H" not in pattern.upper():
-        # As in ISO 8601, a date may be written as midnight.
-        return _parse_pattern(text, type_name, pattern + OPTIONAL_CLOCK)
-    return _parse_pattern(text, type_name, pattern)
+    return _parse_pattern(text, type_name, allow_midnight(pattern, type_name))
+
+
+def allow_midnight(pattern: str, type_name: str) -> str:
+    """Extend the pattern of a date, which may be written as midnight, as in ISO 8601."""
+    return pattern + OPTIONAL_CLOCK if type_name == "date" and "H" not in pattern.upper() else pattern
 
 
 def choose_patterns(type_name: str, formats: ValueFormats) -> list[str]:
@@ -99,16 +106,17 @@ def _validate_patterns(option: str, formats: ValueFormats) -> list[str]:
     return patterns
 
 
-def _strip_literals(pattern: str) -> str:
+def strip_literals(pattern: str) -> str:
+    """Replace the quoted text in a pattern with spaces."""
     return re.sub("'[^']*'", " ", pattern)
 
 
 def _has_zone(pattern: str) -> bool:
-    return re.search("[VXxZ]", _strip_literals(pattern)) is not None
+    return re.search("[VXxZ]", strip_literals(pattern)) is not None
 
 
 def _find_pattern_problem(pattern: str) -> str | None:
-    fields = _strip_literals(pattern)
+    fields = strip_literals(pattern)
     depth = 0
     for match in re.finditer(r"([A-Za-z])\1*|[%#{}'\[\]]", fields):
         token = match[0]

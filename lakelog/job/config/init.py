@@ -137,7 +137,8 @@ def propose(topic: str, sample: Sample, given: Choices) -> Choices:
     types = _list_types(sample)
     keys = split_names(given.key_columns) or list(sample.key_columns)
     proposed_keys = [] if keys else proposals.propose_key(topic, types, sample.rows)
-    order = [] if given.order_by is not None else proposals.propose_order(types, keys or proposed_keys)
+    apparent = types | sample_checks.find_apparent_types(sample)
+    order = [] if given.order_by is not None else proposals.propose_order(apparent, keys or proposed_keys)
     marker = None if given.delete_when is not None else proposals.propose_deletes(types, sample.rows)
     return Choices(",".join(proposed_keys) or None, ",".join(order) or None, marker.condition if marker else None)
 

@@ -191,7 +191,8 @@ def _sample_source(context: TopicContext, request: SetupRequest) -> dict[str, An
         key_columns=",".join(flatten_type("key", context.types.key)),
         order_by=",".join(context.rule.columns) or NONE,
     )
-    section = derive_section(replace(request, choices=choices), _WarningDialog(context.name), lambda: context.spark, {})
+    request = replace(request, choices=choices, keeps_formats=True)
+    section = derive_section(request, _WarningDialog(context.name), lambda: context.spark, {})
     return dict(section["sources"][0])
 
 

@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import itertools
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.ingest.inputs.guessing import DATE_LIKE, NUMBER_PATTERN, guess_text_type
+from lakelog.ingest.inputs.readings import NUMBER_LIKE
+from lakelog.ingest.staging.row_hazards import TOTAL_LABEL
+from lakelog.ingest.values.scalars import compile_java
+from lakelog.ingest.values.texts import NO_FORMATS, is_number
 from lakelog.model.hints import name_invocation, name_option, replace_hint, spell_option
 from lakelog.model.names import quote_identifier, quote_literal
-from lakelog.model.proposals import DeleteMarker
+from lakelog.model.proposals import DeleteMarker, is_key_name, is_label_name, is_time_name, propose_order
 from lakelog.model.records import list_nested_types
+from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
     from lakelog.job.config.sampling import Sample
@@ -19,12 +26,48 @@ if TYPE_CHECKING:
 NULL_WORDS = ("NULL", "null", "\\N", "NA", "NaN", "N/A", "n/a", "#N/A")
 # A date that starts with its day or month, and so does not sort as text.
 YEAR_LAST = re.compile(r"\d{1,2}[-/. ]\w+[-/. ]\d|([A-Za-z]+,? ){1,2}\d")
-# A number that may have a decimal comma or grouped digits.
-SEPARATED_NUMBER = re.compile(r"[+-]?\d+([.,]\d+)*")
+WEEKDAY_FIRST = re.compile(r"(Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]*,? \w+ .*\d{4}")
+# Text that stands in for a value: only punctuation, a spreadsheet's error, or a word or date that means none.
+PLACEHOLDER = re.compile(
+    r"(?i)[-\u2013\u2014?.*_/ ]+|#\S+[!?]|none|nan|nat|nil|n\.a\.|unknown|missing|0000-00-00[ 0:]*"
+)
+# The days of the years 1990 to 2049, as spreadsheets number them.
+DAY_NUMBERS = range(32874, 54789)
 # A condition such as op = 'D' or lower(op) IN ('d', 'delete').
 LISTED_TEXTS = re.compile(
     r"""(?i)((?P<function>upper|lower)\()?[\w`]+\)?\s*(==?|\bIN)(?P<texts>([\s(),]|'\w*'|"\w*")+)"""
 )
+
+
+def find_apparent_types(sample: Sample) -> dict[str, str]:
+    """Return the type that each column seems meant to have, where it has got another.
+
+    A time that was not understood is then still proposed for the ordering, and `check_order` says what it needs.
+    """
+    types = {}
+    for name in sample.schema.names:
+        if name in sample.declared or not any(propose_order({name: kind}, ()) for kind in ("timestamp", "bigint")):
+            continue
+        texts = [text for text in _list_texts(sample, name) if not _is_placeholder(text)]
+        is_text = sample.schema[name].dataType.typeName() == "string"
+        if _has_day_numbers(sample, name) or (is_text and 2 * sum(map(_is_date_like, texts)) > len(texts)):
+            types[name] = "timestamp"
+        elif name in sample.open_formats or (is_text and _has_unsortable_numbers(_list_texts(sample, name))):
+            types[name] = "bigint"
+    return types
+
+
+def _has_unsortable_numbers(texts: Sequence[str]) -> bool:
+    return 2 * sum(map(str.isdigit, texts)) > len(texts) and len(set(map(len, texts))) > 1
+
+
+def describe_empty_keys(sample: Sample) -> str:
+    """Say why a column that is named like a key was not proposed, if that is because some rows lack a value."""
+    for name in filter(is_key_name, sample.schema.names):
+        count = len(sample.rows) - len(_list_texts(sample, name))
+        if 0 < 2 * count < len(sample.rows):
+            return f" {name} is empty in {format_count(count, 'row')}. Remove any units or totals from the source."
+    return ""
 
 
 def check_order(sample: Sample, name: str) -> list[str]:
@@ -33,6 +76,12 @@ def check_order(sample: Sample, name: str) -> list[str]:
     Raises:
         InvalidRequest: The column would be compared as text, and its values do not sort that way or are unknown.
     """
+    if name in sample.open_formats:
+        raise InvalidRequest(
+            f"The format of the ordering column {name} is not settled, so older changes could win.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Add {sample.open_formats[name]}. To let the last row win, add {spell_option('order_by', 'none')}.",
+        )
     if sample.schema[name].dataType.typeName() not in ("string", "void"):
         return []
     texts = _list_texts(sample, name)
@@ -42,20 +91,31 @@ def check_order(sample: Sample, name: str) -> list[str]:
             effect=NOTHING_WRITTEN,
             fix=f"Name the type, for example with {_format_type_option(name, 'TIMESTAMP')}.",
         )
-    if word := next((text for text in texts if text in NULL_WORDS), None):
+    if word := next((text for text in texts if _is_placeholder(text) and (text in NULL_WORDS or text > "9")), None):
         raise InvalidRequest(
             f"The ordering column {name} has the text {word}, which would win over every time and number.",
             effect=NOTHING_WRITTEN,
             fix=f"Add {spell_option('null', word)}.",
         )
-    if date := next(filter(YEAR_LAST.match, texts), None):
+    date = next(filter(YEAR_LAST.match, texts), None)
+    stray = _find_stray_text(texts)
+    as_text = f"To compare them as text, add {_format_type_option(name, 'STRING')}."
+    if stray and (date or stray > "9" or not _is_date_like(max(texts))):
+        raise InvalidRequest(
+            f"The ordering column {name} has the text {stray!r}, so its values would be compared as text, and older"
+            " changes could win.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Correct that value, or add {spell_option('null', stray)} if it means none. {as_text}"
+            if _is_placeholder(stray)
+            else f"Correct that value. {as_text}",
+        )
+    if date:
         raise InvalidRequest(
             f"The ordering column {name} has values such as {date!r}, which would be compared as text, so older"
             " changes could win.",
             effect=NOTHING_WRITTEN,
-            fix=f"Add their pattern, for example {spell_option('timestamp_format', 'M/d/yyyy H:mm')} or"
-            " 'd/M/yyyy H:mm:ss', and repeat the option if there are several. To compare them as text, add"
-            f" {_format_type_option(name, 'STRING')}.",
+            fix=f"Correct any that are no dates, or give their pattern with {name_option('timestamp_format')}, which"
+            f" takes several. {as_text} To let the last row win, add {spell_option('order_by', 'none')}.",
         )
     if all(re.fullmatch(r"\d+", text) for text in texts) and len(set(map(len, texts))) > 1:
         raise InvalidRequest(
@@ -88,76 +148,96 @@ def find_doubtful_types(sample: Sample, names: Sequence[str], awaited: Sequence[
             f"STRING was chosen for what has no value yet in {', '.join(empty)}. For another type, {replace_hint()}"
             f" and {name_option('types')}."
         )
-    texts = [name for name in names if sample.schema[name].dataType.typeName() == "string"]
+    strings = [name for name in names if sample.schema[name].dataType.typeName() == "string"]
+    texts = {name: set(_list_texts(sample, name)) for name in strings if name not in sample.open_formats}
     for word in NULL_WORDS:
-        if found := [name for name in texts if any(row.get(name) == word for row in sample.rows)]:
+        if found := [name for name in texts if word in texts[name]]:
             warnings.append(
                 f"{word} is loaded as text in {', '.join(found)}. If it means a missing value in CSV,"
                 f" {replace_hint()} and {spell_option('null', word)}."
             )
-    if found := [name for name in texts if _has_numbers_with_commas(sample, name)]:
+    if found := [name for name in texts if _has_unread_dates(name, texts[name])]:
         warnings.append(
-            f"STRING was chosen for {', '.join(found)}, whose numbers have a comma. To load them as numbers,"
-            f" {replace_hint()} and {spell_option('decimal_comma')} or {name_option('thousands_separator')}."
+            f"STRING was chosen for {', '.join(found)}, because not all values were recognized as dates. If they are"
+            f" valid and in CSV or JSON files, {replace_hint()} and their patterns as {name_option('date_format')}."
         )
-    if found := [name for name in names if _may_group_thousands(sample, name)]:
+    amounts = [name for name in texts if texts[name] and not is_label_name(name) and not sample.delimiters]
+    if found := [name for name in amounts if all(map(compile_java(NUMBER_PATTERN).match, texts[name]))]:
+        types = (f"{name} {guess_text_type(name, texts[name], NO_FORMATS).simpleString().upper()}" for name in found)
         warnings.append(
-            f"The period in {', '.join(found)} is read as a decimal point. If it groups thousands, {replace_hint()},"
-            f" {spell_option('thousands_separator', '.')} and {spell_option('decimal_comma')}."
+            f"STRING was chosen for {', '.join(found)}, whose numbers are written as strings. To load them as numbers,"
+            f" {replace_hint()} and {spell_option('types', ', '.join(types))}."
         )
-    if found := [name for name in texts if _has_ambiguous_dates(sample, name)]:
+    if found := [name for name in names if _has_day_numbers(sample, name)]:
         warnings.append(
-            f"STRING was chosen for {', '.join(found)}, whose dates could start with the day or the month. To load them"
-            f" as dates, {replace_hint()} and, for example, {spell_option('date_format', 'd/M/yyyy')}."
+            f"Numbers are loaded for {', '.join(found)}. If they are a spreadsheet's day numbers, format the cells as"
+            f" dates, save the file again, and {replace_hint()}."
         )
     return warnings
 
 
 def find_stray_texts(sample: Sample, names: Sequence[str]) -> list[str]:
-    """Return a warning for each column that a single word has made STRING."""
+    """Return a warning for each column that a single text has made STRING. Its advice never drops a real value."""
     warnings = []
     for name in names:
-        if sample.schema[name].dataType.typeName() == "string" and (stray := _find_stray_text(sample, name)):
-            condition = f"{quote_identifier(name)} IS DISTINCT FROM {quote_literal(stray)}"
-            warnings.append(
-                f"STRING was chosen for {name}, which has numbers except for {stray!r}. Repeat {name_invocation()} with"
-                f" {spell_option('replace')} and {spell_option('where', condition)} to skip a total row, which leaves"
-                f" the type as it is, or {spell_option('null', stray)} if it means a missing value in CSV."
+        if sample.schema[name].dataType.typeName() != "string":
+            continue
+        texts = set(_list_texts(sample, name)).difference(NULL_WORDS)
+        if not (stray := _find_stray_text(texts)):
+            continue
+        if compile_java(TOTAL_LABEL).match(stray):
+            condition = spell_option("where", f"{quote_identifier(name)} IS DISTINCT FROM {quote_literal(stray)}")
+            advice = (
+                f"Repeat {name_invocation()} with {spell_option('replace')} and {condition} to skip a total row, which"
+                " leaves the type as it is."
             )
+        elif _is_placeholder(stray):
+            advice = f"If it means a missing value in CSV, {replace_hint()} and {spell_option('null', stray)}."
+        else:
+            advice = f"If that is a mistake, have it corrected, and {replace_hint()}."
+        kind = "dates" if all(map(_is_date_like, texts - {stray})) else "numbers"
+        warnings.append(f"STRING was chosen for {name}, which has {kind} except for {stray!r}. {advice}")
     return warnings
 
 
-def _find_stray_text(sample: Sample, name: str) -> str | None:
-    """Return the only word in a column that otherwise has numbers, such as the label of a spreadsheet's total."""
-    texts = set(_list_texts(sample, name)).difference(NULL_WORDS)
-    words = [text for text in texts if not SEPARATED_NUMBER.fullmatch(text)]
-    return words[0] if len(words) == 1 and len(texts) > 2 else None
+def _find_stray_text(texts: Collection[str]) -> str | None:
+    """Return the only text that is unlike a column's numbers or dates, such as the label of a spreadsheet's total."""
+    distinct = set(texts)
+    for is_usual in (NUMBER_LIKE.fullmatch, _is_date_like):
+        others = list(itertools.islice(itertools.filterfalse(is_usual, distinct), 2))
+        if len(others) == 1 and len(distinct) > 2:
+            return others[0]
+    return None
+
+
+def _is_placeholder(text: str) -> bool:
+    return text in NULL_WORDS or PLACEHOLDER.fullmatch(text) is not None
+
+
+def _is_date_like(text: str) -> bool:
+    return bool(re.match(DATE_LIKE, text) or WEEKDAY_FIRST.match(text)) and not _is_placeholder(text)
 
 
 def _has_empty_part(sample: Sample, name: str) -> bool:
     return any(nested.typeName() == "void" for nested in list_nested_types(sample.schema[name].dataType))
 
 
-def _may_group_thousands(sample: Sample, name: str) -> bool:
-    """Return whether a decimal column of CSV has only numbers like 950 and 1.200, and some of each."""
-    texts = [text for row in sample.rows if isinstance(text := row.get(name), str) and text]
-    is_grouped = all(re.fullmatch(r"-?(\d{1,3}|[1-9]\d{0,2}\.\d{3})", text) for text in texts)
-    return sample.schema[name].dataType.typeName() == "decimal" and is_grouped and any(map(str.isdigit, texts))
-
-
-def _has_ambiguous_dates(sample: Sample, name: str) -> bool:
-    texts = _list_texts(sample, name)
+def _has_unread_dates(name: str, texts: Collection[str]) -> bool:
+    if texts and is_time_name(name):
+        return all(map(_is_date_like, texts))
     return bool(texts) and all(re.match(r"\d\d?[-/]\d\d?[-/]\d{4}\b", text) for text in texts)
+
+
+def _has_day_numbers(sample: Sample, name: str) -> bool:
+    if not (sample.delimiters and is_time_name(name) and is_number(sample.schema[name].dataType.simpleString())):
+        return False
+    matches = (re.fullmatch(r"(\d{5})([.,]\d+)?", text) for text in _list_texts(sample, name))
+    return all(match and int(match[1]) in DAY_NUMBERS for match in matches)
 
 
 def _list_texts(sample: Sample, name: str) -> list[str]:
     """List a column's values that are not empty, as text."""
     return [str(row[name]) for row in sample.rows if row.get(name) not in (None, "")]
-
-
-def _has_numbers_with_commas(sample: Sample, name: str) -> bool:
-    texts = _list_texts(sample, name)
-    return any("," in text for text in texts) and all(map(SEPARATED_NUMBER.fullmatch, texts))
 
 
 def find_missed_deletes(marker: DeleteMarker, condition: str) -> list[str]:

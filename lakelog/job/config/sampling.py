@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
+import math
 import os
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -16,25 +16,27 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, extend_message
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.files.ndjson import serialize_records
 from lakelog.ingest.files.partitions import parse_folders
-from lakelog.ingest.files.tasks import SAMPLE_BYTES, get_codec
-from lakelog.ingest.inputs.guessing import guess_text_type, guess_type
-from lakelog.ingest.inputs.inference import clean_names, infer_columns, infer_topic
+from lakelog.ingest.files.tasks import get_codec
+from lakelog.ingest.inputs.guessing import guess_text_type, guess_type, has_whole_floats, to_columns
+from lakelog.ingest.inputs.inference import clean_names, infer_topic
 from lakelog.ingest.inputs.json_lines import JsonLines
 from lakelog.ingest.inputs.opening import FileOptions, detect_format, open_files
 from lakelog.ingest.inputs.tabular import TabularInput, flatten_type
 from lakelog.ingest.messages.decoding import SIDES, Decoding
 from lakelog.ingest.messages.kafka import DerivedTopic, KafkaRecords, derive_topic
+from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.request import Request
 from lakelog.job.config.renamings import Renaming, find_renamings, select_aliases
-from lakelog.model.hints import replace_hint, spell_option
+from lakelog.model.hints import locate_source_option, replace_hint, spell_option
 from lakelog.model.names import to_local_path
 from lakelog.model.records import Types
 from lakelog.model.widening import MAX_PRECISION, add_fields, build_struct, count_digits
 from lakelog.sources.files.batches import BATCH_BYTES
 from lakelog.sources.files.directory import DirectorySource, sort_names
-from lakelog.sources.files.file_rows import FileRows, open_unpacked, read_rows
+from lakelog.sources.files.file_rows import FileRows, read_rows
 from lakelog.sources.files.listing import File
 from lakelog.sources.kafka import reader as kafka_reader
+from lakelog.sources.kafka import secrets
 from lakelog.sources.kafka.source import KafkaSource
 from lakelog.storage import tables
 
@@ -42,12 +44,15 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
     from pyspark.sql.types import DataType, StructType
 
-# The number of rows or messages from which the key, the ordering and the deletes are proposed.
-SAMPLE_ROWS = 5000
+# The number of Kafka messages that are sampled.
+SAMPLE_MESSAGES = 5000
+# The rows and the unpacked bytes that the sampled files share. A wide file reaches the second limit first.
+SAMPLE_ROWS = 50_000
+SAMPLE_BYTES = 4 << 20
+# However many files there are, each has enough rows to be compared with the next.
+MIN_FILE_BYTES = 16 << 10
 # The number of files from which the types are inferred, which covers a few years of daily exports.
 SAMPLE_FILES = 1000
-# Up to this size after unpacking, all rows are read without Spark.
-MAX_LOCAL_BYTES = 16 << 20
 
 
 @dataclass(frozen=True)
@@ -62,6 +67,9 @@ class Sample:
         declared: The columns whose types the user gave.
         has_gaps: A whole file may lack a column, as some sampled ones do, or as JSON does if it omits nulls.
         renamings: The columns that changed their names. The schema and the rows have each confirmed one once.
+        files: What was read of each file, oldest first.
+        infer_schema: Infers the schema under other date and number formats. None if the source takes no formats.
+        open_formats: For each column whose format is not settled, the options to choose from.
     """
 
     schema: StructType
@@ -73,6 +81,14 @@ class Sample:
     declared: tuple[str, ...] = ()
     has_gaps: bool = False
     renamings: Sequence[Renaming] = ()
+    files: Mapping[File, FileRows] = field(default_factory=dict)
+    infer_schema: Callable[[ValueFormats], StructType] | None = None
+    open_formats: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def delimiters(self) -> set[str]:
+        """The delimiters of the CSV files."""
+        return {found.csv_layout.delimiter for found in self.files.values() if found.csv_layout}
 
 
 def list_in_order(source: DirectorySource) -> list[File]:
@@ -112,19 +128,19 @@ def sample_directory(
 ) -> Sample | DerivedTopic:
     """Sample a directory of rows, or derive the topic of a directory of messages.
 
-    Spark starts only for messages, for date patterns, and for text files that are too large to read here.
+    Only the start of a large file is read, and Spark starts only for messages.
     ``named`` are the columns that other options refer to. Like the keys, they keep their names in a renaming.
     """
     files = choose_files(source)
     if source.decode:
         return infer_topic(start_spark(), [file.path for file in files], keys, source.decode, **source.files)
     options = FileOptions.of(**source.files, file_order="path")
-    is_complete = not (options.formats.date_format or options.formats.timestamp_format) and _is_small(files)
     readable = {}
     errors = []
-    for file in files:
+    for file, share in _share_sample(files).items():
         try:
-            readable[file] = read_rows(file, options, keys, None if is_complete else SAMPLE_ROWS // len(files) + 1)
+            size = max(int(SAMPLE_BYTES * share), MIN_FILE_BYTES)
+            readable[file] = read_rows(file, options, keys, math.ceil(SAMPLE_ROWS * share), max_bytes=size)
         except InvalidRequest as error:
             errors.append(error)
     # If most files are unreadable, an option is probably wrong. No option repairs an archive.
@@ -149,20 +165,27 @@ def sample_directory(
         assert isinstance(opened, (TabularInput, JsonLines))
         return opened
 
-    samples = []
-    for (form, _), group in groups.items():
-        first = next(iter(group))
+    def sample_group(group: Mapping[File, FileRows], formats: ValueFormats) -> Sample:
+        file, first = next(iter(group.items()))
         rows = [row for found in group.values() for row in found.rows]
-        schema = _guess_columns(form, group[first].layout, rows, options)
-        if not is_complete and form != "parquet":
-            with tables.translate_errors(source.directory), tables.translate_input_errors():
-                schema = _prefer_sampled_fractions(infer_columns(open_group(group), first.path)[0], schema)
+        schema = _guess_columns(first.form, first.layout, rows, formats)
         notes = tuple(dict.fromkeys(note for found in group.values() for note in found.notes))
-        inputs = {first.name: partial(open_group, group)}
-        samples.append(Sample(schema, rows, inputs, notes, has_gaps=form == "ndjson"))
-    sample = reduce(_combine_samples, samples)
+        return Sample(schema, rows, {file.name: partial(open_group, group)}, notes, has_gaps=first.form == "ndjson")
+
+    def sample_all(formats: ValueFormats) -> Sample:
+        return reduce(_combine_samples, (sample_group(group, formats) for group in groups.values()))
+
+    sample = sample_all(options.formats)
+    if all(found.form != "parquet" for found in readable.values()):
+        sample = replace(sample, infer_schema=lambda formats: sample_all(formats).schema)
     warnings = (*sample.warnings, *_describe_bad_files(errors), *_describe_skipped_folders(source))
-    return replace(sample, warnings=warnings, renamings=renamings)
+    return replace(sample, warnings=warnings, renamings=renamings, files=readable)
+
+
+def _share_sample(files: Sequence[File]) -> dict[File, float]:
+    """Give each file a share of the sample by its size, but no less than an equal one."""
+    total = sum(file.size for file in files) or 1
+    return {file: max(file.size / total, 1 / len(files)) for file in files}
 
 
 def _find_unrelated_files(files: Mapping[File, FileRows]) -> list[File]:
@@ -173,42 +196,26 @@ def _find_unrelated_files(files: Mapping[File, FileRows]) -> list[File]:
     return [file for file, names in columns.items() if usual and names and usual.isdisjoint(names)]
 
 
-def _is_small(files: Sequence[File]) -> bool:
-    """Return whether files unpack to at most `MAX_LOCAL_BYTES`. Reading a corrupt file's rows reports it."""
-    room = MAX_LOCAL_BYTES - sum(file.size for file in files if not get_codec(file.name))
-    for file in files:
-        if room >= 0 and get_codec(file.name):
-            with contextlib.suppress(OSError, ValueError), open_unpacked(file) as data:
-                while room >= 0 and (chunk := data.read(SAMPLE_BYTES)):
-                    room -= len(chunk)
-    return room >= 0
-
-
-def _guess_columns(form: str, layout: Any, rows: Sequence[Mapping[str, Any]], options: FileOptions) -> StructType:
+def _guess_columns(form: str, layout: Any, rows: Sequence[Mapping[str, Any]], formats: ValueFormats) -> StructType:
     """Return the columns of files that share a layout: their own, and then those of their folders."""
     from pyspark.sql.pandas.types import from_arrow_schema
-    from pyspark.sql.types import NullType
+    from pyspark.sql.types import LongType, NullType
 
     own = flatten_type("value", from_arrow_schema(layout)) if form == "parquet" else {}
     types = flatten_type("value", clean_names(build_struct(own or dict.fromkeys(layout or (), NullType()))))
-    guess = partial(guess_text_type, formats=options.formats) if form == "csv" else guess_type
-    for name in dict.fromkeys(name for row in rows for name in row):
+    guess = guess_text_type if form == "csv" else guess_type
+    for name, values in to_columns(rows).items():
         if not (own and name in types):
-            types[name] = guess(name, [row.get(name) for row in rows])
+            types[name] = guess(name, values, formats)
+            if types[name].typeName() == "decimal" and has_whole_floats(name, values):
+                types[name] = LongType()
     return clean_names(build_struct(types))
 
 
-def _prefer_sampled_fractions(complete: StructType, sampled: StructType) -> StructType:
-    """Replace Spark's decimals with the types of the first rows, which tell measurements apart and can be widened."""
-    types = flatten_type("value", complete)
-    for column in sampled:
-        if getattr(types.get(column.name), "scale", 0) and column.dataType.typeName() in ("decimal", "double"):
-            types[column.name] = column.dataType
-    return build_struct(types)
-
-
 def _describe_bad_files(errors: Sequence[InvalidRequest]) -> list[str]:
-    advice = "The file was not sampled. Before a run, have it corrected, or add it to the source's exclude setting."
+    advice = (
+        f"The file was not sampled. Before a run, have it corrected, or add it to {locate_source_option('exclude')}."
+    )
     return [f"{error.problem} {advice}" for error in errors]
 
 
@@ -288,7 +295,7 @@ def sample_kafka(spark: SparkSession, source: KafkaSource, keys: Sequence[str]) 
     else:
         key_columns = ()
     opened = JsonLines(Request(serialize_records(spark, rows, Types(BinaryType(), BinaryType())), held=True))
-    schema = _guess_columns("ndjson", None, rows, FileOptions())
+    schema = _guess_columns("ndjson", None, rows, ValueFormats())
     if key_objects and not has_object_keys and key_columns[0] not in schema.names:
         schema = build_struct({key_columns[0]: StringType(), **{column.name: column.dataType for column in schema}})
     return Sample(schema, rows, {str(source): lambda: opened}, key_columns=key_columns, decode=decode, has_gaps=True)
@@ -296,10 +303,11 @@ def sample_kafka(spark: SparkSession, source: KafkaSource, keys: Sequence[str]) 
 
 def _read_messages(spark: SparkSession, source: KafkaSource, decoding: Decoding) -> list[tuple[bytes | None, bytes]]:
     """Return the keys and values of recent messages, with Avro and Protobuf as JSON. Tombstones are left out."""
-    connection = kafka_reader.Connection(source.bootstrap_servers, source.topic)
+    resolved = secrets.resolve_options(source.options, str(source))
+    connection = kafka_reader.Connection(source.bootstrap_servers, source.topic, resolved.options, resolved.secrets)
     ends = kafka_reader.fetch_end_offsets(spark, connection)
     firsts = kafka_reader.fetch_first_offsets(spark, connection, list(ends), ends)
-    share = max(1, SAMPLE_ROWS // len(ends))
+    share = max(1, SAMPLE_MESSAGES // len(ends))
     spans = {index: (max(firsts[index], end - share), end) for index, end in ends.items() if firsts[index] < end}
     rows = []
     if spans:

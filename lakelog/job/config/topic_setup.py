@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
-from lakelog.job.config import init, layouts, renamings, sampling
+from lakelog.job.config import init, layouts, renamings, repeated_keys, sampling
 from lakelog.job.config.init import NONE, Choices
 from lakelog.job.config.map_columns import propose_maps
 from lakelog.job.config.mapped_sample import map_sample
+from lakelog.job.config.sample_checks import describe_empty_keys
 from lakelog.job.config.sampling import Sample
+from lakelog.job.config.value_formats import select_formats, settle_formats
 from lakelog.model.config import ALL_VECTORS, AUTO_VECTORS
-from lakelog.model.hints import name_invocation, name_option, replace_hint, spell_option
+from lakelog.model.hints import name_invocation, name_option, replace_hint, spell_option, spell_options
 from lakelog.model.mapping import find_references
 from lakelog.model.records import format_ddl
 from lakelog.model.toml_tables import flatten_table
@@ -32,6 +34,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
     from pyspark.sql.types import DataType
 
+    from lakelog.ingest.messages.kafka import DerivedTopic
     from lakelog.sources.protocol import Source
 
 
@@ -47,6 +50,7 @@ class SetupRequest:
         start_over: Delete the topic if it exists.
         deletion_vectors: Use deletion vectors in the latest and the published table.
         settings: Topic settings, which replace those that ``init`` would choose.
+        keeps_formats: The topic exists, so no date or number format is added to its source.
     """
 
     topic: str
@@ -59,6 +63,7 @@ class SetupRequest:
     dry_run: bool
     deletion_vectors: bool
     settings: Mapping[str, Any] = field(default_factory=dict)
+    keeps_formats: bool = False
 
     @property
     def source(self) -> Source:
@@ -90,6 +95,10 @@ class Dialog(ABC):
         """Return whether the user accepts a proposal, or None if nobody can answer."""
         return None
 
+    def choose(self, text: str, choices: Sequence[str], *, default: int | None) -> int | None:
+        """Return the index of the user's choice, or None if nobody can answer."""
+        return None
+
     def show_progress(self, text: str) -> AbstractContextManager[object]:
         """Show that a slow step is running."""
         return nullcontext()
@@ -113,14 +122,20 @@ def derive_section(
     else:
         assert isinstance(source, DirectorySource)
         sample = sampling.sample_directory(start_spark, source, keys, _list_named_columns(request))
+
+    def shape(sample: Sample | DerivedTopic) -> Sample | DerivedTopic:
+        mapped = map_sample(start_spark, sample, source.mapping)
+        return init.declare_types(start_spark(), mapped, request.types) if request.types else mapped
+
     unmapped = sample
-    sample = map_sample(start_spark, sample, source.mapping)
-    if request.types:
-        sample = init.declare_types(start_spark(), sample, request.types)
+    sample = shape(unmapped)
     needs_spark = not request.dry_run
     if isinstance(sample, Sample) and isinstance(unmapped, Sample):
-        sample = _settle_maps(dialog, sample)
-        choices = _settle_choices(request, dialog, sample, unmapped)
+        formats = settle_formats(sample, request.source_table, dialog, keys=keys, may_add=not request.keeps_formats)
+        unmapped = formats.apply(unmapped, request.source_table)
+        request = replace(request, source_table=formats.source)
+        sample = _settle_maps(dialog, cast(Sample, shape(unmapped)))
+        choices = _settle_choices(request, dialog, sample, unmapped, formats.proposed)
         request = _settle_parts(replace(request, choices=choices), dialog)
         needs_spark |= init.has_unknown_names(sample, choices.delete_when, request.source_table.get("where"))
     spark = start_spark() if needs_spark else None
@@ -129,6 +144,7 @@ def derive_section(
     )
     if isinstance(sample, Sample):
         warnings += renamings.describe_renamings(request.topic, sample.renamings)
+        warnings += repeated_keys.check_keys(sample.files, _list_input_keys(request))
     for warning in warnings:
         dialog.warn(warning)
     if request.deletion_vectors:
@@ -139,6 +155,14 @@ def derive_section(
     if isinstance(source, KafkaSource) and source.mirror:
         section["partitions"] = _count_partitions(start_spark(), source)
     return section
+
+
+def recall_formats(request: SetupRequest, existing: Mapping[str, Any]) -> SetupRequest:
+    """Give a repeated ``init`` the date and number formats in the topic's section, whatever the files show by now."""
+    source = next(iter(existing.get("sources", ())), None)
+    is_directory = isinstance(source, Mapping) and "directory" in request.source_table
+    formats = select_formats(source or {}) if is_directory else {}
+    return replace(request, source_table={**formats, **request.source_table}, keeps_formats=True)
 
 
 def adjust_section(existing: Mapping[str, Any], derived: Mapping[str, Any], request: SetupRequest) -> dict[str, Any]:
@@ -253,10 +277,13 @@ def _propose_option(
     return replace(request, source_table={**request.source_table, name: value})
 
 
-def _settle_choices(request: SetupRequest, dialog: Dialog, sample: Sample, unmapped: Sample) -> Choices:
+def _settle_choices(
+    request: SetupRequest, dialog: Dialog, sample: Sample, unmapped: Sample, formats: Mapping[str, Any]
+) -> Choices:
     """Settle the open choices by asking, or else by accepting the proposals. Nothing is guessed silently.
 
-    The delete condition reads the columns of ``unmapped``, the sample before ``select``.
+    The delete condition reads the columns of ``unmapped``, the sample before ``select``. The proposed ``formats`` are
+    accepted together with the choices.
     """
     given = request.choices
     proposed = init.propose(request.topic, sample, given)
@@ -267,7 +294,7 @@ def _settle_choices(request: SetupRequest, dialog: Dialog, sample: Sample, unmap
         return answered
     if not (given.key_columns or sample.key_columns or proposed.key_columns):
         raise InvalidRequest(
-            f"Name the columns that identify a row with {name_option('key_columns')}.",
+            f"Name the columns that identify a row with {name_option('key_columns')}.{describe_empty_keys(sample)}",
             effect=NOTHING_WRITTEN,
             fix=f"Columns: {format_columns(sample)}.",
         )
@@ -279,17 +306,19 @@ def _settle_choices(request: SetupRequest, dialog: Dialog, sample: Sample, unmap
     elif reason:
         # A command that has made every other choice is not stopped.
         dialog.warn(f"{reason} {ADVICE} To delete them, {replace_hint()} and {spell_option('sync')}.")
-    options = Choices(**proposals).format_options()
-    if proposals and not is_accepted:
+    options = spell_options(**proposals, **formats)
+    if options and not is_accepted:
         refusals: dict[str, Any] = {"order_by": NONE, "delete_when": NONE, "sync": False}
         declined = Choices(**{name: refusals[name] for name in proposals if name in refusals}).format_options()
         alternative = f" To do without, add {declined}." if declined else ""
+        if formats:
+            alternative += f" To keep a column as text, add {spell_option('types', 'NAME STRING')}."
         raise InvalidRequest(
             f"The data suggests {options}.",
             effect=NOTHING_WRITTEN,
             fix=f"Add that to {name_invocation()}, or {spell_option('yes')} to accept it.{alternative}",
-            proposed=proposals,
+            proposed={**proposals, **formats},
         )
-    if proposals:
+    if options:
         dialog.inform(f"Using {options}.")
     return replace(given, **proposals)
