@@ -8,6 +8,7 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from benchmarks import (
+    backlog,
     continuous,
     many_tables,
     merge,
@@ -33,6 +34,7 @@ def main() -> None:
             "scheduled",
             "remote",
             "warm",
+            "backlog",
             "continuous",
             "year",
             "replicate",
@@ -47,7 +49,7 @@ def main() -> None:
     parser.add_argument(
         "--repeats",
         type=int,
-        help="for scheduled and year (default 1), remote, warm, replicate and tables (3): runs of each kind",
+        help="for scheduled and year (default 1), remote, warm, backlog, replicate and tables (3): runs of each kind",
     )
     runs = parser.add_argument_group("scheduled")
     runs.add_argument("--rows", type=int, default=1_000_000, help="keys of the large topic (default 1000000)")
@@ -74,6 +76,9 @@ def main() -> None:
     setups.add_argument("--setups", default=",".join(warm.CASES), help="default %(default)s")
     setups.add_argument("--scale", type=float, default=1.0, help="multiplies the keys and the changes (default 1)")
     setups.add_argument("--age", type=int, default=30, help="runs before the last ones of newest (default 30)")
+    waiting = parser.add_argument_group("backlog")
+    waiting.add_argument("--kinds", default=",".join(backlog.CASES), help="default %(default)s")
+    waiting.add_argument("--files", default="200,2000", help="numbers of waiting files (default %(default)s)")
     merges = parser.add_argument_group("merge")
     merges.add_argument("--keys", default="1,4,10", help="million keys (default 1,4,10)")
     merges.add_argument("--batches", type=int, default=5, help="measured batches for each size (default 5)")
@@ -124,6 +129,10 @@ def main() -> None:
     if options.what in ("warm", "all"):
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(warm.main, options.setups.split(","), options.scale, options.repeats or 3, options.age).result()
+    if options.what in ("backlog", "all"):
+        counts = [int(count) for count in options.files.split(",")]
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            pool.submit(backlog.main, options.kinds.split(","), counts, options.repeats or 3).result()
     if options.what in ("merge", "all"):
         sizes = [int(float(keys) * 1_000_000) for keys in options.keys.split(",")]
         merge.main(sizes, options.batches, contenders or list(merge.PARTS), options.work)

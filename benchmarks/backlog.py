@@ -1,0 +1,171 @@
+"""Compare a run that finds many small files with a MERGE script, in a warm session: ``python -m benchmarks backlog``.
+
+Each file changes 20 of 10,000 keys. The script reads the whole folder, keeps each key's newest row and merges once. It
+keeps no ledger and stores no verdict. Both tables must end with the same rows.
+"""
+
+from __future__ import annotations
+
+import datetime
+import json
+import os
+import random
+import statistics
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import pyarrow
+from pyarrow import csv, parquet
+
+from benchmarks.measure import measure_block
+from benchmarks.table import Line, show
+from lakelog import Lake, local_session
+
+KEYS = 10_000
+CHANGES = 20
+WARM_UP_FILES = 40
+VALUE = "status STRING, qty BIGINT, rev BIGINT"
+MAX_QTY = 1000
+RULE = {"type": "expect_column_values_to_be_between", "kwargs": {"column": "qty", "max_value": MAX_QTY}}
+MAPPINGS = {"none": {}, "delete_when": {"delete_when": "Op = 'D'"}, "dms": {"preset": "dms"}}
+
+
+class Case(NamedTuple):
+    """The pattern of the file names, a key of `MAPPINGS`, and ``quality.on.failure`` if the topic has a row rule."""
+
+    title: str
+    name: str
+    mapping: str = "none"
+    on_failure: str = ""
+
+
+CASES = {
+    "csv": Case("CSV", "{number:06}.csv"),
+    "gzip": Case("Compressed CSV", "{number:06}.csv.gz"),
+    "parquet": Case("Parquet", "{number:06}.parquet"),
+    "deletes": Case("Parquet with delete_when", "{number:06}.parquet", "delete_when"),
+    "dms": Case("Parquet with the DMS preset", "{time:%Y%m%d-%H%M%S}000.parquet", "dms"),
+    "names": Case("JSON with unusual names", "neue Aufträge+0+{number}.json"),
+    "rules": Case("CSV with a row rule", "{number:06}.csv", on_failure="refuse"),
+    "quarantine": Case("CSV with a row to quarantine in each file", "{number:06}.csv", on_failure="quarantine"),
+}
+
+
+class Backlog:
+    """A topic and the script's table, which both get the same files."""
+
+    def __init__(self, spark, folder: Path, case: Case) -> None:
+        self.spark = spark
+        self.folder = folder
+        self.case = case
+        self.files = 0
+        settings = {"compaction.strategy": "column", "compaction.strategy.column": "rev", "publish.table": True}
+        if case.on_failure:
+            (folder / "suites/orders").mkdir(parents=True)
+            (folder / "suites/orders/append.json").write_text(json.dumps({"name": "orders", "expectations": [RULE]}))
+            settings |= {"quality.suites": str(folder / "suites"), "quality.on.failure": case.on_failure}
+        (folder / "in").mkdir()
+        self.config = {"topics": {"orders": {"sources": [{"directory": str(folder / "in"), **MAPPINGS[case.mapping]}]}}}
+        self.lake = Lake(spark, folder / "lake")
+        rows = spark.range(KEYS, numPartitions=1).selectExpr("id", "'new' AS status", "1L AS qty", "0L AS rev")
+        rows.write.format("delta").save(str(folder / "script"))
+        self.lake.create_topic("orders", key="id BIGINT", value=VALUE, config=settings).append(rows)
+
+    def deliver(self, files: int) -> Path:
+        """Add files to the source. Return a folder that has only those, for the script."""
+        new = self.folder / f"from-{self.files}"
+        new.mkdir()
+        for number in range(self.files + 1, self.files + files + 1):
+            time = datetime.datetime(2020, 1, 1, tzinfo=datetime.timezone.utc) + datetime.timedelta(minutes=number)
+            file = new / self.case.name.format(number=number, time=time)
+            write_rows(file, self._build_rows(number))
+            os.utime(file, (time.timestamp(), time.timestamp()))
+            os.link(file, self.folder / "in" / file.name)
+        self.files += files
+        return new
+
+    def _build_rows(self, number: int) -> list[dict]:
+        keys = random.Random(number).sample(range(KEYS), CHANGES)
+        rows = [{"id": key, "status": "paid", "qty": key % 100, "rev": number} for key in keys]
+        if self.case.on_failure == "quarantine":
+            rows[0]["qty"] = MAX_QTY + 1
+        if self.case.mapping != "none":
+            return [{"Op": "U" if index else "D", **row} for index, row in enumerate(rows)]
+        return rows
+
+    def run_script(self, new: Path) -> None:
+        """Merge the newest valid row of each key."""
+        form = self.case.name.removesuffix(".gz").rpartition(".")[2]
+        has_deletes = self.case.mapping != "none"
+        schema = f"Op STRING, id BIGINT, {VALUE}" if has_deletes else f"id BIGINT, {VALUE}"
+        rows = self.spark.read.load(str(new), form, schema, header=True).filter(f"qty <= {MAX_QTY}")
+        ranked = rows.selectExpr("*", "row_number() OVER (PARTITION BY id ORDER BY rev DESC) AS rank")
+        ranked.filter("rank = 1").createOrReplaceTempView("changes")
+        clauses = "WHEN MATCHED THEN UPDATE SET * WHEN NOT MATCHED"
+        if has_deletes:
+            clauses = f"WHEN MATCHED AND Op = 'D' THEN DELETE {clauses} AND Op != 'D'"
+        self.spark.sql(
+            f"MERGE INTO delta.`{self.folder}/script` t USING changes s ON t.id = s.id {clauses} THEN INSERT *"
+        )
+
+    def measure(self, files: int) -> dict[str, dict[str, float]]:
+        """Deliver files, and measure both sides."""
+        new = self.deliver(files)
+        sample: dict[str, dict[str, float]] = {"script": {}, "lakelog": {}}
+        with measure_block(self.folder / "script", sample["script"]):
+            self.run_script(new)
+        with measure_block(self.folder / "lake", sample["lakelog"]):
+            (run,) = self.lake.run(self.config)
+        (appended,) = (step.report for step in run.steps if step.step == "append")
+        sample["lakelog"]["appends"] = len(appended["sources"][0]["batches"])
+        return sample
+
+    def require_equal(self) -> None:
+        """Stop if the two tables differ."""
+        expected, published = (
+            sorted(self.spark.read.format("delta").load(str(self.folder / table)).collect())
+            for table in ("script", "lake/orders/published")
+        )
+        if published != expected:
+            raise SystemExit(f"{self.case.title}: the published rows differ from the script's.")
+
+
+def write_rows(file: Path, rows: list[dict]) -> None:
+    """Write rows in the format that a file's name gives."""
+    if file.suffix == ".parquet":
+        parquet.write_table(pyarrow.Table.from_pylist(rows), file)
+    elif file.suffix == ".json":
+        file.write_text("".join(json.dumps(row) + "\n" for row in rows))
+    else:
+        with pyarrow.output_stream(file) as stream:
+            csv.write_csv(pyarrow.Table.from_pylist(rows), stream)
+
+
+def measure_case(spark, case: Case, counts: Sequence[int], repeats: int) -> None:
+    """Print the medians for each number of files."""
+    with tempfile.TemporaryDirectory(prefix="lakelog-bench-") as folder:
+        backlog = Backlog(spark, Path(folder), case)
+        backlog.measure(WARM_UP_FILES)
+        for files in counts:
+            samples = [backlog.measure(files) for _ in range(repeats)]
+            backlog.require_equal()
+            script, run = (
+                {name: statistics.median(sample[side][name] for sample in samples) for name in samples[0][side]}
+                for side in ("script", "lakelog")
+            )
+            lines = [
+                Line("script", script["cpu_s"], script["wall_s"]),
+                Line(
+                    "lakelog run", run["cpu_s"], run["wall_s"], script["cpu_s"], more=f"appends: {run['appends']:.0f}"
+                ),
+            ]
+            show(f"{case.title}, {files:,} files", lines)
+
+
+def main(cases: Sequence[str], counts: Sequence[int], repeats: int) -> None:
+    """Measure the named cases in one session."""
+    spark = local_session()
+    for name in cases:
+        measure_case(spark, CASES[name], counts, repeats)
