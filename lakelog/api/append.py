@@ -22,6 +22,7 @@ from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.limits import compute_record_limit
 from lakelog.ingest.messages.moved_keys import order_moved_keys
 from lakelog.ingest.request import RecordSource, Request
+from lakelog.ingest.sharing import MustSplit, find_widening_file
 from lakelog.ingest.staging.spark import Batch
 from lakelog.latest import adopted_keys, redelivery
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
@@ -48,7 +49,8 @@ from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import add_fields, plan_type_changes, widen_column
-from lakelog.quality import suite_loader
+from lakelog.quality import quarantine, suite_loader
+from lakelog.quality.file_gate import FileGate
 from lakelog.quality.gate import AppendGate, OpenGate
 from lakelog.quality.input_columns import list_input_columns
 from lakelog.storage import frames, tables
@@ -86,7 +88,12 @@ def append_records(
     expects_offset = any(offset >= 0 for offset in (expected_offset or {}).values())
     conditional = expects_offset and context.config.flag("check.expected.offsets")
     now = context.clock()
-    gate = create_append_gate(context, whole=conditional, now=now, named=token is not None)
+    deliveries = options.deliveries
+    gate = create_append_gate(context, whole=conditional, now=now, named=token is not None, deliveries=deliveries)
+    if options.is_shared and (used := quarantine.find_used_tokens(context.log, deliveries.values())):
+        raise MustSplit(
+            "an earlier attempt quarantined records", [path for path in deliveries if deliveries[path] in used]
+        )
     options = replace(options, gate=gate or OpenGate(context.log, now))
     return append_prepared(context, source, files, options, mapping, rewrite)
 
@@ -152,7 +159,7 @@ def _append_opened(
         with translate_mapping_errors(mapping):
             parsed, captured = parse_and_evolve(context, opened, mapping, options, captured, now, rewrite, fit=fit)
             if is_plain:
-                parsed = flag_undone_deletes(context, parsed, captured.end)
+                parsed = flag_undone_deletes(context, parsed, captured.end, is_shared=options.is_shared)
                 parsed = flag_unknown_keys(context.log, parsed, captured.end, mapping)
                 parsed = flag_skipped_rows(context.log, opened, mapping, parsed, captured.end, now)
             request = rewrite(context.log, parsed, captured.end, now)
@@ -182,7 +189,7 @@ def _fit_if_invalid(context: TopicContext, options: AppendOptions, attempt: Call
     try:
         return attempt(fit=is_eager)
     except InvalidRecords:
-        if is_eager or not can_fit:
+        if is_eager or not can_fit or options.is_shared:
             raise
     return attempt(fit=True)
 
@@ -210,12 +217,14 @@ def build_opener(
     return opener if list_paths(source) else functools.cache(opener)
 
 
-def flag_undone_deletes(context: TopicContext, request: Request, end: LogEnd) -> Request:
+def flag_undone_deletes(context: TopicContext, request: Request, end: LogEnd, *, is_shared: bool = False) -> Request:
     """Flag the records that may undo a sync's delete, or one from before the topic's table was adopted."""
     if redelivery.is_checked(context.log, context.properties):
-        request = redelivery.flag_redeliveries(context.log, request, end)
+        request = redelivery.flag_redeliveries(context.log, request, end, is_shared=is_shared)
     newest = adopted_keys.find_newest_version(context.log, context.properties)
-    return request if newest is None else adopted_keys.flag_late_keys(context.log, request, end, newest)
+    if newest is None:
+        return request
+    return adopted_keys.flag_late_keys(context.log, request, end, newest, is_shared=is_shared)
 
 
 def _keep_later_loads(context: TopicContext, paths: list[str], options: AppendOptions, rewrite: Rewrite) -> Rewrite:
@@ -304,10 +313,18 @@ def read_current_rows(context: TopicContext, wider: TopicLog, end: LogEnd) -> Da
     return rows.withColumn("value", widen_column(rows["value"], context.types.value, wider.types.value))
 
 
-def create_append_gate(context: TopicContext, *, whole: bool, now: int, named: bool = False) -> AppendGate | None:
+def create_append_gate(
+    context: TopicContext, *, whole: bool, now: int, named: bool = False, deliveries: Mapping[str, str] | None = None
+) -> AppendGate | None:
     """Create the append gate, or return None if the topic has no append suite and quarantines nothing."""
     suite = suite_loader.load_append_suite(context.log)
-    return None if suite is None else AppendGate(context.log, suite, now, whole=whole, named=named)
+    if suite is None:
+        return None
+    if not deliveries:
+        return AppendGate(context.log, suite, now, whole=whole, named=named)
+    gate = FileGate(context.log, suite, now, whole=whole, named=named, deliveries=deliveries)
+    gate.require_separable()
+    return gate
 
 
 def parse_input(
@@ -394,11 +411,19 @@ def parse_and_evolve(
     """Map and parse the input. Add and widen the columns that it needs, once it is known to be valid."""
     # Adding columns changes the log's state, which ``as_of`` forbids.
     policy = context.config.text("unknown.columns") if options.as_of is None else "fail"
+    checks_columns = isinstance(options.gate, AppendGate) and options.gate.needs_columns
+    if options.is_shared and checks_columns and not isinstance(source, TabularInput):
+        raise MustSplit("the suite checks which fields a file has", options.deliveries)
     # Repeats only if another writer has changed the topic's types in the meantime.
     while True:
         wider, request = parse_input(context.log, source, mapping, policy, options.gate, fit=fit)
         if wider.types == context.types:
             return request, captured
+        if options.is_shared:
+            # The file that changes a type chooses it alone, and the files after it are judged by the new one.
+            with tables.translate_errors(context.name), tables.translate_input_errors():
+                first = find_widening_file(request.rows, context.types.value, wider.types.value)
+            raise MustSplit("a file changes the topic's types", first)
         is_drift = policy == "add" and all(
             item.added for item in plan_type_changes(context.types.value, wider.types.value)
         )

@@ -7,10 +7,11 @@ import functools
 import logging
 import threading
 import uuid
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Any, cast
+from typing import Any, NoReturn, cast
 
 from lakelog.api.context import TopicContext
 from lakelog.api.lake_table import LakeTable
@@ -28,6 +29,7 @@ from lakelog.model.mirroring import require_mirror_source
 from lakelog.model.results import Appended
 from lakelog.model.retry import Attempts
 from lakelog.model.topic_log import TopicLog
+from lakelog.quality.quarantine import find_used_tokens
 from lakelog.quality.suite_loader import load_gate_suite
 from lakelog.storage import commit_file, table_properties
 from lakelog.storage.deltars.stores import explain_uncoordinated
@@ -70,11 +72,17 @@ class NativeWriter:
             yield view
 
     def append(
-        self, source: Any, options: AppendOptions, check: Callable[[TopicLog], None] | None = None, *, file: str = ""
+        self,
+        source: Any,
+        options: AppendOptions,
+        check: Callable[[TopicLog], None] | None = None,
+        *,
+        files: Mapping[str, int] | None = None,
     ) -> Appended:
         """Append records in one commit.
 
-        ``check`` can reject the configuration that they would be committed under. ``file`` is where they came from.
+        ``check`` can reject the configuration that they would be committed under. ``files`` has the number of records
+        that came from each file, in order. Several files are left to Spark if they may have a hazard.
         """
         context = self._context
         now = self._context.clock()
@@ -94,9 +102,9 @@ class NativeWriter:
         stage = functools.partial(
             stage_input,
             listed=options.problems,
-            look_up=known_keys.look_up_keys,
+            look_up=_refuse_hazards if options.is_shared else known_keys.look_up_keys,
             find_unused=known_keys.find_unused_columns,
-            file=file,
+            file=next(iter(files or ()), ""),
         )
         batch = stage(log, records, now)
         attempts = Attempts(log.table, "the append failed", effect=NOTHING_WRITTEN, limit=bronze.ATTEMPTS)
@@ -118,11 +126,26 @@ class NativeWriter:
                 if newest := adopted_keys.find_newest_version(log, view.table.properties):
                     late = adopted_keys.check_native_records(log, batch.rows, newest)
                     batch = replace(batch, warnings=batch.warnings | late)
-                if file:
-                    shares = {at: replace(one, files=((file, one.records),)) for at, one in batch.shares.items()}
-                    batch = replace(batch, shares=shares)
+                if options.is_shared and (batch.warnings or redelivery.is_checked(log, view.table.properties)):
+                    _refuse_hazards(log)
+                if files:
+                    batch = _add_files(batch, files)
                 if result := _commit(view, batch, options, attempts.retries, now):
                     return result
+
+
+def _refuse_hazards(log: TopicLog, keys: object = None) -> NoReturn:
+    raise build_needs_spark_error("Finding the hazards of several files", log.root)
+
+
+def _add_files(batch: NativeBatch, files: Mapping[str, int]) -> NativeBatch:
+    """Note in each partition's share how many of its records each file has."""
+    origins = [file for file, records in files.items() for _ in range(records)]
+    counts = {partition: Counter[str]() for partition in batch.shares}
+    for record in batch.rows:
+        counts[record.partition][origins[record.number]] += 1
+    shares = {at: replace(share, files=tuple(counts[at].items())) for at, share in batch.shares.items()}
+    return replace(batch, shares=shares)
 
 
 def _admit(
@@ -168,6 +191,8 @@ def _explain_unsupported(view: LogView, options: AppendOptions) -> str | None:
         return f"whose log uses the Delta feature {feature}"
     if view.table.schema["value"].dataType != cast(DeltaType, log.types.value):
         return "whose value type is being changed"
+    if options.is_shared and find_used_tokens(log, options.deliveries.values()):
+        return "where an earlier attempt quarantined records of these files"
     query = "SELECT 1 AS found FROM t WHERE token = :token LIMIT 1"
     if token is not None and select_if_exists(None, log.quarantine, query, token=token.text):
         return "where an earlier attempt with this token quarantined records"

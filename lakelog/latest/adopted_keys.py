@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.ingest.request import Request
+from lakelog.ingest.sharing import MustSplit, find_first_file
 from lakelog.latest import silver
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.latest.redelivery import UNREADABLE
@@ -83,7 +84,9 @@ def carry_over(old: TopicLog, new: TopicLog) -> dict[str, str]:
     return {NEWEST_ADOPTED: json.dumps(cells)}
 
 
-def flag_late_keys(log: TopicLog, request: Request, end: LogEnd, newest: Sequence[str | None]) -> Request:
+def flag_late_keys(
+    log: TopicLog, request: Request, end: LogEnd, newest: Sequence[str | None], *, is_shared: bool = False
+) -> Request:
     """Add a warning for the records of such keys, or make them invalid.
 
     Cost: one job over the request. Only if it has old versions, also a scan of the latest table's keys.
@@ -97,7 +100,14 @@ def flag_late_keys(log: TopicLog, request: Request, end: LogEnd, newest: Sequenc
         if records.filter(is_old & ~F.col("tombstone")).isEmpty():
             return request
         last = F.max(F.struct(version.alias("version"), "tombstone", is_old.alias("is_old"))).alias("last")
-        old = records.groupBy("key").agg(last).filter("last.is_old AND NOT last.tombstone").select("key")
+        # A newer version in a later file does not save a record.
+        by_file = is_shared and log.config.text(SETTING) == "reject"
+        old = (
+            records.groupBy(["key", "src"] if by_file else ["key"])
+            .agg(last)
+            .filter("last.is_old AND NOT last.tombstone")
+            .select("key")
+        )
         known = read_fresh_rows(log, read_topic_state(log, known=end)).select("key")
         # In this order the small side of both joins can be broadcast.
         late = frames.checkpoint_lazily(old.join(known.join(old, "key", "left_semi"), "key", "left_anti"))
@@ -106,6 +116,8 @@ def flag_late_keys(log: TopicLog, request: Request, end: LogEnd, newest: Sequenc
             return request
         if log.config.text(SETTING) == "warn":
             return replace(request, warnings={**request.warnings, WARNING: count})
+        if by_file:
+            raise MustSplit("a file has late keys", find_first_file(records.join(late, "key", "left_semi")))
         marked = rows.join(late.withColumn("is_late", F.lit(True)), "key", "left")
         problem = F.coalesce("problem", F.when(F.col("is_late") & F.col("value").isNotNull(), PROBLEM))
         marked = marked.withColumn("problem", problem).select(*rows.columns)

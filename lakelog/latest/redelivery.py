@@ -43,21 +43,29 @@ def is_checked(log: TopicLog, properties: Mapping[str, str]) -> bool:
     return is_wanted and log.rule.strategy in ("column", "header")
 
 
-def flag_redeliveries(log: TopicLog, request: Request, end: LogEnd) -> Request:
-    """Add a hazard to a request that would undo deletes."""
+def flag_redeliveries(log: TopicLog, request: Request, end: LogEnd, *, is_shared: bool = False) -> Request:
+    """Add a hazard to a request that would undo deletes, in a shared append also those of its earlier files."""
     from lakelog.ingest.staging.spark import assign_partition
 
     with contextlib.suppress(*UNREADABLE):
         deletes = read_fresh_rows(log, read_topic_state(log, known=end)).filter("tombstone")
         if not request.repeatable:
             request = replace(request, rows=frames.checkpoint_lazily(request.rows))
-        records = request.rows.filter("problem IS NULL AND value IS NOT NULL AND NOT tombstone").select(
+        records = request.rows.filter("problem IS NULL").select(
             F.coalesce("partition", assign_partition(log, F.col("key"))).alias("partition"),
             "key",
             log.rule.version().alias("version"),
+            "src",
+            F.expr("tombstone OR value IS NULL AS tombstone"),
         )
+        live = records.filter("NOT tombstone")
+        same = ["partition", "key", "version"]
+        undone = deletes.select(*same).join(live, same, "left_semi")
+        if is_shared:
+            own = records.filter("tombstone").selectExpr(*same, "src AS deleted_in")
+            undone = undone.unionAll(own.join(live, same).filter("deleted_in < src").select(*same)).distinct()
         with tables.translate_errors(log.name), tables.translate_input_errors():
-            count = deletes.join(records, records.columns, "left_semi").count()
+            count = undone.count()
         return replace(request, hazards=(*request.hazards, *_describe(count)))
     return request
 

@@ -20,11 +20,13 @@ from lakelog.errors import (
     Refused,
 )
 from lakelog.ingest.request import Request
+from lakelog.ingest.sharing import FileIndex, MustSplit
 from lakelog.ingest.staging import spark as staging
 from lakelog.ingest.staging.spark import Batch
 from lakelog.log import bronze, guard, tokens
 from lakelog.log.append_conditions import require_same_settings
 from lakelog.log.conditions import check_expected_offsets, compute_expected_ends
+from lakelog.log.ledger import SourceToken
 from lakelog.log.tokens import QuarantineMarker, Token, TokenAlreadyCommitted, TokenWithMarker
 from lakelog.metadata.commit_metadata import build_metadata
 from lakelog.metadata.log_rows import build_control_frame
@@ -109,6 +111,16 @@ class AppendOptions:
         """The token as an object."""
         return Token(self.token) if isinstance(self.token, str) else self.token
 
+    @property
+    def deliveries(self) -> Mapping[str, str]:
+        """For a source's files, the path and the token of each delivery."""
+        return self.token.deliveries if isinstance(self.token, SourceToken) else {}
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether the append has several deliveries. See `ingest.sharing`."""
+        return isinstance(self.token, SourceToken) and len(self.token.paths) > 1
+
 
 @dataclass(frozen=True)
 class CapturedEnd:
@@ -173,6 +185,12 @@ def stage_batch(
 
 
 def _build_conditions(log: TopicLog, request: Request, batch: Batch, options: AppendOptions) -> bronze.AppendConditions:
+    files = {file for share in batch.shares.values() for file, _ in share.files}
+    if isinstance(options.token, SourceToken) and options.is_shared and files:
+        filled = set(map(FileIndex(options.token.paths).find, files))
+        if None in filled:
+            raise MustSplit("a record has no file", options.token.paths)
+        options = replace(options, token=options.token.mark_empty(filled))
     conditions = build_conditions(log, options, lambda: compute_expected_ends(batch))
     return replace(conditions, mirrored=request.mirrored, whole_dump=options.dump if request.is_whole_dump else None)
 

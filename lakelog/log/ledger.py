@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
@@ -29,7 +29,7 @@ ROW_TYPE = "source"
 DUMP = "dump"
 CORRECTION = "correction"
 # The fields of an entry that are stored only if they are set.
-OPTIONAL_FIELDS = ("revision", "unpacked", "dump", "skipped", "settings")
+OPTIONAL_FIELDS = ("revision", "unpacked", "dump", "skipped", "settings", "is_empty")
 
 
 class _CacheKey(NamedTuple):
@@ -78,7 +78,7 @@ class LedgerEntry:
         dump: The name of the dump that it is a part of, if any.
         skipped: Why the file was not loaded, if it is a copy or was set aside.
         settings: For a file that was set aside, a digest of the settings under which it failed.
-        is_empty: Its append had no records.
+        is_empty: None of its records were appended.
         earlier: The entries that it has replaced under its name, oldest first.
     """
 
@@ -120,7 +120,8 @@ class SourceToken(Token):
 
     ``unchanged`` raises an error if the input no longer matches the entries. ``compared`` is `DUMP`, `CORRECTION` or
     empty. The entries store it, so that a revert notices such an input even if it appended nothing. A correction
-    with a ``placement`` is a late file; one without replaces a reverted file.
+    with a ``placement`` is a late file; one without replaces a reverted file. ``paths`` has the path of each file in
+    the order of the entries, or that of their dump.
     """
 
     source: str = ""
@@ -128,6 +129,7 @@ class SourceToken(Token):
     unchanged: Callable[[], None] = _skip_change_check
     compared: str = ""
     placement: Placement | None = None
+    paths: tuple[str, ...] = ()
 
     @classmethod
     def of(
@@ -138,6 +140,18 @@ class SourceToken(Token):
             "\n".join([source, *(f"{entry.key}\t{entry.size}\t{entry.content}" for entry in entries)]).encode()
         )
         return cls(f"source-{digest.hexdigest()}", source, tuple(entries), unchanged)
+
+    @property
+    def deliveries(self) -> dict[str, str]:
+        """The token that each of the ``paths`` has in an append of its own."""
+        if len(self.paths) < 2:
+            return dict.fromkeys(self.paths, self.text)
+        return {path: self.of(self.source, [entry]).text for path, entry in zip(self.paths, self.entries, strict=True)}
+
+    def mark_empty(self, filled: Collection[str | None]) -> SourceToken:
+        """Note in the entries of a shared append which files are not among those with records."""
+        files = zip(self.paths, self.entries, strict=True)
+        return replace(self, entries=tuple(replace(entry, is_empty=path not in filled) for path, entry in files))
 
     @property
     def segment(self) -> int:
@@ -300,7 +314,7 @@ def _parse_entry(content: Mapping[str, Any], appended_ms: int) -> LedgerEntry:
         settings=content.get("settings", ""),
         reload=content.get("reload", False),
         unplaced=content.get("unplaced", False),
-        is_empty=content.get("records") == 0,
+        is_empty=content.get("is_empty", content.get("records") == 0),
     )
 
 

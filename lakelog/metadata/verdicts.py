@@ -41,34 +41,10 @@ def locate_table(root: str) -> TableRef:
     return TableRef.of(root, "_lakelog", "verdicts")
 
 
-def record(log: TopicLog, verdict: Verdict, *, now: int) -> None:
-    """Store a verdict in one small commit, creating the table if needed."""
-    time = as_datetime(now)
+def record(log: TopicLog, *verdicts: Verdict, now: int) -> None:
+    """Store verdicts in one small commit, creating the table if needed."""
     table = locate_table(log.root)
-    details = {
-        "records": verdict.records,
-        "quarantined": verdict.quarantined,
-        "from": _stringify_keys(verdict.from_offsets),
-        "to": _stringify_keys(verdict.to_offsets),
-        "reason": verdict.reason,
-        "accepts": verdict.accepts,
-        "epochs": _stringify_keys(verdict.to_epochs),
-        "batches": _stringify_keys(verdict.to_batches),
-    }
-    common = {
-        "run": verdict.run,
-        "uuid": log.uuid,
-        "topic": verdict.topic,
-        "door": verdict.door,
-        "version": verdict.version,
-        "suite": verdict.suite,
-        "at": time,
-    }
-    summary = {**common, "outcome": verdict.outcome, "checked": verdict.records, "details": json.dumps(details)}
-    # Each field of a finding is stored in the column of the same name.
-    findings = [{**common, **vars(finding), "keys": json.dumps(finding.keys)} for finding in verdict.findings]
-    names = [column.split()[0] for column in COLUMNS.split(", ")]
-    rows = [tuple(row.get(name) for name in names) for row in [summary, *findings]]
+    rows = [row for verdict in verdicts for row in _build_rows(log, verdict, now)]
     frame = frames.create_local_frame(log.spark, COLUMNS, rows).coalesce(1)
     with small_statement(log.spark):
         if table_properties.read(log.spark, table) is None:
@@ -80,13 +56,43 @@ def record(log: TopicLog, verdict: Verdict, *, now: int) -> None:
         tables.append(frame, table)
 
 
-def record_after_commit(log: TopicLog, verdict: Verdict, operation: str, *, now: int) -> str | None:
-    """Store the verdict of a committed batch or merge, and return its run ID.
+def _build_rows(log: TopicLog, verdict: Verdict, now: int) -> list[tuple[Any, ...]]:
+    details = {
+        "records": verdict.records,
+        "quarantined": verdict.quarantined,
+        "from": _stringify_keys(verdict.from_offsets),
+        "to": _stringify_keys(verdict.to_offsets),
+        "reason": verdict.reason,
+        "accepts": verdict.accepts,
+        "epochs": _stringify_keys(verdict.to_epochs),
+        "batches": _stringify_keys(verdict.to_batches),
+        "file": verdict.file,
+    }
+    common = {
+        "run": verdict.run,
+        "uuid": log.uuid,
+        "topic": verdict.topic,
+        "door": verdict.door,
+        "version": verdict.version,
+        "suite": verdict.suite,
+        "at": as_datetime(now),
+    }
+    summary = {**common, "outcome": verdict.outcome, "checked": verdict.records, "details": json.dumps(details)}
+    # Each field of a finding is stored in the column of the same name.
+    findings = [{**common, **vars(finding), "keys": json.dumps(finding.keys)} for finding in verdict.findings]
+    names = [column.split()[0] for column in COLUMNS.split(", ")]
+    return [tuple(row.get(name) for name in names) for row in [summary, *findings]]
+
+
+def record_after_commit(
+    log: TopicLog, verdict: Verdict, operation: str, *, now: int, earlier: Sequence[Verdict] = ()
+) -> str | None:
+    """Store the verdict of a committed batch or merge, with those of its ``earlier`` files, and return its run ID.
 
     On failure, log a warning and return None, because the operation itself has succeeded.
     """
     try:
-        record(log, verdict, now=now)
+        record(log, *earlier, verdict, now=now)
     except Exception as error:
         log_warning("%s: the %s was written, but its verdict could not be recorded: %s", log.name, operation, error)
         return None
@@ -103,13 +109,14 @@ def read_rows(log: TopicLog) -> DataFrame | None:
     return None if rows is None else rows.filter(F.col("uuid") == log.uuid)
 
 
-def read_verdicts(log: TopicLog, *, door: str | None = None, limit: int = 100) -> list[Verdict]:
-    """Read a topic's latest verdicts with their findings, newest first."""
+def read_verdicts(log: TopicLog, *, door: str | None = None, limit: int = 100, run: str = "") -> list[Verdict]:
+    """Read a topic's latest verdicts with their findings, newest first. ``run`` is a prefix of their IDs."""
     stored = read_rows(log)
     if stored is None:
         return []
     if door is not None:
         stored = stored.filter(F.col("door") == door)
+    stored = stored.filter(F.col("run").startswith(run))
     rank = F.dense_rank().over(frames.build_global_window(F.col("at").desc(), "run"))
     newest = stored.withColumn("n", rank).filter(F.col("n") <= limit).withColumn("ms", F.unix_millis("at"))
     with tables.translate_errors(locate_table(log.root)), small_statement(log.spark):
@@ -118,15 +125,14 @@ def read_verdicts(log: TopicLog, *, door: str | None = None, limit: int = 100) -
 
 
 def find_verdict(log: TopicLog, run_id: str) -> Verdict:
-    """Find a verdict among the latest 1,000 by its run ID or a unique prefix of it.
+    """Find a verdict by its run ID or a unique prefix of it.
 
     Raises:
         NotFound: No run or several runs match (RUN_NOT_FOUND). The message lists the newest runs.
     """
-    recent = read_verdicts(log, limit=1000)
-    matches = [verdict for verdict in recent if verdict.run.startswith(run_id)] if run_id else []
+    matches = read_verdicts(log, limit=2, run=run_id) if run_id else []
     if len(matches) != 1:
-        newest = [verdict.run for verdict in recent[:5]]
+        newest = [verdict.run for verdict in read_verdicts(log, limit=5)]
         raise NotFound(
             f"{log.name}: there is no run {run_id!r}, or the prefix is ambiguous."
             f" Newest runs: {', '.join(newest) or 'none'}.",
@@ -141,7 +147,7 @@ def read_summary(log: TopicLog) -> tuple[dict[str, Any] | None, int | None]:
     query = f"""
         SELECT run, door, outcome, version, unix_millis(`at`) AS ms,
                max(CASE WHEN door = 'table' AND outcome = '{PASSED}' THEN version END) OVER (PARTITION BY uuid) AS good
-        FROM t WHERE rule IS NULL AND uuid = :uuid ORDER BY ms DESC LIMIT 1
+        FROM t WHERE rule IS NULL AND uuid = :uuid ORDER BY ms DESC, run LIMIT 1
     """
     rows = select_if_exists(log.spark, locate_table(log.root), query, uuid=log.uuid)
     if not rows:
@@ -194,6 +200,7 @@ def _parse_verdicts(table_rows: Sequence[Row]) -> list[Verdict]:
                     accepts=details.get("accepts"),
                     to_epochs=epochs,
                     to_batches=batches,
+                    file=details.get("file"),
                 )
             )
     return verdicts

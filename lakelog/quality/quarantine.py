@@ -10,6 +10,7 @@ retried after a crash recognize its records, and leaves an audit trail of drops.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
@@ -28,6 +29,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import Change, plan_type_changes, widen_column
 from lakelog.storage import frames, history, table_properties, tables
+from lakelog.storage.reader import select_if_exists
 from lakelog.storage.statement import small_statement
 from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY
 
@@ -155,7 +157,7 @@ def add_rejected(
         "reason": reason,
         "rules": F.col("rules"),
         "source": F.coalesce(F.regexp_replace("src", RANK_PREFIX, ""), F.lit("append")),
-        "token": F.lit(token),
+        "token": _look_up_token(screened.tokens) if screened.tokens else F.lit(token),
         "time": F.timestamp_millis(F.lit(now)),
         "raw": F.col("raw"),
         "batch": F.lit(batch),
@@ -179,28 +181,35 @@ def add_rejected(
         update_open = f"WHEN MATCHED AND t.outcome IS NULL AND t.claim IS NULL THEN UPDATE SET {assignments}"
         clauses = f"{update_open} WHEN MATCHED THEN UPDATE SET t.batch = s.batch, t.attempt = s.attempt {clauses}"
     if earlier is not None and token is not None:
-        clauses += _build_cleanup_clauses(in_batch, batch)
+        clauses += _build_cleanup_clauses(in_batch, batch, token)
     _merge(
         log,
         rows.select(*record, *_build_metadata_columns(metadata)),
-        on=f"{in_batch} AND t.identity = s.identity",
+        on=f"{in_batch} AND t.identity = s.identity AND t.token <=> s.token",
         clauses=clauses,
     )
 
 
-def clear_attempt(log: TopicLog, *, batch: str, earlier: str) -> None:
+def _look_up_token(tokens: Mapping[str, str]) -> Column:
+    return F.element_at(F.from_json(F.lit(json.dumps(tokens)), "map<string,string>"), F.col("src"))
+
+
+def clear_attempt(log: TopicLog, *, batch: str, earlier: str, token: str | None = None) -> None:
     """Remove the records that an ``earlier`` attempt quarantined from a batch that now passes."""
     _merge(
         log,
         _create_empty_frame(log).select(*ID_COLUMNS),
         on=SAME_ROW,
-        clauses=_build_cleanup_clauses(f"t.batch = {quote_literal(earlier)}", batch),
+        clauses=_build_cleanup_clauses(f"t.batch = {quote_literal(earlier)}", batch, token),
     )
 
 
-def _build_cleanup_clauses(in_batch: str, batch: str) -> str:
+def _build_cleanup_clauses(in_batch: str, batch: str, token: str | None) -> str:
     """Build MERGE clauses that delete an earlier attempt's obsolete rows, and adopt its claimed or closed ones."""
     unmatched = f" WHEN NOT MATCHED BY SOURCE AND {in_batch}"
+    if token is not None:
+        # The attempt may have had further files, whose own appends take over their rows.
+        unmatched += f" AND t.token = {quote_literal(token)}"
     return (
         f"{unmatched} AND t.outcome IS NULL AND t.claim IS NULL THEN DELETE"
         f"{unmatched} THEN UPDATE SET t.batch = {quote_literal(batch)}"
@@ -239,6 +248,12 @@ def find_attempts(log: TopicLog, *, token: str | None, digest: str | None, since
         )
         candidates = batches.filter(~F.col("taken")).collect()
     return [row["batch"] for row in sorted(candidates, key=lambda row: row["time"], reverse=True)]
+
+
+def find_used_tokens(log: TopicLog, tokens: Iterable[str]) -> set[str]:
+    """Return those of the tokens under which records were quarantined. Cost: one metadata query."""
+    query = f"SELECT DISTINCT token FROM t WHERE token IN ({', '.join(map(quote_literal, tokens))})"  # noqa: S608
+    return {row["token"] for row in select_if_exists(log.spark, log.quarantine, query)}
 
 
 def read_rows(log: TopicLog, *, closed: bool = False, at: int | None = None) -> DataFrame:

@@ -1,4 +1,4 @@
-"""Append a small Parquet file, or a few rows of a database, without the Spark jobs that stage a batch.
+"""Append small Parquet files, or a few rows of a database, without the Spark jobs that stage a batch.
 
 Planning those would cost more than the data. Whatever this writer cannot append is left to Spark, which reports why.
 """
@@ -6,6 +6,7 @@ Planning those would cost more than the data. Whatever this writer cannot append
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.context import TopicContext
@@ -62,28 +63,52 @@ READER_DEFAULTS = {
 
 
 def append_parquet(topic: Topic, records: Any, token: SourceToken, epoch: int) -> Appended | None:
-    """Append one Parquet file as it is. Return None for other input, or if Spark has to append it or report on it."""
+    """Append Parquet files of one schema as they are. Return None for other input, or if Spark has to append them."""
     spark = topic.log.spark
-    (location, *others) = list_paths(records) or [""]
-    if others or not location.endswith(".parquet"):
+    locations = list_paths(records)
+    if not locations or not all(location.endswith(".parquet") for location in locations):
         return None
-    path = resolve_local_path(spark, location) if connect(spark, location) is None else location
+    paths = locations
+    if connect(spark, locations[0]) is None:
+        paths = [resolve_local_path(spark, location) or "" for location in locations]
     # A directory named like year=2026 adds a column.
-    if path is None or "=" in path or token.compared or not can_skip_spark(spark, topic.bronze):
+    if (
+        not all(paths)
+        or any("=" in path for path in paths)
+        or token.compared
+        or not can_skip_spark(spark, topic.bronze)
+    ):
         return None
     if spark and any((get_conf(spark, name) or value).lower() != value for name, value in READER_DEFAULTS.items()):
         return None
     import pyarrow
-    from pyarrow import parquet
 
     try:
-        with parquet.ParquetFile(_download(path) if is_object_store(path) else path) as file:
-            if not _is_plain(file, topic.types):
-                return None
-            rows = file.read(use_threads=False)
-        return _append_table(topic, rows, token, epoch, file=path)
+        tables = _read_plain_files(paths, topic.types)
+        if tables is None:
+            return None
+        files = {path: table.num_rows for path, table in zip(paths, tables, strict=True)}
+        return _append_table(topic, pyarrow.concat_tables(tables).combine_chunks(), token, epoch, files=files)
     except (OSError, pyarrow.ArrowException) as error:
         return _pass_to_spark(topic, error)
+
+
+def _read_plain_files(paths: Sequence[str], types: Types) -> list[Any] | None:
+    """Read each file as an Arrow table. Return None unless all are plain, and together small."""
+    from pyarrow import parquet
+
+    tables = []
+    records = 0
+    size_bytes = 0
+    for path in paths:
+        with parquet.ParquetFile(_download(path) if is_object_store(path) else path) as file:
+            footer = file.metadata
+            records += footer.num_rows
+            size_bytes += sum(footer.row_group(index).total_byte_size for index in range(footer.num_row_groups))
+            if records > MAX_RECORDS or size_bytes > MAX_BYTES or not _is_plain(file, types):
+                return None
+            tables.append(file.read(use_threads=False))
+    return tables
 
 
 def append_few_rows(topic: Topic, rows: DataFrame, token: SourceToken, epoch: int) -> Appended | None:
@@ -102,7 +127,9 @@ def append_few_rows(topic: Topic, rows: DataFrame, token: SourceToken, epoch: in
     return _append_table(topic, table.drop_columns(CORRUPT), token, epoch)
 
 
-def _append_table(topic: Topic, rows: Any, token: SourceToken, epoch: int, *, file: str = "") -> Appended | None:
+def _append_table(
+    topic: Topic, rows: Any, token: SourceToken, epoch: int, *, files: Mapping[str, int] | None = None
+) -> Appended | None:
     import pyarrow
 
     try:
@@ -110,7 +137,7 @@ def _append_table(topic: Topic, rows: Any, token: SourceToken, epoch: int, *, fi
         token.require_unchanged()
         defaults = LakeTable(None, topic.root).defaults
         writer = NativeWriter(TopicContext(None, topic.root, topic.name, topic.clock, defaults))
-        return writer.append(rows, AppendOptions(token=token, epoch=epoch), file=file)
+        return writer.append(rows, AppendOptions(token=token, epoch=epoch), files=files)
     except (LakelogError, OSError, pyarrow.ArrowException) as error:
         raise_if_locked(error)
         return _pass_to_spark(topic, error)
@@ -137,13 +164,12 @@ def _download(location: str) -> Any:
 
 
 def _is_plain(file: Any, types: Types) -> bool:
-    """Return whether a file is small, has every column of the topic, and only types that need no special reading."""
+    """Return whether a file has rows, every column of the topic, and only types that need no special reading."""
     footer = file.metadata
     schema = file.schema_arrow
     notes = footer.metadata or {}
     return (
-        0 < footer.num_rows <= MAX_RECORDS
-        and sum(footer.row_group(index).total_byte_size for index in range(footer.num_row_groups)) <= MAX_BYTES
+        footer.num_rows > 0
         and LEGACY_CALENDAR not in notes
         and not notes.get(SPARK_VERSION, b"").startswith(b"2.")
         and all(str(field.type).startswith(PLAIN_TYPES) for field in schema)

@@ -260,8 +260,11 @@ def translate_input_errors() -> Iterator[None]:
         # Do not inspect the message: it may quote a record that contains a Spark condition name.
         raise
     except Exception as error:
-        if unreadable := re.search(rf"ValueError: \[{UNREADABLE_INPUT}\] (.+)", str(error)):
-            raise InvalidRequest(f"{unquote(strip_file_scheme(unreadable[1]))}.", effect=NOTHING_WRITTEN) from error
+        if unreadable := re.search(
+            rf"ValueError: \[{UNREADABLE_INPUT}\] (?P<uri>\S+?)(?P<reason>[,:]? .+)", str(error)
+        ):
+            file = unquote(strip_file_scheme(unreadable["uri"]))
+            raise InvalidRequest(f"{file}{unreadable['reason']}.", effect=NOTHING_WRITTEN, file=file) from error
         # Spark Connect does not resolve a path until it is read.
         missing_path = (
             re.search(r"Path does not exist: (\S+?)\.?(?:\s|$)", str(error))
@@ -294,10 +297,12 @@ def translate_input_errors() -> Iterator[None]:
             ) from error
         match = re.search(r"\[FAILED_READ_FILE\S*\] ([^\n]{1,300})", str(error))
         cause = match[1] if match else "A file could not be read."
+        uri = re.search(r"file:? (\w+:/\S+?)\.?(?:\s|$)", cause)
         raise InvalidRequest(
             f"An input file cannot be read: {cause.partition('SQLSTATE')[0].strip()} It is corrupt or not in the"
             " expected format.",
             effect=NOTHING_WRITTEN,
+            **({"file": unquote(strip_file_scheme(uri[1]))} if uri else {}),
         ) from error
 
 

@@ -125,10 +125,10 @@ def _detect_first_layout(
                 layout = detect_csv_layout(bytes(row["sample"]), row["complete"], path, settings)
             except HeaderError as error:
                 line, reason = error.args
-                raise InvalidRequest(f"{path}, line {line}: {row['failure'] or reason}.") from error
+                raise InvalidRequest(f"{path}, line {line}: {row['failure'] or reason}.", file=path) from error
             if layout is not None:
                 return path, layout
-    raise InvalidRequest(f"{paths[0]}: a CSV file must start with a line of column names.")
+    raise InvalidRequest(f"{paths[0]}: a CSV file must start with a line of column names.", file=paths[0])
 
 
 def _read_sample(spark: SparkSession, uri: str, *, is_large: bool) -> list[Any]:
@@ -138,8 +138,8 @@ def _read_sample(spark: SparkSession, uri: str, *, is_large: bool) -> list[Any]:
             with tasks.open_stream(f"file:{local[0]}", None) as data:
                 return list(next(read_sample(uri, data)).to_pylist())
         except OSError as error:
-            reason = describe_read_error(error)
-            raise InvalidRequest(f"{format_file_path(uri)} {reason}.", effect=NOTHING_WRITTEN) from error
+            path = format_file_path(uri)
+            raise InvalidRequest(f"{path} {describe_read_error(error)}.", effect=NOTHING_WRITTEN, file=path) from error
     if is_large:
         return _read_lines(spark, [uri]).filter("block = 0").mapInArrow(sample_lines, SAMPLE_COLUMNS).take(1)
     return tasks.map_files(spark, to_paths([uri]), read_sample, SAMPLE_COLUMNS).collect()

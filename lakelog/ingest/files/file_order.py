@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote, urlparse
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
-from lakelog.ingest.files.tasks import list_input_files
+from lakelog.ingest.files.tasks import escape_glob, list_input_files
 from lakelog.ingest.identity import normalize_path
 from lakelog.ingest.options import format_option
 from lakelog.model.names import strip_file_scheme
@@ -63,15 +63,18 @@ def describe_reordering(paths: Sequence[str]) -> tuple[str, ...]:
     return ()
 
 
-def list_as_given(spark: SparkSession, paths: Sequence[str]) -> list[str]:
+def list_as_given(spark: SparkSession, paths: Sequence[str], found: Iterable[str] = ()) -> list[str]:
     """List the URIs of the files by the position of their path, directory or pattern in ``paths``.
+
+    Spark is asked only about the paths that are not one of the URIs that it has ``found`` already.
 
     Raises:
         InvalidRequest: A file has two positions.
     """
     uris: dict[str, None] = {}
+    by_path = {escape_glob(normalize_path(unquote(uri))): [uri] for uri in found}
     for path in paths:
-        for uri in list_input_files(spark.read.text(path)):
+        for uri in by_path.get(normalize_path(path)) or list_input_files(spark.read.text(path)):
             if uri in uris:
                 raise build_repeated_file_error(uri)
             uris[uri] = None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING
@@ -23,7 +24,7 @@ def to_paths(uris: Iterable[str]) -> list[str]:
 def name_each_file_once(spark: SparkSession, paths: Sequence[str]) -> list[str]:
     """Return paths without repetitions. If directories or patterns overlap with other paths, return their files."""
     distinct = {PurePosixPath(normalize_path(path)): path for path in paths}
-    has_patterns = any(not set("*?[{").isdisjoint(path) for path in paths)
+    has_patterns = any(not set("*?[{").isdisjoint(re.sub(r"\\.", "", path)) for path in paths)
     is_nested = any(parent in distinct for path in distinct for parent in path.parents)
     if len(distinct) > 1 and (has_patterns or is_nested):
         uris = [uri for path in distinct.values() for uri in list_input_files(spark.read.text(path))]

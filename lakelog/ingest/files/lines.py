@@ -110,9 +110,9 @@ def _inspect_local(path: str, limit: int) -> str:
                 collections.deque(read_records(stream, limit), maxlen=0)
             return "plain"
     except RecordError as error:
-        raise InvalidRequest(f"{path}, {error}.", effect=NOTHING_WRITTEN) from error
+        raise InvalidRequest(f"{path}, {error}.", effect=NOTHING_WRITTEN, file=path) from error
     except (OSError, ValueError) as error:
-        raise InvalidRequest(f"{path} {describe_read_error(error)}.", effect=NOTHING_WRITTEN) from error
+        raise InvalidRequest(f"{path} {describe_read_error(error)}.", effect=NOTHING_WRITTEN, file=path) from error
 
 
 def _inspect_remote(spark: SparkSession, paths: Sequence[str], uris: Sequence[str]) -> str:

@@ -11,7 +11,7 @@ from urllib.parse import unquote
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.files import arrow, int96
 from lakelog.ingest.files.file_order import look_up_file
-from lakelog.ingest.files.tasks import escape_glob, resolve_local_files
+from lakelog.ingest.files.tasks import WITHOUT_CHECKSUMS, escape_glob, resolve_local_files
 from lakelog.model.spark_functions import F
 from lakelog.storage.file_reader import create_reader
 
@@ -33,9 +33,13 @@ def read_parquet(spark: SparkSession, paths: Sequence[str]) -> DataFrame | None:
     Raises:
         InvalidRequest: A column has different types in two files, a name is duplicated, or there is no file.
     """
+    reader = create_reader(spark)
+    if any(":" in path.rpartition("/")[2] for path in paths) and resolve_local_files(spark, paths):
+        # Hadoop cannot form the path of such a file's checksum.
+        reader = reader.options(**WITHOUT_CHECKSUMS)
     try:
         # Without mergeSchema, Spark applies one file's schema to all of them.
-        rows = create_reader(spark).option("mergeSchema", "true").parquet(*paths)
+        rows = reader.option("mergeSchema", "true").parquet(*paths)
         # Spark Connect analyzes lazily, so trigger schema errors here.
         rows.schema  # noqa: B018
         return rows
@@ -153,5 +157,6 @@ def _translate_schema_error(error: Exception, paths: Sequence[str]) -> InvalidRe
             f"{', '.join(paths[:3])}: two columns have the same name, ignoring case{name}.",
             effect=NOTHING_WRITTEN,
             fix="Rename or drop one of them.",
+            file=paths[0],
         )
     return None

@@ -82,11 +82,12 @@ def _read_local_state(path: str) -> FileState:
 def create_text_reader(spark: SparkSession, uris: Sequence[str]) -> DataFrameReader:
     """Create a reader that ignores the hidden checksums of local files, as Python does.
 
-    Spark leaves a checksum beside each file that it writes, and would reject the file after a line was corrected.
+    Spark leaves a checksum beside each file that it writes, and would reject the file after a line was corrected. For a
+    name with a colon, Hadoop cannot even form the path of the checksum.
     """
     names = map(os.path.split, resolve_local_files(spark, uris) or ())
-    has_checksums = any(os.path.exists(f"{folder}/.{name}.crc") for folder, name in names)
-    return create_reader(spark).options(**WITHOUT_CHECKSUMS) if has_checksums else create_reader(spark)
+    needs_raw_files = any(":" in name or os.path.exists(f"{folder}/.{name}.crc") for folder, name in names)
+    return create_reader(spark).options(**WITHOUT_CHECKSUMS) if needs_raw_files else create_reader(spark)
 
 
 def ship_modules(*names: str) -> None:

@@ -247,7 +247,7 @@ def open_files(
     if options.order != BY_CHARACTER:
         uris = sort_paths(uris)
     if is_given:
-        uris = sorted(list_as_given(spark, named), key=lambda uri: not options.mapping.is_full_load(uri))
+        uris = sorted(list_as_given(spark, named, uris), key=lambda uri: not options.mapping.is_full_load(uri))
     elif is_dms:
         uris.sort(key=options.mapping.rank_file)
     elif options.order is None:
@@ -331,7 +331,9 @@ def detect_format(paths: Sequence[str], stated: str | None, *, messages: bool = 
             extension = _find_part_extension(path)
         if extension not in FORMATS:
             option = choose_hint("format='ndjson', 'csv' or 'parquet'", "--format ndjson, csv or parquet")
-            raise InvalidRequest(f"{path}: cannot detect the format from the file name.", fix=f"Specify {option}.")
+            raise InvalidRequest(
+                f"{path}: cannot detect the format from the file name.", fix=f"Specify {option}.", file=path
+            )
         formats.add(FORMATS[extension])
     if len(formats) != 1:
         raise InvalidRequest(f"Files of one append must have one format, got {', '.join(sorted(formats)) or 'none'}.")
@@ -355,9 +357,9 @@ def _find_zipped_extension(path: str) -> str:
         with source, zipfile.ZipFile(source) as archive:
             extension = archives.choose_member(archive).lower().rpartition(".")[2]
     except (*archives.ZIP_ERRORS, OSError, ValueError) as error:
-        raise InvalidRequest(f"{path} {describe_read_error(error)}.", effect=NOTHING_WRITTEN) from error
+        raise InvalidRequest(f"{path} {describe_read_error(error)}.", effect=NOTHING_WRITTEN, file=path) from error
     if extension == "parquet":
-        raise InvalidRequest(f"{path}: Parquet cannot be read inside a zip archive.", fix="Unpack it.")
+        raise InvalidRequest(f"{path}: Parquet cannot be read inside a zip archive.", fix="Unpack it.", file=path)
     return extension
 
 

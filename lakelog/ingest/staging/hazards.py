@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import difflib
+import functools
+import operator
 from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -35,18 +37,23 @@ class Hazard(str):
         fix: How to deal with this hazard alone, if there is a way.
         columns: The columns that the input lacks.
         kind: The name of a single row's hazard in ``input.hazards.allowed``.
+        file: The file that the text names, if any.
     """
 
     fix: str
     columns: Sequence[str]
     kind: str
+    file: str
 
-    def __new__(cls, text: str, *, fix: str = "", columns: Sequence[str] = (), kind: str = "") -> Hazard:
+    def __new__(
+        cls, text: str, *, fix: str = "", columns: Sequence[str] = (), kind: str = "", file: str = ""
+    ) -> Hazard:
         """Attach the attributes to the text."""
         hazard = super().__new__(cls, text)
         hazard.fix = fix
         hazard.columns = columns
         hazard.kind = kind
+        hazard.file = file
         return hazard
 
 
@@ -108,11 +115,14 @@ def check_hazards(
             hazards[sentence] = hazards.get(sentence, 0) + group["all"]
     for mask in dict.fromkeys(filter(None, masks.values())):
         sources = [source for source in masks if masks[source] == mask]
-        subject = format_file_path(sources[0]) if sources[0] else "The input"
+        file = format_file_path(sources[0] or "")
+        subject = file or "The input"
         if len(sources) > 1:
             subject += f" (like {format_count(len(sources) - 1, 'other file')})"
         absent = [name for bit, name in enumerate(names, 1) if mask >> bit & 1]
-        unused = request.find_unused_columns(absent)
+        # An earlier file of the batch may have filled a column that the topic's rows do not use.
+        always = functools.reduce(operator.and_, list(masks.values())[: list(masks).index(sources[-1])], mask)
+        unused = request.find_unused_columns([name for bit, name in enumerate(names, 1) if always >> bit & 1])
         absent = [name for name in absent if name not in unused]
         # A column that a later file of the batch adds has no values to lose.
         missing = [name for name in absent if name not in request.new_columns]
@@ -122,6 +132,7 @@ def check_hazards(
         for sentence in sentences:
             if request.changes is not None and missing and not mask & 1:
                 sentence = type(sentence)(sentence + _advise_rename(missing, names))
+            sentence.file = file
             hazards[sentence] = sum(counts[source] for source in sources)
     return apply_policy(log.config, add_row_hazards(log, hazards, of_rows))
 
@@ -135,7 +146,7 @@ def add_row_hazards(log: TopicLog, hazards: Mapping[str, int], of_rows: Mapping[
     }
 
 
-def _describe_rename(log: TopicLog, request: Request, subject: str, absent: Sequence[str]) -> list[str]:
+def _describe_rename(log: TopicLog, request: Request, subject: str, absent: Sequence[str]) -> list[Hazard]:
     """Describe a file that has a new column in place of a known one. Loading it would split the values between both."""
     types = {name: kind.simpleString() for name, kind in flatten_type("value", log.types.value).items()}
 
@@ -180,11 +191,14 @@ def _advise_rename(missing: Sequence[str], names: Sequence[str]) -> str:
     return f' If the source renamed it, select "* EXCEPT ({new}), coalesce({new}, {old}) AS {old}".'
 
 
-def describe_missing(subject: str, missing: Sequence[str], ordering: Collection[str], *, only_keys: bool) -> list[str]:
+def describe_missing(
+    subject: str, missing: Sequence[str], ordering: Collection[str], *, only_keys: bool
+) -> list[Hazard]:
     """Describe the effect of the value columns that a whole file or DataFrame lacks."""
     if only_keys:
-        return [f"{subject} has keys but no values, which deletes those keys. If you mean to, set the tombstone flag."]
-    sentences: list[str] = []
+        problem = f"{subject} has keys but no values, which deletes those keys."
+        return [Hazard(f"{problem} If you mean to, set the tombstone flag.")]
+    sentences: list[Hazard] = []
     if names := [name for name in missing if name in ordering]:
         sentences.append(
             Hazard(
@@ -218,4 +232,6 @@ def _build_error(rejected: Sequence[str]) -> InvalidRequest:
     details: dict[str, Any] = {"hazards": list(map(str, hazards))}
     if columns := [name for hazard in hazards for name in hazard.columns]:
         details["columns"] = columns
+    if files := [hazard.file for hazard in hazards if hazard.file]:
+        details["file"] = files[0]
     return InvalidRequest(" ".join(hazards), effect=NOTHING_WRITTEN, fix=" ".join(fixes), **details)

@@ -112,6 +112,7 @@ def confirm_suspects(
             (first,) = list_problems(found, request, positions, 1)
             name, _, text = first["reason"].partition("\t")
             hazard = row_checks.describe(log, kind, location=format_location(first), name=name, text=text, count=count)
+            hazard.file = first.get("file", "")
             hazards[hazard] = count
     for field in checks.get(ZERO_PADDED, ()):
         # The Python decoder of messages only counts its warnings.
@@ -131,11 +132,16 @@ def _keep_lost_updates(
         version = F.col("version.v0" if len(log.rule.columns) > 1 else "version")
         stored = known.filter(_has_value(version, field)).select("key").join(suspects, "key", "left_semi")
         rivals = rivals.unionByName(stored, allowMissingColumns=True)
+    rivals = rivals.toDF("rival", "place")
+    is_rival = (F.col("key") == F.col("rival")) & (F.col("place").isNull() | (F.col("place") < place))
     if log.rule.barriers:
-        # After a delete without a version, the key starts again.
-        rivals = rivals.join(batch.filter(F.col("tombstone") & log.rule.version().isNull()), "key", "left_anti")
-    is_earlier = F.col("place").isNull() | (F.col("place") < place)
-    return suspects.join(rivals.toDF("rival", "place"), (F.col("key") == F.col("rival")) & is_earlier, "left_semi")
+        # After a delete without a version, the key starts again, so a rival counts only in the files before that.
+        deletes = batch.filter(F.col("tombstone") & log.rule.version().isNull())
+        deletes = deletes.selectExpr("key AS deleted", "coalesce(src, '') AS deleted_in").distinct()
+        rivals = rivals.join(deletes, F.expr("rival = deleted AND deleted_in >= coalesce(place.src, '')"), "left")
+        rivals = rivals.groupBy("rival", "place").agg(F.min("deleted_in").alias("deleted_in"))
+        is_rival &= F.expr("deleted_in IS NULL OR src < deleted_in")
+    return suspects.join(rivals, is_rival, "left_semi")
 
 
 def _keep_second_keys(
@@ -151,6 +157,9 @@ def _keep_second_keys(
         # In this order, the small side of each join can be broadcast.
         wanted = suspects.select(F.explode(F.array("key", trimmed)).alias("key"))
         live = known.filter("NOT tombstone").select("key").join(wanted, "key", "left_semi")
-        suspects = suspects.join(live, "key", "left_anti")
+        # A key that an earlier file has deleted is new again.
+        deletes = batch.filter("tombstone").groupBy("key").agg(F.min("src"))
+        existing = live.join(deletes, "key", "left").toDF("existing", "deleted_in")
+        suspects = suspects.join(existing, F.expr("key = existing AND coalesce(src <= deleted_in, true)"), "left_anti")
         twins = twins.unionAll(live)
     return suspects.join(twins.toDF("twin"), trimmed == F.col("twin"), "left_semi")

@@ -7,7 +7,7 @@ input, except to read the quarantined records themselves.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
@@ -38,6 +38,8 @@ class Screening:
         good_before: The number of accepted records before each group.
         slices: The division of the groups into tasks, by the records that are not quarantined.
         problems: The first rejected records and the rules they failed, if they cause the request to be rejected.
+        groups: The statistics that were added up.
+        tokens: The token of each ``src``, if each file's records are quarantined under its own.
     """
 
     rules: RowRules
@@ -50,6 +52,15 @@ class Screening:
     good_before: Mapping[Group, int]
     slices: Slices
     problems: list[dict[str, Any]] = field(default_factory=list)
+    groups: Sequence[Row] = ()
+    tokens: Mapping[str, str] = field(default_factory=dict)
+
+    def split(self, file_of_source: Mapping[str, str], files: Iterable[str]) -> dict[str, Screening]:
+        """Return the results with the counts of each file, also of one without records."""
+        groups: dict[str, list[Row]] = {file: [] for file in files}
+        for group in self.groups:
+            groups[file_of_source[group["src"]]].append(group)
+        return {file: summarize_rules(self.rules, self.rows, groups[file], self.positions) for file in groups}
 
 
 def is_accepted(rules: RowRules) -> Column:
@@ -104,9 +115,8 @@ def summarize_rules(
     records = sum(row["all"] for row in groups)
     rejected = sum(row["aside"] for row in groups)
     invalid = sum(row["problems"] for row in groups)
-    return Screening(
-        rules, records, invalid, failures, rejected, rows, positions, before, Slices.of_request(groups, "records")
-    )
+    slices = Slices.of_request(groups, "records")
+    return Screening(rules, records, invalid, failures, rejected, rows, positions, before, slices, groups=groups)
 
 
 def compute_renumbering(groups: Sequence[Row]) -> dict[Group, int]:
@@ -160,7 +170,8 @@ def select_quarantined(results: Screening, *, ordered: bool, partitions: int) ->
             "key", "value", "headers", "tombstone", "partition", "raw", F.expr(PROBLEM_NAME).alias("problem"), time
         )
     )
-    duplicates = Window.partitionBy("content").orderBy("record")
+    scope = ["src", "content"] if results.tokens else ["content"]
+    duplicates = Window.partitionBy(*scope).orderBy("record")
     rejected = rejected.withColumn("content", F.sha2(content, 256))
     rejected = rejected.withColumn(
         "identity", F.concat_ws("#", "content", F.row_number().over(duplicates).cast("string"))

@@ -52,9 +52,10 @@ class Verdict(Result):
         from_offsets: For a merge, the start of the validated range.
         to_offsets: The end of that range. ``to_epochs`` and ``to_batches`` identify its last records.
         accepts: For an accepted merge, the run whose failures were accepted, with the ``reason``.
+        file: For an append from a directory source, the path of the file or dump that was judged.
     """
 
-    _SHOWN = ("topic", "door", "outcome", "run", "version", "records", "quarantined", "reason")
+    _SHOWN = ("topic", "door", "outcome", "run", "version", "records", "quarantined", "reason", "file")
 
     run: str
     topic: str
@@ -72,6 +73,7 @@ class Verdict(Result):
     accepts: str | None = None
     to_epochs: dict[int, int] = field(default_factory=dict)
     to_batches: dict[int, str | None] = field(default_factory=dict)
+    file: str | None = None
 
     @property
     def ok(self) -> bool:

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, Row
 
     from lakelog.api.topic import Topic
+    from lakelog.errors import LakelogError
     from lakelog.log.ledger import SourceToken
     from lakelog.sources.databases.chunks import Chunk
 
@@ -67,6 +68,10 @@ class Feed(ABC, Generic[Demand]):
     @abstractmethod
     def find_share(self, demand: Demand) -> Share | None:
         """Return the part of a demand that the current chunk can serve without a gap, if any."""
+
+    def split_share(self, demand: Demand, share: Share, error: LakelogError) -> list[Share]:
+        """Return the parts in which to try a share again after an error, or none if the error is final."""
+        return []
 
     @abstractmethod
     def locate(self, group: Row) -> str:

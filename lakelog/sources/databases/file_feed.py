@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
-from lakelog.errors import Refused
+from lakelog.errors import LakelogError, Refused
 from lakelog.ingest.inputs.opening import FileOptions, open_files
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.messages.routing import NAMELESS
@@ -18,8 +18,8 @@ from lakelog.sources.databases.chunks import Chunk
 from lakelog.sources.databases.feed import Feed, Share
 from lakelog.sources.databases.index import StreamIndex
 from lakelog.sources.databases.readers import Lakes
-from lakelog.sources.files import directory, loading
-from lakelog.sources.files.batches import BatchLimit
+from lakelog.sources.files import bad_files, directory, loading
+from lakelog.sources.files.batches import BatchLimit, split_batch
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.listing import File, fingerprint_file, is_unchanged
 from lakelog.storage import tables
@@ -102,7 +102,7 @@ class FileFeed(Feed[FileDemand]):
                 batch.append(file)
         self._digests = {file: fingerprint_file(file).digest for file in batch}
         with tables.translate_errors(self._source), tables.translate_input_errors():
-            options = FileOptions.of(decode=self._source.decode, file_order="path")
+            options = FileOptions.of(decode=self._source.decode, file_order="given")
             messages = open_files(self._lakes.start_spark().spark, [file.path for file in batch], options)
         assert isinstance(messages, KafkaRecords)
         chunk = Chunk(messages, known)
@@ -139,13 +139,22 @@ class FileFeed(Feed[FileDemand]):
     def find_share(self, demand: FileDemand) -> Share | None:
         """Return the demand's first files, as far as the chunk has them."""
         files = list(itertools.takewhile(self._digests.__contains__, demand.files))
-        if not files:
-            return None
+        return self._build_share(demand, files) if files else None
+
+    def split_share(self, demand: FileDemand, share: Share, error: LakelogError) -> list[Share]:
+        """Split the files as a directory source does, so that each is judged alone."""
+        files = [file for file in demand.files if file.name in share.names]
+        if len(files) < 2 or not bad_files.may_load_apart(error):
+            return []
+        parts = split_batch(share.token.paths, bad_files.list_culprits(error))
+        return [self._build_share(demand, files[part]) for part in parts]
+
+    def _build_share(self, demand: FileDemand, files: Sequence[File]) -> Share:
         entries = [LedgerEntry(file.name, file.size, self._digests[file], file.modified) for file in files]
         uris = [self._uris[file.name] for file in files if file.name in self._uris]
         return Share(
             (F.col("origin") == demand.origin) & F.col("topic").isin(uris),
-            SourceToken.of(demand.source, entries),
+            replace(SourceToken.of(demand.source, entries), paths=tuple(file.path for file in files)),
             demand.epoch,
             [file.name for file in files],
             sum(file.size for file in files),

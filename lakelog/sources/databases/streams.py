@@ -30,7 +30,7 @@ from lakelog.model.text import format_count
 from lakelog.sources.append import try_append
 from lakelog.sources.databases.chunks import Chunk
 from lakelog.sources.databases.config import Database
-from lakelog.sources.databases.feed import Feed
+from lakelog.sources.databases.feed import Feed, Share
 from lakelog.sources.databases.file_feed import FileFeed
 from lakelog.sources.databases.index import StreamIndex
 from lakelog.sources.databases.kafka_feed import KafkaFeed
@@ -205,26 +205,37 @@ class StreamReader(DatabaseReader):
                     return
                 if (share := self._feed.find_share(load.demand)) is None:
                     return
-            facts = self._index["table"][load.origin]
             load.is_known = False
-            # Each of these options makes every append dearer, so only the tables that need them get them.
-            settings = {"truncate.handling.mode": "delete"} if facts.get("truncates") else {}
-            settings |= {"table": str(load.table)} if facts.get("shared") else {}
-            count = sum(group["messages"] for group in self._chunk.groups if group["origin"] == load.origin)
-            mapping = RowMapping.of(where=self.database.resolve(load.table).get("where"))
             try:
-                topic = lake.topic(load.topic)
-                records = self._chunk.select(lake.spark, share.condition, count, settings)
-                result = try_append(topic, records, share.token, share.epoch, **mapping.arguments())
+                if self._try_share(load, share, lake.topic(load.topic)):
+                    return
             except LakelogError as error:
                 load.error = error
-                return
-            if result is not None:
-                load.batches.append(build_batch(share.names, result, share.size_bytes))
                 return
         load.error = Conflict(
             f"{load.topic}: other processes loaded the stream first on {MAX_ATTEMPTS} attempts.", fix="Retry."
         )
+
+    def _try_share(self, load: _Load, share: Share, topic: Topic) -> bool:
+        """Append a share, in parts if necessary. Return False if another process has loaded some of it."""
+        assert self._chunk is not None
+        facts = self._index["table"][load.origin]
+        # Each of these options makes every append dearer, so only the tables that need them get them.
+        settings = {"truncate.handling.mode": "delete"} if facts.get("truncates") else {}
+        settings |= {"table": str(load.table)} if facts.get("shared") else {}
+        count = sum(group["messages"] for group in self._chunk.groups if group["origin"] == load.origin)
+        mapping = RowMapping.of(where=self.database.resolve(load.table).get("where"))
+        records = self._chunk.select(topic.spark, share.condition, count, settings)
+        try:
+            result = try_append(topic, records, share.token, share.epoch, **mapping.arguments())
+        except LakelogError as error:
+            parts = self._feed.split_share(load.demand, share, error)
+            if not parts:
+                raise
+            return all(self._try_share(load, part, topic) for part in parts)
+        if result is not None:
+            load.batches.append(build_batch(share.names, result, share.size_bytes))
+        return result is not None
 
     def take(self, load: _Load, source: Source, spark: SparkSession) -> Taken:
         """Append what is left for a topic, and report all its appends."""

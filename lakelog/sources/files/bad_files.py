@@ -5,11 +5,19 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRecords, InvalidRequest, LakelogError, edit_message, extend_message
+from lakelog.errors import (
+    ExpectedOffsetMismatch,
+    InvalidRecords,
+    InvalidRequest,
+    LakelogError,
+    edit_message,
+    extend_message,
+)
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.files.tasks import get_codec
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import flatten_types
+from lakelog.ingest.sharing import MustSplit
 from lakelog.ingest.values.texts import is_mismatch
 from lakelog.model.hints import locate_source_option, spell_source_option
 from lakelog.model.mapping import find_references
@@ -46,6 +54,20 @@ def is_input_error(error: LakelogError) -> bool:
     return isinstance(error, InvalidRecords) or error.name in (InvalidRequest.name, "GATE_FAILED", "SYNC_UNCONFIRMED")
 
 
+def may_load_apart(error: LakelogError) -> bool:
+    """Return whether some files of a shared append that failed may load in smaller groups."""
+    return (
+        isinstance(error, (MustSplit, ExpectedOffsetMismatch)) or error.name == "NEEDS_SPARK" or is_input_error(error)
+    )
+
+
+def list_culprits(error: LakelogError) -> list[str]:
+    """List the files that an error is about, as far as it knows them."""
+    if isinstance(error, MustSplit):
+        return error.alone
+    return [place["file"] for place in (error.details, *error.details.get("problems", ())[:1]) if "file" in place]
+
+
 def can_set_aside(
     topic: Topic, source: DirectorySettings, delivery: Delivery, contents: Contents, error: LakelogError
 ) -> bool:
@@ -79,8 +101,9 @@ def explain_stop(
     error: LakelogError, topic: str, source: DirectorySettings, delivery: Delivery, *, waiting: int
 ) -> None:
     """Make an input error name its file, and say how to pass over it. ``waiting`` counts the files that are left."""
+    names_file = bool(list_culprits(error))
     error.details = {**error.details, "source": str(source), "file": delivery.name}
-    if not any(file.name in error.problem for file in delivery.files):
+    if not names_file:
         edit_message(error, lambda text: text.removeprefix(f"{topic}: "))
         extend_message(error, before=f"{topic}: {source.directory}/{delivery.name}:")
     if isinstance(error, InvalidRecords) and error.problems and is_mismatch(error.problems[0]["reason"]):

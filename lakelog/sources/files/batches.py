@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import functools
-import re
-from collections.abc import Iterator, Sequence
+import itertools
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidRequest
+from lakelog.errors import LakelogError
 from lakelog.ingest.columns import list_names
-from lakelog.ingest.files.detection import identify_header
-from lakelog.ingest.files.tasks import get_codec
+from lakelog.ingest.files.detection import CsvSettings, detect_encoding, detect_json_layout, identify_header
+from lakelog.ingest.files.partitions import parse_folders
+from lakelog.ingest.files.tasks import decompress, get_codec
 from lakelog.ingest.inputs.opening import FileOptions, build_csv_settings, detect_format
 from lakelog.ingest.inputs.tabular import flatten_types
-from lakelog.sources.files.bad_files import has_quarantine
+from lakelog.ingest.sharing import FileIndex
 from lakelog.sources.files.contents import Contents
-from lakelog.sources.files.listing import File
+from lakelog.sources.files.file_rows import open_unpacked
+from lakelog.sources.files.listing import MAX_HEADER_BYTES, File
 from lakelog.sources.files.plan import Load
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.storage.session import count_cores
@@ -32,8 +34,6 @@ BATCH_BYTES = 256 << 20
 BATCH_CORES = 4
 # The statement that commits an append lists its files, so their number is limited on any cluster.
 MAX_BATCH_FILES = 2000
-# Names that sort the same way as their URIs, which determine the order of files within one append.
-PLAIN_NAME = re.compile(r"[A-Za-z0-9._/=-]+")
 
 
 class BatchLimit:
@@ -50,60 +50,81 @@ class BatchLimit:
         """Return whether a file can join others in one append."""
         size = sum(member.size for member in batch) + file.size
         scale = max((len(batch) + 1) / BATCH_FILES, size / BATCH_BYTES)
-        is_plain = all(PLAIN_NAME.fullmatch(member.name) for member in (batch[-1], file))
-        return is_plain and len(batch) < MAX_BATCH_FILES and (scale <= 1 or scale <= self._scale)
+        return len(batch) < MAX_BATCH_FILES and (scale <= 1 or scale <= self._scale)
 
 
 def group_loads(
     topic: Topic, source: DirectorySettings, loads: Sequence[Load], contents: Contents
 ) -> Iterator[list[Load]]:
-    """Group consecutive files of one format, fingerprinting each as its batch is built.
+    """Group consecutive files that are read in the same way, fingerprinting each as its batch is built.
 
-    A file goes alone if it is a dump, Parquet, CSV with another header or out of order, if its name is not new, or if
-    records can be quarantined.
+    A file goes alone if it is a dump, out of order or unreadable, or if its name is not new.
     """
-    can_share = not source.sync and not has_quarantine(topic)
+    if source.sync or len(loads) < 2:
+        yield from ([load] for load in loads)
+        return
+    options = replace(FileOptions.of(**source.files), mapping=source.mapping, decode=source.decode)
+    settings = build_csv_settings(options, flatten_types(topic.types), list_names("key", topic.types.key))
     limit = BatchLimit(topic.log.spark)
-    batch: dict[File, Load] = {}
+    batch: list[Load] = []
+    files: list[File] = []
     batch_key: object = None
     for load in loads:
         file = load.delivery.files[0]
-        key = _get_batch_key(topic, source, file, contents) if can_share and load.is_ordinary else None
-        if batch:
-            is_in_order = not source.is_change_stream or file.name > next(reversed(batch)).name
-            if key is None or key != batch_key or not is_in_order or not limit.admits(list(batch), file):
-                yield list(batch.values())
-                batch = {}
-        batch[file] = load
+        key = _find_batch_key(file, options, settings, contents) if load.is_ordinary else None
+        if key is not None and (unpacked := contents.hash_unpacked(file)):
+            file = file._replace(size=unpacked.size)
+        if batch and (key is None or key != batch_key or not limit.admits(files, file)):
+            yield batch
+            batch = []
+            files = []
+        batch.append(load)
+        files.append(file)
         batch_key = key
-    if batch:
-        yield list(batch.values())
+    yield batch
 
 
-def _get_batch_key(topic: Topic, source: DirectorySettings, file: File, contents: Contents) -> object:
+def _find_batch_key(file: File, options: FileOptions, settings: CsvSettings, contents: Contents) -> object:
     """Return a key that is equal for files that can share an append, or None if the file must go alone."""
-    options = replace(FileOptions.of(**source.files), mapping=source.mapping)
+    import pyarrow
+
     try:
-        form = detect_format([file.path], options.form, messages=bool(source.decode))
-    except InvalidRequest:
+        form = detect_format([file.path], options.form, messages=bool(options.decode))
+        layout = _identify_layout(file, form, settings, contents)
+    except (LakelogError, OSError, ValueError, pyarrow.ArrowException):
         # Its own append reports that, after the files before it.
         return None
-    if form == "ndjson":
-        return form
-    if form != "csv" or get_codec(file.name):
+    if layout is None:
         return None
-    settings = build_csv_settings(options, flatten_types(topic.types), list_names("key", topic.types.key))
+    return form, layout, list(parse_folders(file.name.split("/")[:-1])), options.mapping.is_full_load(file.name)
+
+
+def _identify_layout(file: File, form: str, settings: CsvSettings, contents: Contents) -> object:
+    """Return a file's Parquet schema, CSV header or kind of JSON. A small file is not fetched again."""
+    import pyarrow
+    from pyarrow import parquet
+
     head = contents.read_head(file)
-    return identify_header(head, len(head) == file.size, file.name, settings)
+    is_whole = len(head) == file.size
+    if form == "parquet" or get_codec(file.name):
+        with decompress(pyarrow.BufferReader(head), file.name) if is_whole else open_unpacked(file) as data:
+            if form == "parquet":
+                footer = parquet.ParquetFile(data)
+                return footer.schema_arrow, [column.physical_type for column in footer.schema]
+            head = data.read(MAX_HEADER_BYTES)
+            is_whole = len(head) < MAX_HEADER_BYTES
+    if form == "csv":
+        return identify_header(head, is_whole, file.name, settings)
+    return detect_json_layout(head), detect_encoding(head)
 
 
-def split_batch(batch: Sequence[Load], message: str) -> list[Sequence[Load]]:
-    """Split a failed batch around the first file that the error's message names, or else around its first file.
+def split_batch(paths: Sequence[str], culprits: Iterable[str]) -> list[slice]:
+    """Split a batch that could not be appended, so that the files at fault go alone.
 
-    An error that names no file concerns the columns or the settings, and so usually every file.
+    If none is known, the first file does, because an error in the columns or the settings concerns every file. The
+    files after the last one are halved, so that finding many culprits does not take quadratic time.
     """
-    named = (index for index, load in enumerate(batch) if f"/{load.delivery.name}" in message)
-    index = next(named, 0)
-    middle = (index + 1 + len(batch)) // 2
-    parts = (batch[:index], batch[index : index + 1], batch[index + 1 : middle], batch[middle:])
-    return [part for part in parts if part]
+    named = set(map(FileIndex(paths).find, culprits))
+    alone = [index for index, path in enumerate(paths) if path in named] or [0]
+    cuts = {0, *alone, *(index + 1 for index in alone), (alone[-1] + 1 + len(paths)) // 2, len(paths)}
+    return [slice(start, end) for start, end in itertools.pairwise(sorted(cuts))]

@@ -107,11 +107,15 @@ def read_rows(
                 rows = list(itertools.islice(_parse_json(SampledStream(data), options.record_path, bounds), limit))
                 found = FileRows(form, None, rows, is_partial=bounds.is_exceeded or len(rows) == limit)
     except HeaderError as error:
-        raise InvalidRequest(f"{file.path}, line {error.args[0]}: {error.args[1]}.", effect=NOTHING_WRITTEN) from error
+        raise InvalidRequest(
+            f"{file.path}, line {error.args[0]}: {error.args[1]}.", effect=NOTHING_WRITTEN, file=file.path
+        ) from error
     except lines.RecordError as error:
-        raise InvalidRequest(f"{file.path}, {error}.", effect=NOTHING_WRITTEN) from error
+        raise InvalidRequest(f"{file.path}, {error}.", effect=NOTHING_WRITTEN, file=file.path) from error
     except (OSError, ValueError, RecursionError) as error:
-        raise InvalidRequest(f"{file.path} {describe_read_error(error)}.", effect=NOTHING_WRITTEN) from error
+        raise InvalidRequest(
+            f"{file.path} {describe_read_error(error)}.", effect=NOTHING_WRITTEN, file=file.path
+        ) from error
     folders = parse_folders(file.name.split("/")[:-1])
     found = found._replace(written_names=sorted(set().union(*found.rows)))
     names = {name: clean_name(name) for name in (*folders, *found.written_names)}

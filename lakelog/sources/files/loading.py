@@ -10,10 +10,9 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest, LakelogError, LogIncomplete, Refused, extend_message
 from lakelog.ingest.columns import fold_name, list_names
-from lakelog.ingest.files.file_order import sort_paths
 from lakelog.ingest.files.partitions import FileInDirectory
 from lakelog.ingest.inputs.opening import FileOptions
-from lakelog.ingest.staging.hazards import apply_policy
+from lakelog.ingest.staging.hazards import Hazard, apply_policy
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.loads import Appends
@@ -205,14 +204,11 @@ class _Loader:
             warnings = self._find_warnings(batch) | self._get_order_warnings(batch)
             result = append_batch(self.topic, self.source, batch, self.listing)
         except LakelogError as error:
+            if len(batch) > 1 and bad_files.may_load_apart(error):
+                groups = batches.split_batch([file.path for file in files], bad_files.list_culprits(error))
+                return all(self._load(batch[group]) for group in groups)
             if not bad_files.is_input_error(error):
                 raise
-            # Rules about a whole batch, such as its size, would judge a part of it differently.
-            if len(batch) > 1 and error.name == "GATE_FAILED":
-                extend_message(error, after=f"The batch has the files from {files[0].name} to {files[-1].name}.")
-                raise
-            if len(batch) > 1:
-                return all(map(self._load, batches.split_batch(batch, str(error))))
             if bad_files.can_set_aside(self.topic, self.source, batch[0].delivery, self.listing.contents, error):
                 return self._set_aside(batch[0], error)
             raise self._explain_stop(error, batch[0]) from error.__cause__
@@ -291,7 +287,7 @@ class _Loader:
         name = load.delivery.name
         mapping = self.source.mapping
         if load.hazard:
-            return apply_policy(self.topic.config, {load.hazard: 0})
+            return apply_policy(self.topic.config, {Hazard(load.hazard, file=load.delivery.files[0].path): 0})
         if load.completes:
             return {f"{name} has grown since it was loaded, so all of it was loaded again.": 0}
         if load.is_first_reuse and self._looks_for_dumps:
@@ -299,7 +295,9 @@ class _Loader:
             reason = dumps.compare_with_topic(self.topic, load.delivery.files[0], options, is_overwritten=True)
             remedy = f"{dumps.ADVICE} To delete them, {advice.advise_on_sync()}"
             if reason:
-                return apply_policy(self.topic.config, {f"{reason} {remedy}": 0})
+                return apply_policy(
+                    self.topic.config, {Hazard(f"{reason} {remedy}", file=load.delivery.files[0].path): 0}
+                )
             return {f"{name} has new content, which was loaded as further changes. {remedy}": 0}
         if mapping.preset == DMS and not load.is_correction:
             has_changes = not all(map(mapping.is_full_load, self.listing.entries))
@@ -344,9 +342,9 @@ def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load],
             )
 
     paths = [file.path for file in files]
-    order = "path" if source.is_change_stream or sort_paths(paths) == paths else "given"
-    options: dict[str, Any] = {"sync": True} if source.sync else {"file_order": order, "decode": source.decode}
+    options: dict[str, Any] = {"sync": True} if source.sync else {"file_order": "given", "decode": source.decode}
     token = SourceToken.of(source.identity, listing.build_entries(batch), require_unchanged)
+    token = replace(token, paths=tuple(f"{source.directory.rstrip('/')}/{load.delivery.name}" for load in batch))
     if batch[0].is_correction or batch[0].placement:
         token = replace(token, compared=ledger.CORRECTION, placement=batch[0].placement)
     return try_append(

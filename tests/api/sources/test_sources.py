@@ -150,7 +150,7 @@ def test_changed_file_is_rejected(lake: Lake, inbox: Path) -> None:
     assert "taken" in wrong.value.details
     (inbox / "c d.ndjson").write_text('{"key": "c", "tombstone": true}\n')
     ingested = append_from(topic, [source])[0]
-    assert names(ingested) == [["c d.ndjson"], ["c.ndjson"]]
+    assert names(ingested) == [["c d.ndjson", "c.ndjson"]]
     assert (ingested.known, topic.ends()) == (3, {0: 5})
 
     # A file grows while it is being read.
