@@ -14,6 +14,7 @@ from lakelog.ingest.staging.row_hazards import build_suspects
 from lakelog.model import derived
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.records import build_timestamp
+from lakelog.model.row_rules import list_rule_input
 from lakelog.model.spark_functions import F
 from lakelog.storage import frames
 
@@ -121,6 +122,7 @@ def _classify_rows(log: TopicLog, dump: Request, current: DataFrame, now: int) -
     new = staging.validate_records(log, records, now, keep=("is_doubtful",)).select(
         *("partition", "key", "value", "headers", "timestamp", "stamped", "tombstone"),
         *list_warning_columns(dump.rows),
+        *list_rule_input(dump.rows),
         "is_doubtful",
         F.expr("problem IS NOT NULL OR key IS NULL AS invalid"),
     )
@@ -218,4 +220,5 @@ def _build_records(changes: DataFrame) -> DataFrame:
         *("partition", "key", "value", "headers", "timestamp", "outcome = 'deleted' AS tombstone"),
         *("bigint(NULL) AS expected_offset", "string(NULL) AS problem", "string(NULL) AS raw"),
         *list_warning_columns(changes),
+        *list_rule_input(changes),
     )

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 # The maximum number of rules in the bitmask.
 MAX_ROW_RULES = 60
 VIOLATIONS = "broken"
+# An optional struct column of an append, whose fields rules can also use. See `quality.input_values`.
+INPUT = "rule_input"
 # Prefix that keeps the original columns from clashing with user-defined field names during evaluation.
 ORIGINAL_PREFIX = "__lakelog_held_"
 # Metadata columns available to rules, and their source columns.
@@ -114,7 +116,13 @@ def build_rule_columns(
         if source in available and name not in used_names
     }
     time = {"_now": build_timestamp(now, f"{prefix}{any_row}")} if "_now" not in used_names else {}
-    return [column.alias(name) for name, column in {**fields, **metadata, **time}.items()]
+    kept = [F.col(f"{prefix}{INPUT}.*")] if INPUT in available else []
+    return [*(column.alias(name) for name, column in {**fields, **metadata, **time}.items()), *kept]
+
+
+def list_rule_input(rows: DataFrame) -> list[str]:
+    """List `INPUT` if the rows have it, for a projection that precedes the rules."""
+    return [INPUT] if INPUT in rows.columns else []
 
 
 def evaluate_rules(rows: DataFrame, types: Types, rules: RowRules, now: int, *, unless: str | None = None) -> DataFrame:

@@ -28,7 +28,7 @@ def audit(log: TopicLog, *, now: int) -> Verdict:
     rules = [RowRule(check.name, check.condition or "") for check in suite.row_checks]
     errors = conditions.find_invalid_rules(rules, flat) | conditions.find_missing_columns(gx_checks, flat)
     metrics: dict[str, float | int] = {}
-    if any(check.type == METRIC or "$PARAMETER" in str(check.kwargs) for check in suite.checks):
+    if any(check.type == METRIC or check.parameters for check in suite.checks):
         with tables.translate_errors(log.silver):
             row_counts = {row["tombstone"]: int(row["count"]) for row in rows.groupBy("tombstone").count().collect()}
         metrics = {

@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING
 from lakelog.errors import LakelogError
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import HEADERS, build_schema, list_flat_columns
-from lakelog.model.row_rules import RowRule, RowRules, build_rule_columns
+from lakelog.model.row_rules import INPUT, RowRule, RowRules, build_rule_columns
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
+from lakelog.quality.parameters import QUOTED
 from lakelog.quality.suites import COLUMN_RULES, Check, Suite
 from lakelog.storage.lost_executors import raise_if_lost
 
@@ -22,23 +23,18 @@ if TYPE_CHECKING:
 
 # A Spark error condition and its message.
 ERROR_CONDITION = re.compile(r"\[[A-Z][A-Z0-9_.]+\] .+")
-# String literals, quoted identifiers and comments in SQL.
-QUOTED = re.compile(r"'(?:[^'\\]|\\.)*'|\"(?:[^\"\\]|\\.)*\"|`[^`]*`|--[^\n]*|/\*.*?\*/", re.DOTALL)
 # A window function would reorder the rows after they have been numbered.
 OVER = re.compile(r"\bover\s*\(", re.IGNORECASE)
 # Rules are evaluated separately to count, quarantine and write records, so a nondeterministic rule could lose or
 # duplicate a record.
 NONDETERMINISTIC_CALL = re.compile(
-    r"\b(?:(?:now|curdate|current_date|current_time|current_timestamp|localtimestamp"
-    r"|rand|randn|random|randstr|uniform|uuid|shuffle"
+    r"\b(?:current_time|rand|randn|random|randstr|uniform|uuid|shuffle"
     r"|monotonically_increasing_id|spark_partition_id|input_file_name|input_file_block_start|input_file_block_length"
-    r"|reflect|try_reflect|java_method)\s*\(|(?:to_)?unix_timestamp\s*\(\s*\))",
+    r"|reflect|try_reflect|java_method)\s*\(",
     re.IGNORECASE,
 )
-# Functions that need no parentheses. A column of the same name takes precedence.
-NONDETERMINISTIC_KEYWORD = re.compile(
-    r"(?<!\.)\b(?:current_date|current_time|current_timestamp|localtimestamp)\b(?!\s*[.(])", re.IGNORECASE
-)
+# A function that needs no parentheses. A column of the same name takes precedence.
+NONDETERMINISTIC_KEYWORD = re.compile(r"(?<!\.)\bcurrent_time\b(?!\s*[.(])", re.IGNORECASE)
 # Metadata columns that are available at every validation stage.
 METADATA_TYPES = {"partition": "integer", "timestamp": "timestamp", "headers": HEADERS, "tombstone": "boolean"}
 
@@ -53,17 +49,31 @@ def list_data_columns(log: TopicLog) -> list[str]:
     return [name for name, _, _ in list_flat_columns(log.types.key, log.types.value)]
 
 
-def find_suite_errors(log: TopicLog, suite: Suite, *, placed: bool) -> dict[str, str]:
+def find_suite_errors(log: TopicLog, suite: Suite, *, placed: bool, request: DataFrame | None = None) -> dict[str, str]:
     """Return an error message for each rule of a gate that does not fit the topic's columns. Starts no Spark job.
 
-    ``placed`` adds the offset and version, which exist only at the merge and table stages.
+    ``placed`` adds the offset and version, which exist only at the merge and table stages. ``request`` adds the
+    input columns that the rows of an append have kept.
     """
+    rows = _build_empty_rows(log, request, placed=placed)
+    return find_invalid_rules(suite.rules(quarantine=False).rules, rows) | find_missing_columns(suite.set_checks, rows)
+
+
+def list_unresolved_rules(log: TopicLog, suite: Suite, request: DataFrame | None = None) -> list[str]:
+    """List the rules of an append suite that read a column that does not exist. Starts no Spark job."""
+    rows = _build_empty_rows(log, request, placed=False)
+    errors = find_invalid_rules([RowRule(check.name, check.condition or "") for check in suite.row_checks], rows)
+    unresolved = [name for name, error in errors.items() if error.startswith("[UNRESOLVED_COLUMN")]
+    return [*unresolved, *find_missing_columns(suite.set_checks, rows)]
+
+
+def _build_empty_rows(log: TopicLog, request: DataFrame | None, *, placed: bool) -> DataFrame:
     column_types: dict[str, str | DataType] = {**METADATA_TYPES, "key": log.types.key, "value": log.types.value}
     if placed:
         column_types |= {"offset": "long", "version": log.rule.version_type(log.types.value)}
-    schema = build_schema(**column_types)
-    rows = flatten_rows(log, log.spark.createDataFrame([], schema), 0)
-    return find_invalid_rules(suite.rules(quarantine=False).rules, rows) | find_missing_columns(suite.set_checks, rows)
+    if request is not None and INPUT in request.columns:
+        column_types[INPUT] = request.schema[INPUT].dataType
+    return flatten_rows(log, log.spark.createDataFrame([], build_schema(**column_types)), 0)
 
 
 def find_invalid_rules(rules: Sequence[RowRule], rows: DataFrame) -> dict[str, str]:

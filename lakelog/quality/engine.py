@@ -6,44 +6,39 @@ raises or has no result is reported as broken.
 
 from __future__ import annotations
 
-import contextlib
-import logging
-import os
-import threading
-import warnings
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidConfig, NotReady
+from lakelog.errors import InvalidConfig
+from lakelog.ingest.staging.row_checks import TIME_TYPES
+from lakelog.ingest.values.numbers import INTEGERS
 from lakelog.model.config import did_you_mean
-from lakelog.model.names import format_json_key
+from lakelog.model.names import format_json_key, quote_identifier
 from lakelog.model.results import FAILED, PASSED, Finding
 from lakelog.model.row_rules import METADATA_COLUMNS, UNFLATTENED_COLUMNS
 from lakelog.model.spark_functions import F
 from lakelog.quality import findings
-from lakelog.quality.rowwise import ROW_WISE, SQL_ONLY
+from lakelog.quality.library import use_library
+from lakelog.quality.rowwise import ROW_WISE, SQL_ONLY, STRFTIME
 from lakelog.quality.suites import COLUMN_RULES, CUSTOM_EXPECTATIONS, ROWS, Check
 from lakelog.storage.lost_executors import raise_if_lost
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-# Expectations that are incorrect or unsafe on Spark, and their replacements.
+# Expectations that are incorrect, unsafe or not implemented on Spark, and their replacements.
 UNSUPPORTED = {
     "unexpected_rows_expectation": "expect_query_to_return_no_rows",
     "expect_column_values_to_be_increasing": "expect_query_to_return_no_rows with lag() over an order",
     "expect_column_values_to_be_decreasing": "expect_query_to_return_no_rows with lag() over an order",
+    "expect_column_values_to_be_dateutil_parseable": STRFTIME,
+    "expect_query_results_to_match_comparison": "expect_query_to_return_no_rows",
+    "expect_table_row_count_to_equal_other_table": "expect_query_to_return_no_rows",
 }
-# These loggers print several kilobytes for each check that raises. The finding already contains the error.
-NOISY_LOGGERS = (
-    "great_expectations.validator.metrics_calculator",
-    "great_expectations.validator.validator",
-    "great_expectations.expectations.expectation",
-)
+# These compare a column's value with their bounds in Python.
+EXTREMES = ("expect_column_min_to_be_between", "expect_column_max_to_be_between")
 MAX_EXAMPLES = 20
-# Great Expectations' current context, the warning filters and the log levels all belong to the whole process.
-_lock = threading.RLock()
 
 
 def validate_checks(checks: Sequence[Check]) -> None:
@@ -54,7 +49,7 @@ def validate_checks(checks: Sequence[Check]) -> None:
         NotReady: Great Expectations is not installed.
     """
     if checks:
-        with _use_library():
+        with use_library():
             _build_expectations(checks)
 
 
@@ -74,24 +69,67 @@ def run(
     """
     by_scope: dict[str | None, list[Check]] = {}
     results = []
-    for check in checks:
+    column_types = dict(rows.dtypes) if checks else {}
+    for written in checks:
+        try:
+            check = _evaluate_parameters(written, parameters)
+        except InvalidConfig as error:
+            results.append(findings.build_broken_finding(written, str(error)))
+            continue
+        column_type = column_types.get(str(check.kwargs.get("column")), "")
+        if check.type in EXTREMES and column_type in TIME_TYPES:
+            check = _convert_bounds(check, rows, column_type)
+        if check.type == STRFTIME and column_type in INTEGERS:
+            text = f"_digits_{len(rows.columns)}"
+            rows = rows.withColumn(text, F.col(quote_identifier(check.kwargs["column"])).cast("string"))
+            check = replace(check, kwargs={**check.kwargs, "column": text})
         if check.type in COLUMN_RULES:
-            results.append(_run_column_rule(check, rows, parameters, columns))
+            results.append(_run_column_rule(check, rows, columns))
+        elif check.type == STRFTIME and column_type in TIME_TYPES:
+            results.append(findings.build_vacuous_finding(check, f"the values are of type {column_type}, not text"))
         else:
-            scope = check.applies if check.type in SQL_ONLY and check.applies else check.scope
+            scope = check.applies if _runs_as_sql(check) and check.applies else check.scope
             by_scope.setdefault(scope, []).append(check)
     for scope, group in by_scope.items():
-        results += _run_suite(group, rows if scope is None else rows.filter(scope), parameters)
+        results += _run_suite(group, rows if scope is None else rows.filter(scope))
     by_name = {finding.rule: finding for finding in results}
     return [by_name[check.name] for check in checks]
 
 
-def _run_column_rule(check: Check, rows: DataFrame, parameters: Mapping[str, Any], columns: Sequence[str]) -> Finding:
+def _runs_as_sql(check: Check) -> bool:
+    """Return whether an audit evaluates a built-in row rule by its SQL condition, as the gates do."""
+    return check.type in SQL_ONLY or (check.type in ROW_WISE and bool(check.parameters))
+
+
+def _evaluate_parameters(check: Check, parameters: Mapping[str, Any]) -> Check:
+    if _runs_as_sql(check) or not check.parameters:
+        return check
+    values = {name: parameter.evaluate(parameters) for name, parameter in check.parameters.items()}
+    evaluated = replace(check, kwargs={**check.kwargs, **values})
+    validate_checks([evaluated])
+    return evaluated
+
+
+def _convert_bounds(check: Check, rows: DataFrame, column_type: str) -> Check:
+    """Give the bounds the form in which Spark returns the column's values: a date, or a time without a zone.
+
+    Python cannot compare either with a time that has a zone. A bound without one is in the session's, as in row rules.
+    """
+    bounds = [
+        F.lit(check.kwargs[name]).try_cast("timestamp_ltz").cast(column_type).alias(name)
+        for name in ("min_value", "max_value")
+        if isinstance(check.kwargs.get(name), str)
+    ]
+    converted = rows.sparkSession.range(0, 1, 1, 1).select(*bounds).collect()[0].asDict() if bounds else {}
+    return replace(check, kwargs={**check.kwargs, **{name: time for name, time in converted.items() if time}})
+
+
+def _run_column_rule(check: Check, rows: DataFrame, columns: Sequence[str]) -> Finding:
     """Evaluate a column rule on an empty DataFrame that has the given columns."""
     metadata = {*METADATA_COLUMNS, *UNFLATTENED_COLUMNS, "_now"}.intersection(rows.columns).difference(columns)
     names = [*columns, *(name for name in check.columns if name in metadata)]
     empty = rows.sparkSession.range(0).select(*[F.lit("").alias(name) for name in names])
-    (finding,) = _run_suite([check], empty, parameters)
+    (finding,) = _run_suite([check], empty)
     if finding.outcome != FAILED:
         return finding
     missing = ", ".join(name for name in check.columns if name not in names)
@@ -99,8 +137,8 @@ def _run_column_rule(check: Check, rows: DataFrame, parameters: Mapping[str, Any
     return replace(finding, observed=observed[:500])
 
 
-def _run_suite(checks: Sequence[Check], rows: DataFrame, parameters: Mapping[str, Any]) -> list[Finding]:
-    with _use_library():
+def _run_suite(checks: Sequence[Check], rows: DataFrame) -> list[Finding]:
+    with use_library():
         import great_expectations as gx
 
         context = _create_context()
@@ -114,7 +152,6 @@ def _run_suite(checks: Sequence[Check], rows: DataFrame, parameters: Mapping[str
         try:
             validation = definition.run(
                 batch_parameters={"dataframe": rows},
-                expectation_parameters=dict(parameters),
                 result_format={"result_format": "BASIC"},
             )
         except Exception as error:
@@ -187,12 +224,7 @@ def _get_first_line(text: str) -> str:
 
 def _build_expectations(checks: Sequence[Check]) -> list[Any]:
     """Build fresh expectation objects. An expectation cannot be reused once it has been added to a suite."""
-    try:
-        import great_expectations as gx
-    except ImportError as error:
-        raise NotReady(
-            "great-expectations is not installed. Run `pip install '.[quality]'` in a lakelog checkout."
-        ) from error
+    import great_expectations as gx
     from great_expectations.expectations.registry import list_registered_expectation_implementations
 
     from lakelog.quality import expectations  # noqa: F401 - registers lakelog's custom expectations
@@ -201,19 +233,17 @@ def _build_expectations(checks: Sequence[Check]) -> list[Any]:
     built = []
     for index, check in enumerate(checks):
         if check.type in UNSUPPORTED:
-            raise InvalidConfig(
-                f"{check.where}: {check.type} gives incorrect results with Spark. Use {UNSUPPORTED[check.type]}."
-            )
+            raise InvalidConfig(f"{check.where}: {check.type} does not work with Spark. Use {UNSUPPORTED[check.type]}.")
         if check.type not in registered:
             hint = did_you_mean(check.type, [*CUSTOM_EXPECTATIONS, *ROW_WISE, *registered])
             raise InvalidConfig(f"{check.where}: there is no expectation {check.type!r}.{hint}")
         document: dict[str, Any] = {
             "type": check.type,
-            "kwargs": dict(check.kwargs),
+            "kwargs": {**check.kwargs, **{name: {"$PARAMETER": str(item)} for name, item in check.parameters.items()}},
             "severity": check.severity,
             "meta": {"lakelog": index},
         }
-        if check.type in SQL_ONLY:
+        if _runs_as_sql(check):
             document |= {
                 "type": ROWS,
                 "kwargs": {"name": check.name, "expression": check.condition, "mostly": check.mostly},
@@ -251,15 +281,3 @@ def _create_context() -> Any:
         progress_bars={"globally": False, "metric_calculations": False},
     )
     return gx.get_context(mode="ephemeral", project_config=config)
-
-
-@contextlib.contextmanager
-def _use_library() -> Iterator[None]:
-    """Let one thread at a time use Great Expectations, without Python warnings and its noisy loggers."""
-    os.environ.setdefault("GX_ANALYTICS_ENABLED", "false")
-    with _lock, warnings.catch_warnings(), contextlib.ExitStack() as levels:
-        warnings.simplefilter("ignore")
-        for logger in map(logging.getLogger, NOISY_LOGGERS):
-            levels.callback(logger.setLevel, logger.level)
-            logger.setLevel(logging.CRITICAL)
-        yield

@@ -58,6 +58,11 @@ def build_broken_finding(check: Check, reason: str) -> Finding:
     return Finding(check.name, check.type, check.severity, BROKEN, check.description, " ".join(reason.split())[:500])
 
 
+def build_vacuous_finding(check: Check, reason: str) -> Finding:
+    """Build the finding for a rule that passes because it has nothing to check."""
+    return Finding(check.name, check.type, check.severity, PASSED, check.description, reason, 0, 0)
+
+
 def list_broken_findings(suite: Suite, errors: Mapping[str, str]) -> list[Finding]:
     """Build a finding for each rule that has an error, in the suite's order."""
     return [build_broken_finding(check, errors[check.name]) for check in suite.checks if check.name in errors]

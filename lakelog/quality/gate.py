@@ -16,7 +16,7 @@ from __future__ import annotations
 import uuid
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import LakelogError
 from lakelog.ingest.staging import screening
@@ -31,7 +31,8 @@ from lakelog.model.records import as_datetime
 from lakelog.model.results import BROKEN, FAILED, PASSED, QUARANTINED, Appended, Finding, Verdict
 from lakelog.model.row_rules import RowRules
 from lakelog.model.topic_log import TopicLog
-from lakelog.quality import conditions, deletes, engine, quarantine
+from lakelog.model.warning import log_warning
+from lakelog.quality import conditions, deletes, engine, input_values, quarantine
 from lakelog.quality.findings import (
     BROKEN_RULE_ADVICE,
     build_gate_error,
@@ -41,7 +42,15 @@ from lakelog.quality.findings import (
     list_broken_findings,
 )
 from lakelog.quality.suites import COLUMN_RULES, METRIC, Suite
+from lakelog.storage import tables
 from lakelog.storage.lost_executors import raise_if_lost
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+    from lakelog.ingest.inputs.tabular import TabularInput
+    from lakelog.ingest.request import RecordSource, Request
+    from lakelog.model.mapping import RowMapping
 
 NOT_WRITTEN = "the batch was not written"
 # Advice for a failed batch: row rules in a plain append, in a conditional append, batch-level rules, and a requeue.
@@ -79,6 +88,10 @@ class AppendGate:
     # This attempt's ID, and whether it adopted the quarantined records of an interrupted or slow attempt.
     _attempt: str = field(default_factory=lambda: uuid.uuid4().hex, init=False)
     _again: bool = field(default=False, init=False)
+    # The input, its parsed rows, and the rules that those cannot be checked against.
+    _input: input_values.TappedInput | None = field(default=None, init=False)
+    _rows: DataFrame | None = field(default=None, init=False)
+    _skipped: set[str] = field(default_factory=set, init=False)
 
     @property
     def rules(self) -> RowRules:
@@ -91,6 +104,40 @@ class AppendGate:
     def needs_columns(self) -> bool:
         """Whether a rule checks which columns the input has."""
         return any(check.type in COLUMN_RULES for check in self.suite.checks)
+
+    def tap(self, source: TabularInput | RecordSource, mapping: RowMapping) -> TabularInput | RecordSource:
+        """Make an input keep the values that only the suite reads. Pass the parsed request to `bind`."""
+        if self.requeue:
+            self._skip(input_values.list_rules_on_written_times(self.suite, self.log.types))
+            return source
+        written = self.suite if self._input is None else self._input.suite
+        self._input = input_values.tap_input(self.log, written, source, mapping)
+        return self._input.source
+
+    def bind(self, request: Request) -> Request:
+        """Let the rules read the values that `tap` has kept."""
+        if self._input is not None:
+            request, self.suite = self._input.bind(self.log, request)
+            self._rows = request.rows
+        return request
+
+    def _skip(self, names: Sequence[str]) -> None:
+        self._skipped.update(names)
+        self.suite = replace(self.suite, checks=tuple(check for check in self.suite.checks if check.name not in names))
+
+    def _require_valid_suite(self) -> None:
+        """Check the rules against the columns. Requeued records and deletes by key need only the topic's columns."""
+        engine.validate_checks(self.suite.set_checks)
+        errors = conditions.find_suite_errors(self.log, self.suite, placed=False, request=self._rows)
+        if errors and (self.requeue or self._has_only_deletes()):
+            self._skip(conditions.list_unresolved_rules(self.log, self.suite, self._rows))
+            errors = conditions.find_suite_errors(self.log, self.suite, placed=False, request=self._rows)
+        if errors:
+            raise self._record_broken(errors)
+
+    def _has_only_deletes(self) -> bool:
+        with tables.translate_errors(self.log.name), tables.translate_input_errors():
+            return self._rows is not None and self._rows.filter("NOT tombstone AND value IS NOT NULL").isEmpty()
 
     def staged(self, stage: Stage, *, assume: bool = True) -> Batch:
         """Stage the request and evaluate the row rules.
@@ -107,15 +154,13 @@ class AppendGate:
         Cost: nothing beyond staging. If staging raises, it is repeated without rules, then once per rule, and then
         with all rules if no single one raised.
         """
+        self._require_valid_suite()
         rules = self.rules
         only_row_rules = len(self.suite.row_checks) == len(self.suite.checks)
         fails_on_violation = all(check.splits for check in self.suite.checks if check.severity == "critical")
         assume = assume and only_row_rules and fails_on_violation and not rules.quarantine
         # Records quarantined by an earlier attempt are removed before the write, so the rules must pass first.
         assume = assume and not (self.named and quarantine.exists(self.log))
-        engine.validate_checks(self.suite.set_checks)
-        if errors := conditions.find_suite_errors(self.log, self.suite, placed=False):
-            raise self._record_broken(errors)
         try:
             return stage(rules, assume)
         except LakelogError:
@@ -256,6 +301,8 @@ class AppendGate:
             return answer
         run = self.record_verdict(answer.version)
         warnings = self.verdict.warnings() | deletes.list_warnings(self.verdict.findings)
+        for name in sorted(self._skipped) if answer.records else ():
+            log_warning("%s: rule %s was not checked: it reads input that these records lack.", self.log.name, name)
         return replace(answer, quarantined=self.verdict.quarantined, warnings=warnings, run=run)
 
     def record_verdict(self, version: int | None) -> str | None:

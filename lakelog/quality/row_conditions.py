@@ -13,6 +13,7 @@ from typing import Any
 
 from lakelog.errors import InvalidConfig
 from lakelog.model.names import quote_identifier, quote_literal
+from lakelog.quality.parameters import Parameter
 
 PARSERS = ("spark", "pandas", "great_expectations", "great_expectations__experimental__")
 COMPARISONS = {ast.Eq: "==", ast.NotEq: "!=", ast.Lt: "<", ast.LtE: "<=", ast.Gt: ">", ast.GtE: ">="}
@@ -44,7 +45,9 @@ def translate_row_condition(arguments: Mapping[str, Any]) -> str | None:
 
 
 def format_literal(value: Any) -> str:
-    """Format a JSON value as a SQL literal."""
+    """Format a JSON value, or a time relative to now, as SQL."""
+    if isinstance(value, Parameter):
+        return value.format_time()
     if value is None:
         return "NULL"
     if isinstance(value, bool):

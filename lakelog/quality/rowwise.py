@@ -150,6 +150,13 @@ ROW_WISE: dict[str, tuple[set[str], Callable[[Arguments], str]]] = {
 }
 # Great Expectations has no Spark implementation of these, so audits evaluate their SQL conditions too.
 SQL_ONLY = {name for name in ROW_WISE if "like_pattern" in name}
+STRFTIME = f"{COLUMN}match_strftime_format"
+# The expectations about how a value is written. Great Expectations evaluates the first two.
+TEXT_RULES = {
+    STRFTIME,
+    f"{COLUMN}match_json_schema",
+    *(name for name in ROW_WISE if any(word in name for word in ("match", "lengths", "json"))),
+}
 
 
 def build_condition(type_name: str, arguments: Arguments) -> str:

@@ -22,9 +22,11 @@ from typing import Any
 from lakelog.errors import InvalidConfig
 from lakelog.ingest.columns import match_names
 from lakelog.model.config import did_you_mean
+from lakelog.model.mapping import find_references
 from lakelog.model.names import quote_identifier
 from lakelog.model.row_rules import MAX_ROW_RULES, RowRule, RowRules
 from lakelog.quality import rowwise
+from lakelog.quality.parameters import Parameter, pin_clock, resolve_argument
 from lakelog.quality.row_conditions import translate_row_condition
 
 STAGES = ("append", "merge", "table")
@@ -91,6 +93,7 @@ class Check:
         applies: The SQL condition for the applicable rows, or None for all rows.
         where: The file and position, for error messages.
         scope: The SQL condition for the rows that Great Expectations is given, or None for all rows.
+        reads_values: The rule reads input that a delete may lack, although it may name no value column.
     """
 
     name: str
@@ -103,6 +106,7 @@ class Check:
     applies: str | None = None
     where: str = ""
     scope: str | None = None
+    reads_values: bool = False
 
     @property
     def columns(self) -> list[str]:
@@ -111,6 +115,17 @@ class Check:
         for argument in COLUMN_LIST_ARGUMENTS:
             names += self.kwargs[argument] if isinstance(self.kwargs.get(argument), list) else []
         return [name for name in names if isinstance(name, str)]
+
+    @property
+    def references(self) -> list[str]:
+        """The names of all columns that the rule may read, mixed with those of nested fields and SQL keywords."""
+        texts = [str(self.kwargs.get(name) or "") for name in ("expression", "query", "row_condition")]
+        return [*(name for path in find_references(*texts) for name in path), *self.columns]
+
+    @property
+    def parameters(self) -> dict[str, Parameter]:
+        """The arguments that get their values when the suite runs."""
+        return {name: value for name, value in self.kwargs.items() if isinstance(value, Parameter)}
 
     @property
     def skipped_counter(self) -> str:
@@ -283,7 +298,7 @@ def _parse_check(
     severity = entry.get("severity", "critical")
     if severity not in SEVERITIES:
         raise InvalidConfig(f"{type_name}: severity {severity!r} must be one of {', '.join(SEVERITIES)}.")
-    kwargs = _resolve_arguments(type_name, kwargs, parameters, stage)
+    kwargs = _resolve_arguments(kwargs, parameters, stage)
     description = entry.get("description") or _generate_description(type_name, kwargs)
     if not isinstance(description, str):
         raise InvalidConfig(f"{type_name}: the description must be a string, not {description!r}.")
@@ -291,6 +306,9 @@ def _parse_check(
     if not isinstance(name, str):
         raise InvalidConfig(f"{type_name}: the name must be a string, not {name!r}.")
     kwargs = _respell_columns(kwargs, columns)
+    for argument in ("expression", "row_condition"):
+        if isinstance(kwargs.get(argument), str):
+            kwargs[argument] = pin_clock(kwargs[argument], columns)
     if type_name == "unexpected_rows_expectation" and isinstance(kwargs.get("unexpected_rows_query"), str):
         # Great Expectations' own implementation gives incorrect results with Spark.
         query = kwargs.pop("unexpected_rows_query").rstrip("; \t\r\n")
@@ -309,19 +327,13 @@ def _parse_check(
     return Check(name, type_name, kwargs, severity, description.strip(), condition, float(mostly), applies)
 
 
-def _resolve_arguments(
-    type_name: str, kwargs: Mapping[str, Any], parameters: Mapping[str, Any], stage: str
-) -> dict[str, Any]:
+def _resolve_arguments(kwargs: Mapping[str, Any], parameters: Mapping[str, Any], stage: str) -> dict[str, Any]:
     """Fill in the suite's parameters, drop ignored arguments and translate the row condition to SQL."""
-    resolved = {name: value for name, value in kwargs.items() if name not in IGNORED_ARGUMENTS}
-    for name, value in resolved.items():
-        if isinstance(value, dict) and isinstance(parameter := value.get("$PARAMETER"), str):
-            if parameter in parameters:
-                resolved[name] = parameters[parameter]
-            elif type_name in rowwise.ROW_WISE and parameter not in (*METRICS[stage], "now"):
-                raise InvalidConfig(
-                    f"{type_name}: the parameter {parameter!r} has no value. Set it in suite_parameters."
-                )
+    resolved = {
+        name: resolve_argument(value, parameters, METRICS[stage])
+        for name, value in kwargs.items()
+        if name not in IGNORED_ARGUMENTS
+    }
     if (condition := translate_row_condition(resolved)) is not None:
         resolved |= {"row_condition": condition, "condition_parser": "spark"}
     return resolved

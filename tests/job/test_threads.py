@@ -13,7 +13,7 @@ from lakelog.job import notebook
 from lakelog.job.running import engines, steps
 from lakelog.job.running.engines import Engines
 from lakelog.job.running.steps import StepResult
-from lakelog.quality import engine
+from lakelog.quality import engine, library
 from lakelog.storage.statement import override_conf
 from tests.quality.folders import stock, write
 from tests.tables import unpack_lake
@@ -50,7 +50,7 @@ def test_no_step_starts_after_a_notebook_is_interrupted(tmp_path, monkeypatch):
 
 
 def test_overlapping_checks_restore_the_warning_filters_and_log_levels(monkeypatch):
-    logger = logging.getLogger(engine.NOISY_LOGGERS[0])
+    logger = logging.getLogger(library.NOISY_LOGGERS[0])
     before = list(warnings.filters), logger.level
     second = threading.Thread(target=engine.validate_checks, args=(["second"],))
     second_is_inside = threading.Event()

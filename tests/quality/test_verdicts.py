@@ -132,11 +132,12 @@ def test_empty_batch_passes_row_rules_but_has_no_maximum(lake: Lake, tmp_path: P
         0,
     )
     write(tmp_path / "suites", "t", append=[stock("expect_column_max_to_be_between", column="value", max_value=9)])
-    for batch in ([], [{"key": "a", "tombstone": True}]):
+    advice = ", counting 1 delete; set quality.deletes=exempt to exempt deletes"
+    for batch, note in (([], ""), ([{"key": "a", "tombstone": True}], advice)):
         with pytest.raises(GateFailed) as error:
             topic.append(batch)
         assert (error.value.name, error.value.details["rules"]) == ("GATE_FAILED", ["column_max_to_be_between(value)"])
-        assert "column_max_to_be_between(value) (there are no values to check) failed" in str(error.value)
+        assert f"column_max_to_be_between(value) (there are no values to check{note}) failed" in str(error.value)
     assert read_versions(lake.root, "t") == before
 
 

@@ -32,7 +32,7 @@ from lakelog.model.records import (
     build_timestamp,
     measure_record,
 )
-from lakelog.model.row_rules import VIOLATIONS, RowRules, evaluate_rules
+from lakelog.model.row_rules import VIOLATIONS, RowRules, evaluate_rules, list_rule_input
 from lakelog.model.segments import PartitionBatch
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
@@ -111,6 +111,7 @@ def validate_records(log: TopicLog, request: DataFrame, now: int, keep: Sequence
         "raw",
         *list_warning_columns(request),
         *list_masks(request),
+        *list_rule_input(request),
         *keep,
     )
 
