@@ -25,11 +25,9 @@ def spell_option(name: str, value: object = True) -> str:
     """
     flag = name.replace("_", "-")
     if isinstance(value, bool):
-        option = f"--{flag}" if value else f"--no-{flag}"
-    else:
-        items = value if isinstance(value, (list, tuple)) else [value]
-        option = " ".join(f"--{flag} {quote_argument(str(item))}" for item in items)
-    return choose_hint(f"{name}={value!r}", option)
+        return choose_hint(f"{name}={value}", f"--{flag}" if value else f"--no-{flag}")
+    items = value if isinstance(value, (list, tuple)) else [value]
+    return choose_hint(f"{name}={value!r}", " ".join(f"--{flag} {quote_argument(str(item))}" for item in items))
 
 
 def spell_options(**options: object) -> str:

@@ -151,11 +151,11 @@ def test_advice_names_the_topic_of_the_operation() -> None:
 
 
 def test_options_are_spelled_for_the_interface() -> None:
-    options = {"null": ["NA", "n a"], "sync": False, "dry_run": True, "where": "id != 'Total'", "types": None}
+    options = {"null": ["NA", "n a"], "sync": False, "dry_run": True, "where": "id = 'Total'", "types": None}
 
-    assert spell_options(**options) == """null=['NA', 'n a'], sync=False, dry_run=True, where="id != 'Total'\""""
+    assert spell_options(**options) == """null=['NA', 'n a'], sync=False, dry_run=True, where="id = 'Total'\""""
     with command_line_hints():
-        assert spell_options(**options) == """--null NA --null 'n a' --no-sync --dry-run --where "id != 'Total'\""""
+        assert spell_options(**options) == """--null NA --null 'n a' --no-sync --dry-run --where "id = 'Total'\""""
 
 
 def follow(cli: Cli, call: str) -> None:
