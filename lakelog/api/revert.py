@@ -15,11 +15,12 @@ from lakelog.errors import InvalidRequest
 from lakelog.latest.fresh import TopicState, read_topic_state
 from lakelog.log.loads import Appends
 from lakelog.log.state import require_writable
-from lakelog.maintenance.revert import steps
+from lakelog.maintenance.revert import entries, steps
 from lakelog.maintenance.revert.changes import KINDS, Changes, compute_changes
-from lakelog.maintenance.revert.target import Target, choose
+from lakelog.maintenance.revert.target import Target, choose, list_revertible
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.progress import open_silver
+from lakelog.model.hints import spell_option
 from lakelog.model.loads import Load, Reverted
 from lakelog.model.results import Appended
 from lakelog.model.retry import Attempts
@@ -30,10 +31,11 @@ from lakelog.snapshots import retention
 LOGGER = logging.getLogger("lakelog")
 
 
-def revert_loads(context: TopicContext, loads: Sequence[Any], *, dry_run: bool) -> Reverted:
+def revert_loads(context: TopicContext, loads: Sequence[Any], *, dry_run: bool, reload: bool = False) -> Reverted:
     """Compute the table without the loads, and only then write."""
-    if not isinstance(dry_run, bool):
-        raise InvalidRequest(f"dry_run must be True or False, got {dry_run!r}.", effect="Nothing was changed.")
+    for name, flag in (("dry_run", dry_run), ("reload", reload)):
+        if not isinstance(flag, bool):
+            raise InvalidRequest(f"{name} must be True or False, got {flag!r}.", effect="Nothing was changed.")
     names = _parse_names(loads)
     choice = None
     attempts = Attempts(context.name, "could not start the revert", effect="Nothing was changed.")
@@ -47,17 +49,22 @@ def revert_loads(context: TopicContext, loads: Sequence[Any], *, dry_run: bool) 
         appends = Appends(log, state.end.version)
         choice = choice or choose(log.name, appends, names)
         target = Target.of(appends, choice)
-        if not target.ranges:
-            return replace(_describe(context, state, target), epoch=state.end.epoch, dry_run=dry_run, repeated=True)
-        changes = compute_changes(log, state, target)
         result = _describe(context, state, target)
+        if reload:
+            result = replace(result, reloads=_list_reloads(log.name, target))
+        if not target.ranges and not entries.plan_entries(target, reload=reload):
+            return replace(result, epoch=state.end.epoch, dry_run=dry_run, repeated=True)
+        changes = compute_changes(log, state, target) if target.ranges else None
         if dry_run:
-            return replace(_add_counts(context, result, changes), samples=changes.collect_samples(log), dry_run=True)
+            samples = changes.collect_samples(log) if changes else []
+            return replace(_add_counts(context, result, changes), samples=samples, dry_run=True)
 
-        intent = steps.begin(log, target, state.end, now=context.clock())
+        intent = steps.begin(log, target, state.end, now=context.clock(), reload=reload)
         if intent is None:
             continue
         committed = steps.finish(log, intent, now=context.clock(), planned=changes)
+        if changes is None:
+            return result
         if committed is None and Target.of(Appends(log), choice).ranges:
             # The revert was abandoned. The next attempt reports why.
             continue
@@ -89,11 +96,22 @@ def _parse_names(loads: Sequence[Any]) -> list[str]:
     return names
 
 
+def _list_reloads(topic: str, target: Target) -> list[str]:
+    names = sorted(content["name"] for _, content in entries.list_reloads(target))
+    if not names:
+        raise InvalidRequest(
+            f"{topic}: that load did not come from a directory source, or a later file has replaced it there.",
+            effect="Nothing was changed.",
+            fix=f"Revert it without {spell_option('reload')}, and then append its data again.",
+        )
+    return names
+
+
 def _describe(context: TopicContext, state: TopicState, target: Target) -> Reverted:
     """Describe what the revert removes, and the consumer groups and snapshots that have it."""
     log = context.log
     firsts = target.firsts
-    loads = {load.id: load for load in target.appends.list_loads()}
+    loads = {load.id: load for load in list_revertible(target.appends)}
     files = [path for batch, paths in target.choice.items() if batch in loads for path in paths or loads[batch].files]
     readers = [
         group
@@ -113,13 +131,17 @@ def _describe(context: TopicContext, state: TopicState, target: Target) -> Rever
         log.name,
         list(target.choice),
         list(dict.fromkeys(files)),
-        target.records,
+        sum(part.records for part in target.ranges if part.batch in target.choice),
         state.end.epoch + 1,
         readers=sorted(readers),
         snapshots=snapshots,
+        dumps=[dump.files[0] if len(dump.files) == 1 else dump.id for dump in target.later_dumps],
     )
 
 
-def _add_counts(context: TopicContext, result: Reverted, changes: Changes) -> Reverted:
+def _add_counts(context: TopicContext, result: Reverted, changes: Changes | None) -> Reverted:
+    if changes is None:
+        return result
+    kept = sum(part.records for part in changes.kept.ranges if part.batch in result.loads)
     counts: dict[str, Any] = {name: changes.counts[name] for name in (*KINDS, "derived")}
-    return replace(result, derived_keys=changes.collect_derived_keys(context.log), **counts)
+    return replace(result, derived_keys=changes.collect_derived_keys(context.log), kept=kept, **counts)

@@ -25,11 +25,12 @@ from lakelog.log.append_conditions import LOG_MOVED
 from lakelog.log.ledger import SourceToken
 from lakelog.log.loads import Appends
 from lakelog.log.tokens import SyncToken, Token
-from lakelog.maintenance.revert.places import LoadOrder
+from lakelog.maintenance.revert.dumps import find_last_dump
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Appended, Synced
+from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, tables
@@ -79,25 +80,51 @@ def sync_dump(
         return Synced(context.name, None, dry_run, dict(warnings), **comparer.counts)
     token = SyncToken(token) if isinstance(token, str) else token
     paths = tuple(normalize_path(path) for named in list_paths(source) for path in expand_glob(named))
+
+    def rewrite(log: TopicLog, dump: Request, end: LogEnd, now: int) -> Request:
+        request = comparer(log, dump, end, now)
+        if token is None and comparer.difference and comparer.difference.is_only_late:
+            return _drop_repeated_rows(log, request, end)
+        return request
+
     result = append.append_records(
-        context, source, files, mapping, token=token, epoch=epoch, rewrite=comparer, dump=paths
+        context, source, files, mapping, token=token, epoch=epoch, rewrite=rewrite, dump=paths
     )
-    if result.batch is None and comparer.end is not None:
-        result = replace(result, version=_record_agreement(context, comparer.end))
+    if result.batch is None and comparer.end is not None and not comparer.counts["late"]:
+        result = replace(result, version=_record_agreement(context, comparer.end, paths))
     return Synced(context.name, result, dry_run, result.warnings, **comparer.counts)
 
 
-def _record_agreement(context: TopicContext, end: LogEnd) -> int | None:
-    """Record that a dump agreed with the loads up to ``end``, so that a revert of one of them can tell.
+def _drop_repeated_rows(log: TopicLog, late: Request, end: LogEnd) -> Request:
+    """Empty a request of late rows if the dump just before has appended them all, so that a retry writes nothing."""
+    last = find_last_dump(Appends(log, end.version))
+    if last is None:
+        return late
+    identity = F.struct("partition", "key", log.rule.version().alias("version")).alias("identity")
+    with tables.translate_errors(log.name):
+        stored = tables.read(log.spark, log.table).filter(F.col("control").isNull() & (F.col("batch") == last.id))
+        if late.rows.select(identity).join(stored.select(identity), "identity", "left_anti").isEmpty():
+            return replace(late, rows=late.rows.limit(0), is_whole_dump=False)
+    return late
+
+
+def _record_agreement(context: TopicContext, end: LogEnd, paths: tuple[str, ...]) -> int | None:
+    """Record that a dump agreed with the loads up to ``end``, so that a revert of one of them keeps its rows.
 
     Returns:
-        The version of that commit. None if a dump has already covered those loads, or another load has followed.
+        The version of that commit. None if the sync only repeats the dump before it, or another load has followed.
     """
-    if LoadOrder(Appends(context.log, end.version)).ends_with_dump():
+    appends = Appends(context.log, end.version)
+    last = find_last_dump(appends)
+    if not any(row.records for row in appends.rows) or (last is not None and set(paths) <= set(last.files)):
         return None
-    options = AppendOptions(token=SyncToken(f"sync-{uuid.uuid4().hex}"), as_of=end)
+
+    def mark_whole(log: TopicLog, request: Request, end: LogEnd, now: int) -> Request:
+        return replace(request, is_whole_dump=True)
+
+    options = AppendOptions(token=SyncToken(f"sync-{uuid.uuid4().hex}"), as_of=end, dump=paths)
     try:
-        return append.append_prepared(context, [], FileOptions(), options).version
+        return append.append_prepared(context, [], FileOptions(), options, rewrite=mark_whole).version
     except Conflict as error:
         if error.name != LOG_MOVED:
             raise
@@ -178,7 +205,7 @@ class _DumpComparer:
             if self.narrow is not None:
                 dump, current = self.narrow(dump, current)
             is_erased = erased_keys.select_is_erased(log, end, self.context.properties)
-            self.difference = compare_dump(log, dump, current, now, is_erased)
+            self.difference = compare_dump(log, dump, current, now, is_erased, is_whole=self.narrow is None)
             self.end = end
         request = self.difference.request
         skipped = {LATE_ROWS: self.counts["late"], erased_keys.LEFT_OUT: self.counts["erased"]}

@@ -130,6 +130,9 @@ def test_sync_matches_the_model(lake, rule):
 
     result = topic.sync(dump)
     assert {name: getattr(result, name) for name in counts} == counts
-    assert result.appended.records == counts["inserted"] + counts["updated"] + counts["deleted"] + confirmed
+    assert (
+        result.appended.records
+        == counts["inserted"] + counts["updated"] + counts["deleted"] + counts["late"] + confirmed
+    )
     assert topic.sync(dump).appended.version is None
     assert read_live(topic) == model.live

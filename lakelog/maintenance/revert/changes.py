@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import Conflict, Damaged, NotFound
+from lakelog.errors import Conflict, Damaged, LogIncomplete, NotFound, Refused
 from lakelog.latest import erased, layout, silver, upsert
 from lakelog.latest.fold import RankedRange, add_ranks, build_bucket
 from lakelog.latest.fresh import TopicState, read_fresh_rows
@@ -15,6 +15,7 @@ from lakelog.latest.offset_filters import build_offset_filter
 from lakelog.latest.ordering_sql import build_from_offsets_sql
 from lakelog.maintenance.revert import evidence as finder
 from lakelog.maintenance.revert.evidence import Evidence
+from lakelog.maintenance.revert.kept import Kept, count_kept, mark_kept
 from lakelog.maintenance.revert.places import LoadOrder
 from lakelog.maintenance.revert.target import Target
 from lakelog.metadata.control_rows import CONTROL_BUCKET, PROGRESS_MOVED
@@ -60,6 +61,7 @@ class Changes:
             it (``new``), whether that ``replaces`` the stored row, the visible ``change``, and ``derived``.
         counts: The number of keys that are ``replaced``, ``derived``, or of each of the `KINDS`.
         offsets: The offsets of the old and new rows by partition, or None if they are too many to list.
+        kept: The load's records that stay for later dumps.
     """
 
     progress: Progress
@@ -67,6 +69,7 @@ class Changes:
     keys: DataFrame
     counts: dict[str, int]
     offsets: dict[int, list[int]] | None
+    kept: Kept
 
     def collect_samples(self, log: TopicLog) -> list[dict[str, Any]]:
         """Collect the first changes in key order, for a preview."""
@@ -101,6 +104,16 @@ def compute_changes(log: TopicLog, state: TopicState, target: Target) -> Changes
     return repeat_if_lost(log.name, lambda _: _rank_without_load(log, state, target), release=False)
 
 
+def find_kept_again(log: TopicLog, state: TopicState, target: Target) -> Kept:
+    """Find the kept records of a revert that has already changed the latest table, and so has to finish."""
+    if not target.later_dumps:
+        return Kept()
+    try:
+        return compute_changes(log, state, target).kept
+    except (LogIncomplete, Refused):
+        return _rank_keys(log, state, target, Evidence(None, target.firsts, settled=True)).kept
+
+
 def _rank_without_load(log: TopicLog, state: TopicState, target: Target) -> Changes:
     finder.require_not_rewound(log, state, target)
     evidence = finder.complete(log, state, target, finder.find_base(log, state, target))
@@ -127,6 +140,14 @@ def _rank_keys(log: TopicLog, state: TopicState, target: Target, evidence: Evide
         candidates = frames.checkpoint_lazily(_read_candidates(log, state, target, evidence, load, records))
         candidates.count()
     with tables.translate_errors(log.name), small_statement(log.spark, None if evidence.lacks_keys else target.records):
+        kept = Kept()
+        if target.later_dumps:
+            candidates = frames.checkpoint_lazily(
+                mark_kept(log, target, candidates.coalesce(1) if small else candidates)
+            )
+            kept = count_kept(log, state.end, target, candidates)
+        else:
+            candidates = candidates.withColumn("kept_by", F.lit(None).cast("string"))
         keys = _compare(log, state, target, candidates, single_task=small)
         keys = keys.withColumn("replaces", F.col("replaces") & F.lit(not evidence.settled))
         keys = keys.withColumns({"change": F.expr(VISIBLE_CHANGE), "derived": F.expr(_build_derived_sql(log, target))})
@@ -146,7 +167,7 @@ def _rank_keys(log: TopicLog, state: TopicState, target: Target, evidence: Evide
         rows = totals.collect()
     counts = {name: sum(row[name] for row in rows) for name in ("replaced", "derived", *KINDS)}
     offsets = {row["partition"]: [*row["old"], *row["new"]] for row in rows} if listed else None
-    return Changes(state.progress, load, keys, counts, offsets)
+    return Changes(state.progress, load, keys, counts, offsets, kept)
 
 
 def _add_suspects(log: TopicLog, state: TopicState, target: Target, keys: DataFrame) -> DataFrame:
@@ -173,7 +194,7 @@ def _read_candidates(
     keys = load.broadcast_if_small(keys, "key")
     rows = records.join(keys, KEY, "left_semi")
     rows = rows.dropDuplicates(["partition", "offset"]) if evidence.older else rows
-    rows = rows.select(*KEY, *ROW[:-2], F.col("batch").isin(_list_later_dumps(target)).alias("from_dump"))
+    rows = rows.select(*KEY, *ROW[:-2], "batch", F.col("batch").isin(_list_later_dumps(target)).alias("from_dump"))
     rows = rows.withColumns({"delete_horizon": F.lit(None).cast("timestamp"), "control": F.lit(None).cast("string")})
     if evidence.base is not None:
         base = read_table(evidence.base)
@@ -185,21 +206,32 @@ def _read_candidates(
     return rows.withColumn("stored", F.lit(False)).unionByName(stored, allowMissingColumns=True)
 
 
+def _list_resolved(target: Target) -> set[str]:
+    """List the loads that leave no doubt about a key: the chosen ones, and the dumps for which records are kept."""
+    return {*target.choice, *(dump.id for dump in target.later_dumps)}
+
+
 def _list_later_dumps(target: Target) -> list[str]:
+    """List the later syncs that are no whole dumps, so that it is unknown which keys they agreed with."""
     newest_first = list(target.appends.batches)
     later = newest_first[: max(newest_first.index(part.batch) for part in target.ranges)]
-    return [batch for batch in later if batch not in target.choice and target.appends.is_dump(batch)]
+    resolved = _list_resolved(target)
+    return [batch for batch in later if batch not in resolved and target.appends.is_dump(batch)]
 
 
 def _was_compared_later(target: Target) -> bool:
-    """Return whether a dump or a corrected file came after the load, and may have left out records because of it."""
+    """Return whether such a sync or a corrected file followed the load, and may have left out records because of it."""
     order = LoadOrder(target.appends)
     chosen = {(part.batch, part.partition, part.first) for part in target.ranges}
+    with_kept = {part.batch for part in target.ranges if part.kept_by}
     first = next(
-        part for part in order.parts if any((span.batch, span.partition, span.first) in chosen for span in part.ranges)
+        part
+        for part in order.parts
+        if part.load.id in with_kept or any((span.batch, span.partition, span.first) in chosen for span in part.ranges)
     )
     is_corrected = any(part.place < first.place < part.appended and part.ranges for part in order.parts)
-    return is_corrected or bool(_list_later_dumps(target) or order.list_empty_comparisons(after=first))
+    empty = order.list_empty_comparisons(after=first, without=_list_resolved(target))
+    return is_corrected or bool(_list_later_dumps(target) or empty)
 
 
 def _compare(log: TopicLog, state: TopicState, target: Target, rows: DataFrame, *, single_task: bool) -> DataFrame:
@@ -212,7 +244,7 @@ def _compare(log: TopicLog, state: TopicState, target: Target, rows: DataFrame, 
     is_partial = F.exists("headers", lambda header: header["key"] == PARTIAL)
     rows = (rows.coalesce(1) if single_task else rows).withColumns(
         {
-            "own": target.contains(),
+            "own": target.contains() & F.col("kept_by").isNull(),
             "merged": F.col("offset") < merged_end,
             "partial": F.coalesce(is_partial, F.lit(False)),
         }

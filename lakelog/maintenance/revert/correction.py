@@ -236,6 +236,7 @@ def take_place(
         request,
         rows=_renumber(kept.drop("fate", "overridden")),
         repeatable=False,
+        is_whole_dump=False,
         warnings={**request.warnings, **warnings},
         hazards=(*request.hazards, *hazards),
     )

@@ -16,6 +16,7 @@ from lakelog.errors import Damaged, LogIncomplete, NotFound, Refused
 from lakelog.latest import erased
 from lakelog.latest.fresh import TopicState, format_merge_hint
 from lakelog.latest.ordering_sql import build_from_offsets_sql
+from lakelog.log.loads import Appends
 from lakelog.maintenance.revert.target import Target
 from lakelog.metadata.commit_metadata import FULL_HISTORY_LIMIT, get_metadata
 from lakelog.metadata.log_rows import RECORD_COLUMNS, open_log
@@ -60,10 +61,26 @@ class Evidence:
         if not self.older:
             return current
         # An older version also has records that were erased, reverted or truncated since.
-        versions = [_read_stored(log, version, self.starts) for version in self.older]
-        older = _filter_ranges(log, reduce(lambda left, right: left.unionAll(right), versions), self.compacted)
+        versions = [
+            _filter_ranges(log, _read_stored(log, version, self.starts), _list_unchanged(log, version, self.compacted))
+            for version in self.older
+        ]
+        older = reduce(lambda left, right: left.unionAll(right), versions)
         erasures = [] if with_erased else erased.read_erasures(log.spark, log.root, log.uuid)
         return current.unionAll(erased.exclude_erased(older, log.uuid, erasures))
+
+
+def _list_unchanged(log: TopicLog, version: int, ranges: Sequence[OffsetRange]) -> Sequence[OffsetRange]:
+    """Leave out the kept ranges in which a version of the log still has records that were reverted since."""
+    if not any(part.kept_by for part in ranges):
+        return ranges
+    then = [part for row in Appends(log, version).rows for part in (*row.kept_ranges, *row.select(None))]
+    sizes = {(part.batch, part.partition, part.first, part.end): part.records for part in then}
+    return [
+        part
+        for part in ranges
+        if not part.kept_by or sizes.get((part.batch, part.partition, part.first, part.end)) == part.records
+    ]
 
 
 def _read_stored(log: TopicLog, version: int, starts: Mapping[int, int]) -> DataFrame:
@@ -211,8 +228,8 @@ def _list_compacted_ranges(
         if row.end <= evidence.starts.get(index, row.end):
             continue
         own = target.select(row)
-        others = replace(row, content=row.revert(own, 0)).select(None) if own else row.select(None)
-        for part in (*own, *others):
+        rest = replace(row, content=row.revert(own, 0))
+        for part in (*own, *rest.select(None), *rest.kept_ranges):
             if is_compacted(state.end, part):
                 compacted.append(part)
                 # A record of the load that compaction removed had already lost its key, unless it was a delete.
@@ -238,7 +255,7 @@ def _list_versions_before_removals(log: TopicLog, needed: Sequence[OffsetRange])
         if operation in ("clean", "erase") and has_new_records:
             yield int(commit["version"]) - 1
             has_new_records = False
-        has_new_records = has_new_records or operation in ("append", "revert")
+        has_new_records = has_new_records or operation in ("append", "revert", "restore")
 
 
 def _may_have_hidden_records(log: TopicLog, state: TopicState, target: Target) -> bool:

@@ -122,15 +122,12 @@ class LoadOrder:
             if part.is_reverted and not newest[path].is_reverted and not self._corrects(newest[path], part)
         }
 
-    def ends_with_dump(self) -> bool:
-        """Return whether every load is a dump or was followed by one."""
-        last = next((part for part in reversed(self.parts) if part.ranges), None)
-        return last is None or self.appends.is_dump(last.load.id) or ledger.DUMP in self.list_empty_comparisons(last)
-
-    def list_empty_comparisons(self, after: Part) -> list[str]:
+    def list_empty_comparisons(self, after: Part, *, without: Collection[str] = ()) -> list[str]:
         """List the kind of each later dump or correction that appended nothing, and so left only its token."""
         ends = {index: end for index, (_, end) in after.load.offsets.items()}
-        contents = [content for rows in self.appends.tokens.values() for _, content in rows]
+        contents = [
+            content for batch, rows in self.appends.tokens.items() if batch not in without for _, content in rows
+        ]
         return [
             content.get("compared", ledger.DUMP)
             for content in contents
@@ -142,4 +139,4 @@ class LoadOrder:
 def _is_empty_comparison(content: Mapping[str, Any]) -> bool:
     # Of the tokens without records, only that of a sync has offsets.
     is_comparison = content["type"] == "token" or "compared" in content
-    return is_comparison and not content["records"] and bool(content["offsets"])
+    return is_comparison and not content["records"] and bool(content["offsets"]) and not content.get("reverted")

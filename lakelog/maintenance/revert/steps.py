@@ -1,28 +1,31 @@
 """Write a revert. The intent is committed first, and the next writer finishes an interrupted one.
 
 1. Replace the affected rows of the latest table in one commit, which also fences merges in progress.
-2. Copy the load's records to the quarantine.
+2. Copy the load's records to the quarantine, except those that are kept for later dumps.
 3. In one commit to the log, turn those records into holes, put back the returning rows that compaction had removed,
    update the ledger, start a new epoch at the load's first offset, and close the intent.
 
-The log is unchanged until the last step, so any process can compute the first one again.
+The log is unchanged until the last step, so any process can compute the first one again. A revert that only
+changes the ledger has only the last step.
 """
 
 from __future__ import annotations
 
 import uuid
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from lakelog.errors import Damaged, LogIncomplete
 from lakelog.latest import evolution, silver, upsert
 from lakelog.latest.fresh import TopicState
-from lakelog.log import bronze, ledger, state, truncation
+from lakelog.log import bronze, state, truncation
 from lakelog.log.loads import Appends
 from lakelog.log.tokens import TOKEN_PARTITION
 from lakelog.maintenance.revert import changes
 from lakelog.maintenance.revert.changes import Changes
-from lakelog.maintenance.revert.target import Target, is_named
+from lakelog.maintenance.revert.entries import plan_entries
+from lakelog.maintenance.revert.kept import PLACE, Kept
+from lakelog.maintenance.revert.target import Target
 from lakelog.metadata.log_rows import build_control_frame, build_control_row, build_log_schema
 from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import LogEnd, read_log_end
@@ -34,16 +37,16 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import log_warning
 from lakelog.quality import quarantine
 from lakelog.snapshots import take
-from lakelog.storage import frames, tables
+from lakelog.storage import frames, history, tables
 from lakelog.storage.lost_executors import repeat_if_lost
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 
-def begin(log: TopicLog, target: Target, end: LogEnd, *, now: int) -> Intent | None:
+def begin(log: TopicLog, target: Target, end: LogEnd, *, now: int, reload: bool = False) -> Intent | None:
     """Commit the intent to every partition. If the log state changed concurrently, write nothing and return None."""
-    return state.open_intent(log, end, REVERT, {"loads": dict(target.choice), "at": now}, now=now)
+    return state.open_intent(log, end, REVERT, {"loads": dict(target.choice), "at": now, "reload": reload}, now=now)
 
 
 def format_source(intent: Intent) -> str:
@@ -85,6 +88,10 @@ def _run_steps(log: TopicLog, intent: Intent, planned: Changes | None, now: int)
             state.complete_intent(log, intent, now=now)
             return None
         target = Target.of(Appends(log, end.version), intent.arguments["loads"])
+        if not target.ranges:
+            if _update_log(log, intent, end, target, Kept(), now=now):
+                return None
+            continue
         if progress.restore != intent.id:
             try:
                 if planned is None or planned.progress.marks != progress.marks:
@@ -99,15 +106,20 @@ def _run_steps(log: TopicLog, intent: Intent, planned: Changes | None, now: int)
             if not changes.commit(log, planned, progress, now=intent.arguments["at"]):
                 continue
             committed = planned
+        kept = committed.kept if committed else changes.find_kept_again(log, TopicState(progress, end), target)
         _snapshot_if_needed(log, intent, end, now=now)
-        stored = tables.read(log.spark, log.table).filter("segment >= 0 AND control IS NULL")
-        # Another process may have finished, and a restore may have reused the offsets.
-        stored = stored.filter(target.contains() & stored["batch"].isin(list(target.choice)))
+        removed = kept.exclude(_select_records(tables.read(log.spark, log.table), target))
         quarantine.add_removed(
-            log, stored, target.rows, reason=quarantine.REVERTED, source=format_source(intent), now=now
+            log, removed, target.rows, reason=quarantine.REVERTED, source=format_source(intent), now=now
         )
-        if _update_log(log, intent, end, target, now=now):
+        if _update_log(log, intent, end, target, kept, now=now):
             return committed
+
+
+def _select_records(stored: DataFrame, target: Target) -> DataFrame:
+    # Another process may have finished, and a restore may have reused the offsets.
+    is_of_load = F.col("batch").isin(sorted({row.batch for row in target.rows}))
+    return stored.filter("segment >= 0 AND control IS NULL").filter(target.contains() & is_of_load)
 
 
 def _move_to_next_epoch(progress: Progress, end: LogEnd, target: Target) -> Progress:
@@ -127,7 +139,7 @@ def _snapshot_if_needed(log: TopicLog, intent: Intent, end: LogEnd, *, now: int)
         take.take_snapshot(log, progress, progress.version or 0, end, name=None, keep=None, note=note, now=now)
 
 
-def _update_log(log: TopicLog, intent: Intent, end: LogEnd, target: Target, *, now: int) -> bool:
+def _update_log(log: TopicLog, intent: Intent, end: LogEnd, target: Target, kept: Kept, *, now: int) -> bool:
     """Commit the last step. Return False if the log state has changed."""
     at = intent.arguments["at"]
     identity = uuid.uuid4().hex
@@ -143,14 +155,17 @@ def _update_log(log: TopicLog, intent: Intent, end: LogEnd, target: Target, *, n
         removed += [(row.partition, row.segment, part.first, part.end - 1, row.batch, False) for part in ranges]
         removed.append((row.partition, row.segment, row.end - 1, row.end - 1, row.batch, True))
         rewritten = build_control_row(
-            row.partition, row.segment, row.end - 1, row.epoch, row.revert(ranges, at), row.batch
+            row.partition, row.segment, row.end - 1, row.epoch, row.revert(ranges, at, kept.ranges), row.batch
         )
         written.append((rewritten, row.appended_ms))
-    for stored, content in _list_file_entries(target):
+    for stored, marked in plan_entries(target, reload=intent.arguments.get("reload", False)):
         place = (TOKEN_PARTITION, stored["segment"], stored["offset"])
         removed.append((*place, stored["offset"], stored["batch"], True))
-        marked = ledger.mark_reverted(content, stored["ms"])
         written.append((build_control_row(*place, stored["epoch"], marked, stored["batch"]), stored["ms"]))
+    if not removed:
+        # The token of an empty dump has expired since the revert was planned.
+        state.complete_intent(log, intent, now=now)
+        return True
 
     rows = build_control_frame(log.spark, log.types, [state.build_state_row(s, log.uuid) for s in states.values()], now)
     # Rewritten rows keep the time of their append.
@@ -158,6 +173,10 @@ def _update_log(log: TopicLog, intent: Intent, end: LogEnd, target: Target, *, n
         rows = rows.unionAll(build_control_frame(log.spark, log.types, [row for row, of in written if of == ms], ms))
     metadata = state.build_state_metadata(REVERT, states, id=identity, checked=end.version, ends=end.ends())
     rows = rows if returning is None else rows.unionAll(returning)
+    if kept.places is not None:
+        # The commit deletes whole ranges, and inserts these again.
+        records = _select_records(history.read_pinned(log.spark, log.table, end.version), target)
+        rows = rows.unionByName(frames.checkpoint_lazily(records.join(kept.places, PLACE, "left_semi")))
     return truncation.replace_rows(log, end, removed, rows, user_metadata=metadata)
 
 
@@ -170,19 +189,6 @@ def _start_epoch(before: PartitionState, identity: str, epoch: int, first: int, 
     return before.next_epoch(
         identity, first, number=epoch, intent=None, rolled=before.rolled, deletes_from=deletes_from
     )
-
-
-def _list_file_entries(target: Target) -> list[tuple[dict[str, Any], dict[str, Any]]]:
-    """List the ledger rows of the reverted files. Other sources keep their position, and so skip the load too."""
-    chosen = []
-    for batch, paths in target.choice.items():
-        entries = [pair for pair in target.appends.tokens.get(batch, ()) if ledger.is_file_entry(pair[1])]
-        if paths is not None:
-            # Both a.csv and day/a.csv end the path /in/day/a.csv.
-            matches = ([pair for pair in entries if is_named(path, pair[1]["name"])] for path in paths)
-            entries = [max(pairs, key=lambda pair: len(pair[1]["name"])) for pairs in matches if pairs]
-        chosen += [pair for pair in entries if not pair[1].get("reverted")]
-    return chosen
 
 
 def _find_returning_records(log: TopicLog, end: LogEnd, target: Target, at: int) -> tuple[DataFrame | None, set[int]]:

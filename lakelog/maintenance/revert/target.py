@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
 from lakelog.errors import InvalidRequest, NotFound
+from lakelog.log.append_conditions import WHOLE
 from lakelog.log.loads import Appends
+from lakelog.maintenance.revert.dumps import Dump, find_repeats, list_dumps
 from lakelog.metadata.log_rows import any_of
 from lakelog.model.config import did_you_mean
 from lakelog.model.loads import SHORT_ID_LENGTH, BatchRow, Load, OffsetRange
+from lakelog.model.records import as_datetime
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 
@@ -26,18 +29,39 @@ MIN_PREFIX_LENGTH = 4
 
 @dataclass(frozen=True)
 class Target:
-    """What a revert removes: the chosen ``ranges`` that are not reverted yet, and their batch ``rows``."""
+    """What a revert removes.
+
+    Attributes:
+        ranges: The chosen ranges that are not reverted yet, and those that only stayed for a chosen dump.
+        rows: Their batch rows.
+        later_dumps: The other whole dumps that followed any of them.
+    """
 
     appends: Appends
     choice: Choice
     rows: list[BatchRow]
     ranges: list[OffsetRange]
+    later_dumps: list[Dump]
 
     @classmethod
     def of(cls, appends: Appends, choice: Choice) -> Target:
         """Resolve a choice to offsets."""
-        rows = [row for batch, files in choice.items() for row in appends.batches.get(batch, ()) if row.select(files)]
-        return cls(appends, choice, rows, [part for row in rows for part in row.select(choice[row.batch])])
+        dumps = [dump for dump in list_dumps(appends) if dump.id not in choice]
+        standing = {dump.id for dump in dumps}
+        rows = []
+        ranges = []
+        for row in appends.rows:
+            if row.batch in choice:
+                # A restore may have removed a dump that an earlier revert kept records for.
+                orphans = [part for part in row.kept_ranges if not standing.issuperset(part.kept_by)]
+                parts = [*row.select(choice[row.batch]), *orphans]
+            else:
+                parts = [part for part in row.kept_ranges if not choice.keys().isdisjoint(part.kept_by)]
+            if parts:
+                rows.append(row)
+                ranges += parts
+        later = [dump for dump in dumps if any(dump.follows(part.partition, part.first) for part in ranges)]
+        return cls(appends, choice, rows, ranges, later)
 
     @property
     def firsts(self) -> dict[int, int]:
@@ -51,7 +75,7 @@ class Target:
 
     def select(self, row: BatchRow) -> list[OffsetRange]:
         """Return the ranges to remove from any batch row."""
-        return row.select(self.choice[row.batch]) if row.batch in self.choice else []
+        return [part for part in self.ranges if (part.batch, part.partition) == (row.batch, row.partition)]
 
     def contains(self) -> Column:
         """Test whether a row's ``partition`` and ``offset`` are in the ranges."""
@@ -69,14 +93,51 @@ def choose(topic: str, appends: Appends, names: Iterable[str]) -> dict[str, list
         NotFound: A name matches nothing (LOAD_NOT_FOUND).
         InvalidRequest: A name matches several loads or files, or a file's records cannot be told from the others.
     """
-    loads = appends.list_loads()
+    repeats = find_repeats(appends)
+    loads = [load for load in list_revertible(appends) if load.id not in repeats]
     choice: dict[str, list[str] | None] = {}
     for name in names:
-        for load, file in _match_files(topic, appends, loads, name) or [(_match_id(topic, loads, name), None)]:
+        matches = _match_files(topic, appends, loads, name) or _match_dump(topic, appends, loads, name)
+        for load, file in matches or [(_match_id(topic, loads, name), None)]:
             chosen = choice.get(load.id, [])
             whole = file is None or chosen is None or load.files == [file]
             choice[load.id] = None if whole else sorted({*(chosen or ()), str(file)})
-    return choice
+    return choice | {repeat: None for repeat, original in repeats.items() if original in choice}
+
+
+def list_revertible(appends: Appends) -> list[Load]:
+    """List the loads, the dumps that changed nothing, and the reverted files that only the ledger has; newest first."""
+    others = []
+    for batch, rows in appends.tokens.items():
+        dump = next((content for _, content in rows if WHOLE in content), None)
+        reverted = [content for _, content in rows if content.get("reverted")]
+        if batch in appends.batches or (dump is None and not reverted):
+            continue
+        files = [content["name"] for content in reverted] if dump is None else dump[WHOLE]
+        time = as_datetime(rows[0][0]["ms"])
+        load = Load(batch, time, source=None, files=files, position=None, token=None, records=0, offsets={})
+        others.append(replace(load, reverted=True, reverted_files=files) if reverted else load)
+    return sorted([*others, *appends.list_loads()], key=lambda load: load.time, reverse=True)
+
+
+def _match_dump(topic: str, appends: Appends, loads: Sequence[Load], name: str) -> list[tuple[Load, str | None]]:
+    """Find a source's dump in parts by its name, which is usually that of its folder."""
+    spellings = (name.rstrip("/"), f"{name.rstrip('/')}/")
+    matches = [
+        load for load in loads if any(entry.get("dump") in spellings for _, entry in appends.tokens.get(load.id, ()))
+    ]
+    matches = [load for load in matches if not load.reverted] or matches[:1]
+    _require_one_load(topic, appends, matches, name)
+    return [(load, None) for load in matches]
+
+
+def _require_one_load(topic: str, appends: Appends, loads: Sequence[Load], name: str) -> None:
+    if len({appends.get_bulk_load(load.id) for load in loads}) > 1:
+        raise InvalidRequest(
+            f"{topic}: {name} was appended in {_list_loads(loads)}.",
+            effect="Nothing was changed.",
+            fix="Give the id of the load to revert.",
+        )
 
 
 def _match_id(topic: str, loads: Sequence[Load], name: str) -> Load:
@@ -112,15 +173,12 @@ def _match_files(topic: str, appends: Appends, loads: Sequence[Load], name: str)
             effect="Nothing was changed.",
             fix="Give more of the path.",
         )
-    if len({appends.get_bulk_load(load.id) for load, _ in matches}) > 1:
-        raise InvalidRequest(
-            f"{topic}: {name} was appended in {_list_loads([load for load, _ in matches])}.",
-            effect="Nothing was changed.",
-            fix="Give the id of the load to revert.",
-        )
+    _require_one_load(topic, appends, [load for load, _ in matches], name)
     for load, _ in matches:
-        rows = appends.batches[load.id]
-        if len(load.files) > 1 and any(not row.file_ranges or row.file_ranges[-1].end < row.end for row in rows):
+        rows = appends.batches.get(load.id, [])
+        is_empty_dump = not rows and not load.reverted
+        lacks_ranges = any(not row.file_ranges or row.file_ranges[-1].end < row.end for row in rows)
+        if len(load.files) > 1 and (is_empty_dump or lacks_ranges):
             raise InvalidRequest(
                 f"{topic}: {name} is one of {len(load.files):,} files in the load {load.id[:SHORT_ID_LENGTH]}, which"
                 " does not record the file of each record.",

@@ -96,7 +96,7 @@ def test_a_later_dump_that_changed_nothing_is_noticed_by_the_revert_and_the_corr
     write(tmp_path / "in" / "02.csv", "1,second,1")
     assert [batch.records for batch in source.append(topic).batches] == [1, 0]
     topic.merge()
-    assert topic.revert("01.csv").derived_keys == [{"id": 1}]
+    assert (topic.revert("01.csv").kept, read_fresh(topic)) == (1, {1: ("second", 1)})
     write(tmp_path / "in" / "01.csv", "1,fixed,1", "2,fixed,1")
     (batch,) = source.append(topic).batches
     assert (batch.records, batch.warnings) == (0, {SKIPPED: 2})

@@ -32,4 +32,5 @@ def test_a_later_dump_is_noticed_although_it_changed_nothing(lake, token):
     topic.merge()
     topic.sync([{"id": 1, "v": "second", "rev": 1}], token=token)
     assert topic.sync([{"id": 1, "v": "second", "rev": 1}]).appended.version is None
-    assert topic.revert(second, dry_run=True).derived_keys == [{"id": 1}]
+    result = topic.revert(second, dry_run=True)
+    assert (result.kept, result.changed, result.derived) == (1, 0, 0)

@@ -1,0 +1,133 @@
+"""After any reverts, the table equals the newest remaining dump."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from lakelog import LogIncomplete
+from lakelog.maintenance.revert import steps
+from lakelog.sources.files.directory import DirectorySource
+from tests.maintenance.revert.lakes import COLUMN, append, compact, create, read, without_spark
+
+ANY_DELETES = {"sync.max.delete.ratio": 1}
+FIRST = {1: "10", 2: "20", 4: "40"}
+BAD = {1: "0", 2: "21", 5: "50"}
+THIRD = {1: "10", 2: "21", 5: "50"}
+
+
+def write(path, rows):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text("id,v,rev\n" + "".join(f"{number},{v},1\n" for number, v in rows.items()))
+    return str(path)
+
+
+def sync(topic, rows, revisions=None, **options):
+    records = [{"id": number, "v": v, "rev": (revisions or {}).get(number, 1)} for number, v in rows.items()]
+    return topic.sync(records, **options).appended
+
+
+def test_the_second_dump_is_reverted_and_then_the_third(lake):
+    topic = create(lake, partitions=2)
+    for number, v in FIRST.items():
+        append(topic, v, [number])
+    bad = sync(topic, BAD)
+    third = sync(topic, THIRD)
+    topic.merge()
+    result = topic.revert(bad)
+    assert (read(topic), result.records, result.kept, result.dumps, result.derived) == (THIRD, 4, 3, [third.batch], 0)
+    assert [load.reverted for load in topic.loads()[:2]] == [False, True]
+    assert (topic.quarantined().count(), topic.revert(bad).repeated) == (1, True)
+    result = topic.revert(third)
+    assert (read(topic), result.added, result.changed, result.removed) == (FIRST, 1, 1, 1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("order", ["23", "32"])
+def test_an_identical_dump_in_parts_counts_although_its_files_are_gone(lake, tmp_path, order):
+    topic = create(lake)
+    for day, rows in enumerate((FIRST, BAD, BAD), 1):
+        folder = tmp_path / "in" / f"2024-01-0{day}"
+        for part, number in enumerate(rows):
+            write(folder / f"part-0000{part}.csv", {number: rows[number]})
+        (folder / "_SUCCESS").touch()
+    taken = DirectorySource(str(tmp_path / "in"), sync=True, recursive=True).append(topic)
+    assert [batch.records for batch in taken.batches] == [3, 4, 0]
+    (tmp_path / "in").rename(tmp_path / "archive")
+    topic.merge()
+    for day, expected in zip(order, (BAD, FIRST), strict=True):
+        assert (topic.revert(f"2024-01-0{day}").derived, read(topic)) == (0, expected)
+    assert topic.verify().problems == []
+
+
+@pytest.mark.long
+def test_rows_that_were_late_for_the_bad_dump_win_after_compaction(lake):
+    topic = create(lake, COLUMN)
+    sync(topic, FIRST)
+    topic.merge()
+    bad = sync(topic, BAD, {1: 9, 2: 2})
+    newest = {**THIRD, 1: "11"}
+    third = sync(topic, newest, {1: 3, 2: 2})
+    assert sync(topic, newest, {1: 3, 2: 2}).version is None
+    compact(topic)
+    assert read(topic) == BAD
+    assert (topic.revert(bad).derived, read(topic), topic.verify().problems) == (0, newest, [])
+    topic.revert(third)
+    assert (read(topic), topic.verify().problems) == (FIRST, [])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("compacts_first", [False, True])
+def test_a_compacted_kept_record_returns_or_is_missed(lake, compacts_first):
+    topic = create(lake)
+    loads = [sync(topic, rows) for rows in (FIRST, BAD, THIRD, {**THIRD, 2: "22"})]
+    if compacts_first:
+        compact(topic)
+    topic.revert(loads[1])
+    if not compacts_first:
+        compact(topic)
+    assert read(topic) == {**THIRD, 2: "22"}
+    if compacts_first:
+        with pytest.raises(LogIncomplete):
+            topic.revert(loads[3])
+    else:
+        topic.revert(loads[3])
+        assert (read(topic), topic.verify().problems) == (THIRD, [])
+
+
+@pytest.mark.long
+def test_a_confirmed_sync_is_reverted_with_its_repeat_but_not_with_another_file(lake, tmp_path):
+    topic = create(lake, ANY_DELETES)
+    append(topic, "first", [1, 2])
+    topic.sync(write(tmp_path / "in" / "2.csv", BAD))
+    assert DirectorySource(str(tmp_path / "in"), sync=True).append(topic).records == 0
+    topic.sync(write(tmp_path / "3.csv", BAD))
+    topic.merge()
+    assert (topic.revert("2.csv").dumps, read(topic)) == ([str(tmp_path / "3.csv")], BAD)
+    topic.revert("3.csv")
+    assert read(topic) == {1: "first", 2: "first"}
+
+
+@pytest.mark.long
+def test_a_quarantined_row_keeps_nothing_and_the_next_writer_finishes(lake, tmp_path, monkeypatch):
+    rule = {"type": "expect_rows_to_satisfy", "kwargs": {"name": "valid", "expression": "v != 'invalid'"}}
+    suite = {"name": "append", "expectations": [{**rule, "description": "Valid"}]}
+    (tmp_path / "suites" / "t").mkdir(parents=True)
+    (tmp_path / "suites" / "t" / "append.json").write_text(json.dumps(suite))
+    topic = create(lake)
+    append(topic, "first", [1, 2])
+    bad = append(topic, "bad", [1, 2])
+    topic.configure({"quality.suites": str(tmp_path / "suites"), "quality.on.failure": "quarantine"})
+    assert sync(topic, {1: "invalid", 2: "bad", 3: "new"}).quarantined == 1
+    topic.merge()
+
+    def stop(*arguments, **options):
+        raise InterruptedError
+
+    with monkeypatch.context() as patch, pytest.raises(InterruptedError):
+        patch.setattr(steps, "_update_log", stop)
+        topic.revert(bad)
+    topic.merge()
+    assert (read(topic), topic.verify().problems) == ({1: "first", 2: "bad", 3: "new"}, [])
+    assert [row["offset"] for row in without_spark(topic).read().collect()] == [0, 1, 3, 4]
