@@ -121,11 +121,13 @@ def list_revertible(appends: Appends) -> list[Load]:
 
 
 def _match_dump(topic: str, appends: Appends, loads: Sequence[Load], name: str) -> list[tuple[Load, str | None]]:
-    """Find a source's dump in parts by its name, which is usually that of its folder."""
-    spellings = (name.rstrip("/"), f"{name.rstrip('/')}/")
-    matches = [
-        load for load in loads if any(entry.get("dump") in spellings for _, entry in appends.tokens.get(load.id, ()))
-    ]
+    """Find a source's dump in parts by its name, such as ``2026-05-06/part-*``, or by its folder."""
+
+    def has_name(load: Load) -> bool:
+        dumps = {entry["dump"] for _, entry in appends.tokens.get(load.id, ()) if "dump" in entry}
+        return name in dumps or any(dump.rpartition("/")[0] == name.removesuffix("/") for dump in dumps if "/" in dump)
+
+    matches = list(filter(has_name, loads))
     matches = [load for load in matches if not load.reverted] or matches[:1]
     _require_one_load(topic, appends, matches, name)
     return [(load, None) for load in matches]

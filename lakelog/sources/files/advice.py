@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.log.ledger import LedgerEntry
-from lakelog.model.hints import locate_source_option, spell_source_option
+from lakelog.model.hints import locate_source_option, quote_argument, spell_source_option
 from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.files.listing import File
@@ -19,6 +19,15 @@ from lakelog.sources.files.settings import DirectorySettings
 def list_exclude(name: str) -> list[str]:
     """Return the ``exclude`` that passes over a delivery. The name of a dump in parts ends with a wildcard."""
     return ["*".join(map(glob.escape, name.split("*"))) if name.endswith("*") else glob.escape(name)]
+
+
+def describe_reverted(topic: str, name: str) -> str:
+    """Say why a reverted file is skipped, and how to load it again."""
+    how = choose_hint(
+        f"call lake.topic({topic!r}).revert({name!r}, reload=True)",
+        f"run `lakelog revert {topic} {quote_argument(name)} --reload`",
+    )
+    return f"reverted; to load it again, {how}"
 
 
 def _spell_order(order: str) -> str:

@@ -28,7 +28,7 @@ from lakelog.sources.files import advice, bad_files, batches, dumps, parts
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.file_rows import read_rows
 from lakelog.sources.files.listing import File, ends_line, is_unchanged, list_files
-from lakelog.sources.files.plan import Load, Plan, plan_loads
+from lakelog.sources.files.plan import REVERTED, Load, Plan, plan_loads
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.moved import require_unmoved
 from lakelog.sources.protocol import ProgressCallback, build_batch, build_result, ignore_progress
@@ -151,8 +151,14 @@ def append_new_files(
 
 
 def report_plan(topic: str, source: DirectorySettings, plan: Plan, done: Sequence[TakenBatch] = ()) -> Taken:
-    """Report the batches that were appended, and the files that were not. Those set aside come first."""
-    skipped = sorted(plan.skipped.items(), key=lambda item: (item[1] == bad_files.SET_ASIDE, item[0]), reverse=True)
+    """Report the batches that were appended, and the files that were not. Those set aside or reverted come first."""
+    skipped = sorted(
+        plan.skipped.items(),
+        key=lambda item: (item[1] == bad_files.SET_ASIDE, item[1] == REVERTED, item[0]),
+        reverse=True,
+    )
+    reasons = dict(skipped[:MAX_SKIPPED])
+    reasons |= {name: advice.describe_reverted(topic, name) for name, reason in reasons.items() if reason == REVERTED}
     return build_result(
         topic,
         source,
@@ -161,7 +167,7 @@ def report_plan(topic: str, source: DirectorySettings, plan: Plan, done: Sequenc
         known=len(plan.loaded),
         passed_over=plan.passed_over,
         waiting=plan.waiting,
-        skipped=dict(skipped[:MAX_SKIPPED]),
+        skipped=reasons,
     )
 
 

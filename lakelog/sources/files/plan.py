@@ -27,6 +27,7 @@ MTIME_TOLERANCE_MS = 3000
 # How the reasons for obsolete files begin. They are stored in the ledger.
 COPY = "a copy of"
 OUTDATED = "older than the dump"
+REVERTED = "reverted"
 
 
 @dataclass(frozen=True)
@@ -110,12 +111,19 @@ def plan_loads(
     unchanged = set()
     for file in (file for delivery in inventory.deliveries for file in delivery.files):
         entry = entries.get(file.name)
-        if entry is not None and entry.settings in ("", settings) and _is_appended(file, entry, contents):
+        if (
+            entry is not None
+            and not entry.reload
+            and entry.settings in ("", settings)
+            and _is_appended(file, entry, contents)
+        ):
             unchanged.add(file.name)
             if entry.skipped:
                 plan.skipped[entry.delivery] = entry.skipped
             else:
                 plan.loaded.append(file)
+            if entry.reverted:
+                plan.skipped[entry.delivery] = REVERTED
     new = [delivery for delivery in inventory.deliveries if any(file.name not in unchanged for file in delivery.files)]
     if new:
         planner = _Planner(source, entries, contents, plan, new=new, unchanged=unchanged, has_versions=has_versions)
@@ -292,12 +300,12 @@ class _Planner:
     def _find_newer_dump(self, dump: Delivery) -> str | None:
         """Name a loaded dump that certainly makes this one obsolete."""
         previous = self._find_previous(dump.name)
-        if not self.source.sync or self.is_by_arrival or (previous and previous.reverted):
+        if not self.source.sync or self.is_by_arrival or (previous and previous.reverted and not previous.unplaced):
             return None
         day = self.order.get_day(dump.name)
         entry = self.entries.get(dump.files[0].name)
         newer = self._list_newer(dump.name) if day or entry or self.source.stated_order else []
-        if entry and entry.settings and not previous and dump.name not in self.order.positions:
+        if entry and (entry.reload or (entry.settings and not previous)) and dump.name not in self.order.positions:
             newer = self._list_loaded_after(entry)
         return newer[-1].delivery if newer else None
 
@@ -401,7 +409,7 @@ class _Planner:
         """Load a dump as the newest, with a hazard if there are signs that it is not."""
         previous = self._find_previous(dump.name)
         if previous and previous.reverted and (not self._is_reused(previous) or self._list_newer(dump.name)):
-            return Load(dump, is_correction=True)
+            return Load(dump, is_correction=not previous.unplaced)
         if self.source.stated_order in (ARRIVAL, MODIFIED) or not self.in_force:
             return Load(dump)
         if previous and not self._is_next_under_name(previous):
@@ -454,7 +462,11 @@ class _Planner:
                 return Load(delivery, placement=Placement(keys, doubt, is_certain=False) if keys else None)
             return self._put_before(delivery, later, is_certain=False)
         if previous.reverted:
-            return Load(delivery, is_correction=is_ordered or not self._is_reused(previous))
+            is_correction = is_ordered or previous.reload or not self._is_reused(previous)
+            if is_correction and previous.unplaced:
+                later = self._list_newer(file.name) if is_ordered else self._list_loaded_after(previous)
+                return self._put_before(delivery, later, is_certain=True)
+            return Load(delivery, is_correction=is_correction)
         if self.source.is_change_stream:
             raise self._build_changed_error(file, previous)
         has_grown = self._has_grown(file, previous)

@@ -40,7 +40,7 @@ def test_the_second_dump_is_reverted_and_then_the_third(lake):
     assert [load.reverted for load in topic.loads()[:2]] == [False, True]
     assert (topic.quarantined().count(), topic.revert(bad).repeated) == (1, True)
     result = topic.revert(third)
-    assert (read(topic), result.added, result.changed, result.removed) == (FIRST, 1, 1, 1)
+    assert (read(topic), result.added, result.changed, result.removed) == (FIRST, 1, 2, 1)
 
 
 @pytest.mark.long
