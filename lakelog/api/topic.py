@@ -1221,7 +1221,11 @@ class Topic(Discoverable):
 
     @_requires_spark
     def revert(
-        self, *loads: str | os.PathLike[str] | Load | Appended, dry_run: bool = False, publish: bool | None = None
+        self,
+        *loads: str | os.PathLike[str] | Load | Appended,
+        dry_run: bool = False,
+        reload: bool = False,
+        publish: bool | None = None,
     ) -> Reverted:
         """Make the latest table what it would be had these loads never been appended. Other loads are kept.
 
@@ -1229,11 +1233,15 @@ class Topic(Discoverable):
         starts at their first offset, which fences consumers that have read them. Their source does not load them
         again, and their token stays used. If the revert is interrupted, the next write finishes it.
 
+        Records that a later dump agreed with stay, so that the table still equals that dump.
+
         Args:
             loads: Ids or unique prefixes of ids, names of loaded files, or results of `append` or `loads`. A file name
                 reverts only that file, even if its load had others. A file that a restore has removed is kept out of
                 later runs.
             dry_run: Return the counts and sample rows without changing anything.
+            reload: Let their directory source load the files again at its next run, in their place in the order. This
+                also works for files that are already reverted.
             publish: True then audits the latest table and updates the published table, as the command does. False
                 leaves that to the next run. So does the default, with a warning.
 
@@ -1253,7 +1261,7 @@ class Topic(Discoverable):
         rewrites the files that have its records or rows.
         """
         republishing.check_option(publish)
-        result = revert.revert_loads(self._context, loads, dry_run=dry_run)
+        result = revert.revert_loads(self._context, loads, dry_run=dry_run, reload=reload)
         return republishing.conclude(self._context, result, publish=publish)
 
     def snapshots(self) -> list[Snapshot]:

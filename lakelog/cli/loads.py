@@ -61,7 +61,7 @@ def revert(
     target = lake.topic(topic)
     if flags.dry_run or not call.yes:
         with output.show_spinner(f"{topic}: comparing"):
-            planned = target.revert(*names, dry_run=True)
+            planned = target.revert(*names, dry_run=True, reload=flags.reload)
         if flags.dry_run:
             call.print_result(planned, _print_reverted)
             return announce_publish(lake, [topic], no_publish=flags.no_publish)
@@ -70,7 +70,7 @@ def revert(
             announce_publish(lake, [topic], no_publish=flags.no_publish)
             call.confirm(f"Revert {', '.join(names)} in {topic}")
     with output.show_spinner(f"{topic}: reverting"):
-        result = target.revert(*names, publish=False)
+        result = target.revert(*names, reload=flags.reload, publish=False)
     return publish_and_report(call, lake, [result], _print_reverted, no_publish=flags.no_publish)
 
 
@@ -78,10 +78,10 @@ def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.pr
     what = f"load {_join_first([load[:SHORT_ID_LENGTH] for load in result.loads])}"
     if result.files:
         what = f"{_join_first([path.rpartition('/')[2] for path in result.files])} of {what}"
-    if result.repeated:
-        return line(f"{result.topic}: {what} is already reverted, nothing was changed")
     records = format_count(result.records, "record")
-    if not result.records and result.version is None:
+    if result.repeated:
+        line(f"{result.topic}: {what} is already reverted, nothing was changed")
+    elif not result.records and result.version is None and not result.samples:
         action = "would revert" if result.dry_run else "reverted"
         line(f"{result.topic}: {action} {what}, which has no records in the log")
     elif result.dry_run:
@@ -97,6 +97,11 @@ def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.pr
             for side, absent in (("before", "added"), ("after", "removed"))
         )
         line(f"    {output.format_cell(sample['key'])}: {before} -> {after}")
+    if result.dumps:
+        dumps = _join_first([name.rpartition("/")[2] for name in result.dumps])
+        line(f"  later dumps keep their rows, including {result.kept:,} of these records: {dumps}")
+    if result.reloads:
+        line(f"  to be loaded again by the next run: {_join_first(result.reloads)}")
     if result.readers:
         line(f"  consumer groups that have read the load: {', '.join(result.readers)}")
     if result.snapshots:
@@ -108,7 +113,7 @@ def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.pr
     if result.derived:
         keys = _join_first([output.format_cell(key) for key in result.derived_keys], result.derived)
         output.print_message(
-            f"Warning: later partial updates or dumps relied on the load for {format_count(result.derived, 'key')},"
+            f"Warning: later partial updates or syncs relied on the load for {format_count(result.derived, 'key')},"
             f" whose rows may still be wrong: {keys}. Use --json for the list, and load those rows or the dump again."
         )
 

@@ -240,7 +240,8 @@ def _restore(work: JobContext) -> Outcome:
 
 
 def _revert(work: JobContext) -> Outcome:
-    return _publish_change(work, work.topic.revert(*work.given.load, dry_run=work.given.dry_run, publish=False))
+    result = work.topic.revert(*work.given.load, dry_run=work.given.dry_run, reload=work.given.reload, publish=False)
+    return _publish_change(work, result)
 
 
 def _publish_change(work: JobContext, change: Reverted | Restored) -> Outcome:

@@ -265,7 +265,8 @@ class _Loader:
         problem = f"{self.topic.name}: {file.path} was loaded while its last line was incomplete"
         for part in order.find_parts(self.source.identities, {start.key}):
             with contextlib.suppress(LogIncomplete, InvalidRequest):
-                if not self.topic.revert(part.load if len(part.load.files) == 1 else str(part.path)).repeated:
+                load = part.load if len(part.load.files) == 1 else str(part.path)
+                if not self.topic.revert(load, publish=False).repeated:
                     warn(f"{problem}, so that load was reverted.")
                     return True
         warn(f"{problem}, and that load cannot be reverted. Look for a row whose key was cut short, and delete it.")
