@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -21,29 +20,21 @@ from lakelog.maintenance.revert.target import Target, choose, list_revertible
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.progress import open_silver
 from lakelog.model.hints import spell_option
-from lakelog.model.loads import Load, Reverted
-from lakelog.model.results import Appended
+from lakelog.model.loads import Reverted
 from lakelog.model.retry import Attempts
 from lakelog.model.snapshot_id import is_on_epoch_history
 from lakelog.model.text import format_count
-from lakelog.snapshots import retention
 
 LOGGER = logging.getLogger("lakelog")
 
 
-def revert_loads(context: TopicContext, loads: Sequence[Any], *, dry_run: bool, reload: bool = False) -> Reverted:
+def revert_loads(context: TopicContext, names: Sequence[str], *, dry_run: bool, reload: bool = False) -> Reverted:
     """Compute the table without the loads, and only then write."""
-    for name, flag in (("dry_run", dry_run), ("reload", reload)):
-        if not isinstance(flag, bool):
-            raise InvalidRequest(f"{name} must be True or False, got {flag!r}.", effect="Nothing was changed.")
-    names = _parse_names(loads)
     choice = None
     attempts = Attempts(context.name, "could not start the revert", effect="Nothing was changed.")
     while attempts.start_next():
         known = context.prepare_operation(dry_run=dry_run)
         log = context.log
-        if not dry_run:
-            retention.renew_quiet_state(log)
         require_writable(log, known)
         state = read_topic_state(log, known)
         appends = Appends(log, state.end.version)
@@ -75,25 +66,6 @@ def revert_loads(context: TopicContext, loads: Sequence[Any], *, dry_run: bool, 
             message = "%s: later partial updates or dumps relied on the load for %s. See Reverted.derived_keys."
             LOGGER.warning(message, log.name, format_count(result.derived, "key"))
         return replace(result, source=steps.format_source(intent))
-
-
-def _parse_names(loads: Sequence[Any]) -> list[str]:
-    names = []
-    for load in loads:
-        name = load.batch if isinstance(load, Appended) else load.id if isinstance(load, Load) else load
-        name = os.fspath(name) if isinstance(name, os.PathLike) else name
-        if not isinstance(name, str) or not name:
-            raise InvalidRequest(
-                f"{load!r} does not name a load.",
-                effect="Nothing was changed.",
-                fix="Give an id, a file name, a Load, or the result of an append that wrote records.",
-            )
-        names.append(name)
-    if not names:
-        raise InvalidRequest(
-            "No load was given.", effect="Nothing was changed.", fix="Give the id of a load, or the name of a file."
-        )
-    return names
 
 
 def _list_reloads(topic: str, target: Target) -> list[str]:

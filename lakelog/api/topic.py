@@ -27,13 +27,13 @@ from lakelog.api import (
     quarantine,
     republishing,
     restore,
-    revert,
     snapshots,
     spark_backend,
     state_transfer,
     storage_use,
     sync,
     truncation,
+    undo,
 )
 from lakelog.api.context import ContextAttribute, TopicContext
 from lakelog.api.discovery import Discoverable
@@ -1261,7 +1261,7 @@ class Topic(Discoverable):
         rewrites the files that have its records or rows.
         """
         republishing.check_option(publish)
-        result = revert.revert_loads(self._context, loads, dry_run=dry_run, reload=reload)
+        result = undo.revert_inputs(self._context, loads, dry_run=dry_run, reload=reload)
         return republishing.conclude(self._context, result, publish=publish)
 
     def snapshots(self) -> list[Snapshot]:

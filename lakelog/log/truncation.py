@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import math
 import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from lakelog.errors import Conflict
-from lakelog.log import withdrawn
 from lakelog.log.guard import STATE_MOVED, build_state_assertion, build_state_guard
 from lakelog.log.state import build_state_metadata, build_state_row
-from lakelog.log.tokens import TOKEN_PARTITION, read_token_rows
-from lakelog.metadata.log_rows import WITHDRAWN_SEGMENT, build_control_frame, build_segment_filter, read_log_rows
+from lakelog.log.tokens import TOKEN_PARTITION
+from lakelog.metadata.log_rows import build_control_frame, build_segment_filter, read_log_rows
 from lakelog.metadata.tail import LogEnd
 from lakelog.model import limits
 from lakelog.model.config import LONG_MAX
@@ -65,21 +64,18 @@ def truncate_tail(
     end: LogEnd,
     states: Mapping[int, PartitionState],
     cuts: Mapping[int, Truncation],
-    more: Sequence[tuple[Any, ...]],
-    epochs: Mapping[int, int],
+    rows: DataFrame,
+    removed_tokens: Sequence[tuple[int, int, str]],
     *,
-    now: int,
+    reinstated: Collection[int] = (),
 ) -> bool:
-    """Truncate partitions and write their new state rows in one MERGE.
-
-    Tokens of removed records are deleted, so their batches can be appended again. Their source ledger entries are
-    withdrawn, and reinstated if a later restore brings the records back.
+    """Truncate partitions and insert ``rows``, which have the log's columns, in one MERGE.
 
     Args:
         end: The known log end, whose state rows must still be current.
-        states: The new state of each partition.
-        more: Additional control rows to commit.
-        epochs: The epoch of the last restored record in each partition.
+        states: The new state of each partition, which ``rows`` must include.
+        removed_tokens: The segment, offset and batch of each token or ledger entry to delete.
+        reinstated: The partitions that get records from ``rows``.
 
     Returns:
         False if the state has changed. In that case nothing was written, and the caller should read it again.
@@ -87,17 +83,14 @@ def truncate_tail(
     Raises:
         Conflict: Waiting for the table lock timed out.
     """
-    restore_points = {
-        index: (truncation.leave, truncation.end, epochs.get(index)) for index, truncation in cuts.items()
-    }
-    stored = read_token_rows(log, f"segment >= 0 OR segment = {WITHDRAWN_SEGMENT}")
-    new_epoch = max(state.epoch for state in states.values())
-    removed_tokens, ledger_rows = withdrawn.compute_ledger_changes(stored, restore_points, new_epoch)
-    rows = [*(build_state_row(state, log.uuid) for state in states.values()), *more, *ledger_rows]
     range_ddl = "m_segment_low BIGINT, m_segment_high BIGINT, m_low BIGINT, m_high BIGINT"
     ranges: list[DeleteRange] = [
         (index, 0, LONG_MAX, truncation.drop, LONG_MAX, None) for index, truncation in sorted(cuts.items())
     ]
+    # An earlier restore opened a segment there, but returning records keep their own.
+    ranges += [(index, drop, drop, drop - 1, drop - 1, None) for index in reinstated if (drop := cuts[index].drop)]
+    lowest = min(low for _, _, _, low, _, _ in ranges)
+    fields = {"reinstated": sorted(reinstated)} if reinstated else {}
     ranges += [(TOKEN_PARTITION, segment, segment, offset, offset, batch) for segment, offset, batch in removed_tokens]
     touched = format_sql_list({*cuts, TOKEN_PARTITION})
     ends = {**end.ends(), **{index: truncation.end for index, truncation in cuts.items()}}
@@ -105,13 +98,13 @@ def truncate_tail(
         log,
         {index: end.tails[index] for index in states},
         frames.create_local_frame(log.spark, f"partition INT, {range_ddl}, m_batch STRING", ranges),
-        build_control_frame(log.spark, log.types, rows, now),
+        rows,
         on=f"t.partition IN ({touched}) AND t.segment >= 0"
-        f" AND t.offset >= {min(truncation.drop for truncation in cuts.values())}"
+        f" AND t.offset >= {lowest}"
         " AND t.partition = s.partition AND t.segment BETWEEN s.m_segment_low AND s.m_segment_high"
         " AND t.offset BETWEEN s.m_low AND s.m_high AND (s.m_batch IS NULL OR t.batch = s.m_batch)",
         records=sum(end.tails[index].end - truncation.drop for index, truncation in cuts.items()),
-        user_metadata=build_state_metadata("restore", states, checked=end.version, ends=ends),
+        user_metadata=build_state_metadata("restore", states, checked=end.version, ends=ends, **fields),
     )
 
 

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from lakelog.errors import Damaged, InvalidRequest, LogIncomplete, NotFound, OffsetOutOfRange, Refused
 from lakelog.latest import erased, silver
@@ -18,7 +20,7 @@ from lakelog.metadata.tail import LogEnd
 from lakelog.model.loads import BatchRow
 from lakelog.model.records import build_lookup
 from lakelog.model.results import Restored
-from lakelog.model.snapshot_id import SnapshotId, find_common_end
+from lakelog.model.snapshot_id import SnapshotId, find_common_end, is_on_epoch_history
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
@@ -28,8 +30,28 @@ from lakelog.storage import tables
 from lakelog.storage.reader import open_table
 from lakelog.storage.statement import plan_once_if_narrow
 
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
 TRUNCATE = "truncate"
 KEEP = "keep"
+
+
+@dataclass(frozen=True)
+class UndoPoint:
+    """The versions that the latest table and the log had before a restore or revert, written as ``7+log12``."""
+
+    version: int
+    log_version: int
+
+    def __str__(self) -> str:
+        return f"{self.version}+log{self.log_version}"
+
+    @classmethod
+    def parse(cls, point: Point) -> UndoPoint | None:
+        """Parse a restore point. Return None if it has another form."""
+        match = re.fullmatch(r"(\d+)\+log(\d+)", point) if isinstance(point, str) else None
+        return cls(int(match[1]), int(match[2])) if match else None
 
 
 @dataclass(frozen=True)
@@ -105,6 +127,19 @@ def read_progress_from(log: TopicLog, place: StateLocation) -> Progress:
     return parse_control_rows(log.silver, collect_control_rows(table), remedy="Choose another version.")
 
 
+def is_on_history(target: RestoreTarget, end: LogEnd) -> bool:
+    """Return whether no restore or revert has taken a record of the target out of this log."""
+    marks = target.state.marks
+    return all(
+        marks[index].offset < tail.end
+        and marks[index].epoch <= tail.epoch
+        and is_on_epoch_history(
+            tail.state.epochs, marks[index].epoch, marks[index].offset + 1, forgotten=tail.state.forgotten
+        )
+        for index, tail in end.tails.items()
+    )
+
+
 def plan_truncations(log: TopicLog, target: RestoreTarget, end: LogEnd, *, damaged: bool) -> dict[int, Truncation]:
     """Plan how a truncating restore changes each partition.
 
@@ -159,7 +194,7 @@ def find_incomplete_partitions(
         F.col("partition").isin(list(partitions)) & (F.col("offset") >= start)
     )
     snapshot_rows = erased.exclude_erased(snapshot_rows, log.uuid, erased.read_erasures(log.spark, log.root, log.uuid))
-    log_offsets = bronze.read_records(log).select("partition", "offset")
+    log_offsets = bronze.read_records(log, at=end.version).select("partition", "offset")
     with tables.translate_errors(log.table), plan_once_if_narrow(log.spark):
         rows = (
             snapshot_rows.select("partition", "offset")
@@ -294,19 +329,21 @@ def add_replay_counts(log: TopicLog, target: RestoreTarget, end: LogEnd, result:
 
 
 def add_dry_run_counts(
-    log: TopicLog, target: RestoreTarget, truncations: Mapping[int, Truncation], result: Restored
+    log: TopicLog, target: RestoreTarget, result: Restored, staying: DataFrame | None = None
 ) -> Restored:
-    """Add the key and record counts of a dry run."""
+    """Add the key and record counts of a dry run. Records that are also in ``staying`` do not leave the log."""
     changes = time_travel.diff_locations(log, target.place, StateLocation(None))
     counts = [F.count_if(F.col("change") == name).alias(name) for name in ("added", "changed", "removed")]
     with tables.translate_errors(log.silver):
         # A restore reverses the diff: keys added since the snapshot will be removed.
         keys = changes.agg(*counts).collect()[0]
-        truncate_from = {index: cut.leave for index, cut in truncations.items()}
+        truncate_from = {index: first for index, (first, _) in result.leaving.items()}
         first = build_lookup([truncate_from.get(index, 0) for index in range(log.partitions)], F.col("partition"))
         rows = bronze.read_records(log).filter(
             F.col("partition").isin(sorted(truncate_from)) & (F.col("offset") >= first)
         )
+        if staying is not None:
+            rows = rows.join(staying, ["partition", "offset", "epoch"], "left_anti")
         records = rows.count() if result.leaving else 0
     return dataclasses.replace(
         result, dry_run=True, records=records, added=keys["removed"], changed=keys["changed"], removed=keys["added"]

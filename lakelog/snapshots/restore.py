@@ -4,7 +4,7 @@ The intent is committed first. Appends in progress conflict with it, later ones 
 finishes an interrupted restore. The remaining steps are idempotent:
 
 1. Close interrupted requeues and quarantine the records to truncate.
-2. Truncate bronze.
+2. Truncate bronze. If records return to it in that commit (see `reinstatement`), take them out of the quarantine.
 3. Restore silver, remove keys erased since, and reapply the current properties and columns.
 4. Write the fence to silver's control rows and close the intent.
 
@@ -15,30 +15,37 @@ needs (`retention.is_delta_restore_safe`).
 
 from __future__ import annotations
 
+import contextlib
 import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import astuple, dataclass, replace
 from typing import Any
 
 from lakelog.errors import Conflict, Damaged, NotFound
 from lakelog.latest import erased, evolution, silver, upsert
-from lakelog.log import batch_rows, state
+from lakelog.latest.ordering_sql import build_from_offsets_sql
+from lakelog.log import batch_rows, bronze, state, withdrawn
 from lakelog.log.batch_rows import BatchRows
+from lakelog.log.loads import Appends
 from lakelog.log.truncation import Truncation, truncate_tail
+from lakelog.log.withdrawn import LedgerChanges
 from lakelog.metadata import inspection
+from lakelog.metadata.log_rows import build_control_frame
 from lakelog.metadata.progress import read_progress
-from lakelog.metadata.tail import LogEnd, read_log_end
-from lakelog.model.log_state import RESTORE, Intent
+from lakelog.metadata.tail import LogEnd, read_log_end, scan_log_end
+from lakelog.model.log_state import RESTORE, Intent, PartitionState
 from lakelog.model.names import TableRef
 from lakelog.model.retry import Attempts
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine, requeue
-from lakelog.snapshots import epochs, retention
+from lakelog.snapshots import epochs, removed_inputs, retention
 from lakelog.snapshots.plan import KEEP, RestoreTarget, get_truncated_ranges, read_progress_from
+from lakelog.snapshots.reinstatement import Reinstatement
 from lakelog.snapshots.time_travel import StateLocation
 from lakelog.storage import history, table_properties, tables
 from lakelog.storage.catalog import keep_required
+from lakelog.storage.statement import small_statement
 
 
 @dataclass(frozen=True)
@@ -46,7 +53,7 @@ class RestorePlan:
     """The plan stored in a restore's intent: the target's location, each partition's truncation and the new epoch.
 
     ``epoch`` is None if the log is kept. ``last`` maps each partition to the epoch of the target's last record.
-    ``taken`` is the epoch of the target itself.
+    ``taken`` is the epoch of the target itself. ``reinstatement`` is set if an earlier version of the log is needed.
     """
 
     version: int
@@ -56,6 +63,7 @@ class RestorePlan:
     epoch: int | None
     last: Mapping[int, int]
     taken: int
+    reinstatement: Reinstatement | None = None
 
     @classmethod
     def from_intent(cls, intent: Intent) -> RestorePlan:
@@ -64,8 +72,19 @@ class RestorePlan:
         cuts = {int(index): Truncation(*numbers) for index, numbers in arguments["cuts"].items()}
         batches = {int(index): batch for index, batch in arguments["batches"].items()}
         last = {int(index): epoch for index, epoch in arguments.get("last", {}).items()}
+        reinstatement = None
+        if stored := arguments.get("reinstatement"):
+            returning = {index: cuts[index] for index in stored["partitions"]}
+            reinstatement = Reinstatement(stored["version"], returning, stored["undo"])
         return cls(
-            arguments["version"], arguments["copy"], cuts, batches, arguments["epoch"], last, arguments.get("taken", 0)
+            version=arguments["version"],
+            copy=arguments["copy"],
+            cuts=cuts,
+            batches=batches,
+            epoch=arguments["epoch"],
+            last=last,
+            taken=arguments.get("taken", 0),
+            reinstatement=reinstatement,
         )
 
     def to_arguments(self) -> dict[str, Any]:
@@ -73,7 +92,7 @@ class RestorePlan:
         cuts = {str(index): list(astuple(truncation)) for index, truncation in sorted(self.cuts.items())}
         batches = {str(index): batch for index, batch in sorted(self.batches.items())}
         last = {str(index): epoch for index, epoch in sorted(self.last.items())}
-        return {
+        arguments: dict[str, Any] = {
             "version": self.version,
             "copy": self.copy,
             "cuts": cuts,
@@ -82,13 +101,44 @@ class RestorePlan:
             "last": last,
             "taken": self.taken,
         }
+        if found := self.reinstatement:
+            arguments["reinstatement"] = {
+                "version": found.version,
+                "partitions": sorted(found.cuts),
+                "undo": found.is_undo,
+            }
+        return arguments
+
+    def plan_ledger(self, log: TopicLog, end: LogEnd, appends: Appends) -> LedgerChanges:
+        """Plan the changes to the tokens and the ledger of the log at ``end``, whose ``appends`` are given."""
+        assert self.epoch is not None
+        rows = removed_inputs.list_token_rows(appends)
+        directories = removed_inputs.locate_directories(appends)
+        if self.reinstatement is None:
+            # Only a restore withdraws entries, and it starts an epoch.
+            rows += withdrawn.read_withdrawn_rows(log, end.version) if end.epoch else []
+            points = {index: (cut.leave, cut.end, self.last.get(index)) for index, cut in self.cuts.items()}
+            return withdrawn.compute_ledger_changes(rows, points, self.epoch, directories)
+        version = self.reinstatement.version
+        earlier = removed_inputs.list_token_rows(Appends(log, version))
+        earlier += withdrawn.read_withdrawn_rows(log, version) if self.reinstatement.is_undo else []
+        return withdrawn.compute_ledger_return(
+            rows,
+            earlier,
+            {index: cut.end for index, cut in self.cuts.items()},
+            earlier_epoch=scan_log_end(log, at=version).epoch,
+            new_epoch=self.epoch,
+            directories=directories,
+        )
 
 
-def build_plan(target: RestoreTarget, cuts: Mapping[int, Truncation], epoch: int | None) -> RestorePlan:
+def build_plan(
+    target: RestoreTarget, cuts: Mapping[int, Truncation], epoch: int | None, reinstatement: Reinstatement | None = None
+) -> RestorePlan:
     """Build a restore plan. To keep the log, pass no ``cuts`` and no ``epoch``."""
     last = {index: mark.epoch for index, mark in target.state.marks.items()}
     copy = None if target.place.entry is None else target.place.entry.copy
-    return RestorePlan(target.version, copy, cuts, target.state.batches, epoch, last, target.id.epoch)
+    return RestorePlan(target.version, copy, cuts, target.state.batches, epoch, last, target.id.epoch, reinstatement)
 
 
 def begin(
@@ -101,6 +151,7 @@ def begin(
     damaged: bool = False,
     now: int,
     more: BatchRows = (),
+    reinstatement: Reinstatement | None = None,
 ) -> Intent | None:
     """Commit the intent to every partition. If the log changed concurrently, write nothing and return None.
 
@@ -112,7 +163,7 @@ def begin(
         more: batch rows to rewrite in the same commit.
     """
     epoch = None if mode == KEEP else 1 + (epochs.find_highest_epoch(log, end) if damaged else end.epoch)
-    intent = Intent(RESTORE, uuid.uuid4().hex, build_plan(target, cuts, epoch).to_arguments())
+    intent = Intent(RESTORE, uuid.uuid4().hex, build_plan(target, cuts, epoch, reinstatement).to_arguments())
     states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
     if damaged:
         missing = inspection.find_missing_ranges(log)
@@ -126,8 +177,8 @@ def begin(
     return intent if written else None
 
 
-def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
-    """Finish a pending restore. Several processes can run this concurrently.
+def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int, appends: Appends | None = None) -> None:
+    """Finish a pending restore. Several processes can run this concurrently. ``appends`` are those at ``end``.
 
     Raises:
         Damaged: the snapshot's files were removed.
@@ -136,14 +187,51 @@ def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
     if plan.epoch is not None and end.epoch < plan.epoch:
         # The requeued records are about to be quarantined as RESTORED. Their originals must not be requeued again.
         requeue.close_appended(log, now=now)
-        truncate_from = {index: first for index, (first, _) in get_truncated_ranges(plan.cuts, end).items()}
-        quarantine.add_truncated(log, truncate_from, before=plan.epoch, source=f"restore {intent.id}", now=now)
-        _truncate_log(log, plan, intent, end, now=now)
+        appends = appends or Appends(log)
+        with _explain_expired_log(log, plan.reinstatement):
+            _quarantine_leaving(log, plan, intent, end, appends, now=now)
+            _truncate_log(log, plan, intent, end, appends, now=now)
+    if plan.reinstatement is not None and plan.reinstatement.cuts:
+        _release_returned(log, plan.reinstatement, intent)
     state.complete_intent(log, intent, now=now, known=_restore_silver(log, plan, intent, end, now=now))
 
 
-def _truncate_log(log: TopicLog, plan: RestorePlan, intent: Intent, known: LogEnd, *, now: int) -> None:
-    """Truncate bronze and start the new epoch in a new segment."""
+@contextlib.contextmanager
+def _explain_expired_log(log: TopicLog, reinstatement: Reinstatement | None) -> Iterator[None]:
+    try:
+        yield
+    except NotFound as error:
+        if reinstatement is None:
+            raise
+        raise Damaged(
+            f"{log.name}: cannot finish the pending restore because files of version {reinstatement.version} of the"
+            f" log were removed: {error}",
+            fix="Restore again. The log then restarts at the restored state.",
+        ) from error
+
+
+def _quarantine_leaving(
+    log: TopicLog, plan: RestorePlan, intent: Intent, end: LogEnd, appends: Appends, *, now: int
+) -> None:
+    """Copy the records that leave the log into the quarantine."""
+    leave = {index: first for index, (first, _) in get_truncated_ranges(plan.cuts, end).items()}
+    if not leave:
+        return
+    # A slow process must not copy records that were appended after the truncation.
+    leaving = tables.read(log.spark, log.table).filter(
+        f"segment >= 0 AND control IS NULL AND epoch < {plan.epoch} AND {build_from_offsets_sql(leave)}"
+    )
+    if plan.reinstatement is not None:
+        leaving = leaving.join(plan.reinstatement.read_positions(log), ["partition", "offset", "epoch"], "left_anti")
+    rows = [row for row in appends.rows if row.end > leave.get(row.partition, row.end)]
+    with small_statement(log.spark, sum(row.records for row in rows)):
+        quarantine.add_removed(log, leaving, rows, reason=quarantine.RESTORED, source=f"restore {intent.id}", now=now)
+
+
+def _truncate_log(
+    log: TopicLog, plan: RestorePlan, intent: Intent, known: LogEnd, appends: Appends, *, now: int
+) -> None:
+    """Truncate bronze, insert the rows that return to it, and start the new epoch in a new segment."""
     assert plan.epoch is not None
     attempts = Attempts(
         log.name, "restore could not truncate the log", "Try again; the next write will resume the restore."
@@ -153,35 +241,58 @@ def _truncate_log(log: TopicLog, plan: RestorePlan, intent: Intent, known: LogEn
         if end.intent is None or end.intent.id != intent.id or end.epoch >= plan.epoch:
             return
         identity = uuid.uuid4().hex
+        earlier = {} if plan.reinstatement is None else plan.reinstatement.read_tails(log)
+        changes = plan.plan_ledger(log, end, appends)
         states = {}
-        ends = []
-        for index, truncation in sorted(plan.cuts.items()):
+        control_rows = list(changes.written)
+        for index, cut in sorted(plan.cuts.items()):
             before = end.tails[index].state
-            # A mirror whose source started after the snapshot's end now starts at that end, with nothing before it.
-            clamped = {
-                name: min(getattr(before, name), truncation.end)
-                for name in ("cleaned", "deletes_from", "records_from", "origin")
-            }
-            if truncation.restarts_log and index in plan.last:
-                states[index] = before.restart_at_snapshot(
-                    identity,
-                    truncation.end,
-                    number=plan.epoch,
-                    last=plan.last[index],
-                    taken=plan.taken,
-                    intent=intent,
-                    **clamped,
-                )
+            batch = plan.batches.get(index, intent.id)
+            if tail := earlier.get(index):
+                states[index] = before.resume(identity, tail.state, cut.end, number=plan.epoch)
+                if tail.end == cut.end and tail.batch is not None:
+                    batch = tail.batch
             else:
-                states[index] = before.next_epoch(
-                    identity, truncation.end, number=plan.epoch, intent=intent, start=truncation.start, **clamped
+                states[index] = _truncate_state(before, identity, plan)
+            control_rows.append(state.build_state_row(states[index], log.uuid))
+            if cut.end > cut.start:
+                last = cut.end - 1
+                control_rows.append(
+                    batch_rows.build_batch_row(index, cut.end, last, states[index].epoch_at(last), 0, batch)
                 )
-            if truncation.end > truncation.start:
-                batch = plan.batches.get(index, intent.id)
-                last = truncation.end - 1
-                ends.append(batch_rows.build_batch_row(index, truncation.end, last, before.epoch_at(last), 0, batch))
-        if truncate_tail(log, end, states, plan.cuts, ends, plan.last, now=now):
+        rows = build_control_frame(log.spark, log.types, control_rows, now)
+        if plan.reinstatement is not None:
+            rows = plan.reinstatement.add_rows(log, rows)
+        if truncate_tail(log, end, states, plan.cuts, rows, changes.deleted, reinstated=earlier.keys()):
             return
+
+
+def _truncate_state(before: PartitionState, identity: str, plan: RestorePlan) -> PartitionState:
+    """Return the next state of a partition that is truncated, or that restarts at the snapshot."""
+    assert plan.epoch is not None
+    cut = plan.cuts[before.partition]
+    # A mirror whose source started after the snapshot's end now starts at that end, with nothing before it.
+    clamped = {
+        name: min(getattr(before, name), cut.end) for name in ("cleaned", "deletes_from", "records_from", "origin")
+    }
+    if cut.restarts_log and before.partition in plan.last:
+        last = plan.last[before.partition]
+        return before.restart_at_snapshot(identity, cut.end, number=plan.epoch, last=last, taken=plan.taken, **clamped)
+    return before.next_epoch(identity, cut.end, number=plan.epoch, start=cut.start, **clamped)
+
+
+def _release_returned(log: TopicLog, reinstatement: Reinstatement, intent: Intent) -> None:
+    """Delete the records that are back in the log from the quarantine, so that nobody requeues them."""
+    if not quarantine.exists(log):
+        return
+    # Pin the quarantine before reading the intent. If that is still open, no row belongs to a later restore.
+    quarantined = quarantine.read_rows(log, at=tables.read_latest_version(log.spark, log.quarantine))
+    end = read_log_end(log, pin=True)
+    if end.intent is None or end.intent.id != intent.id:
+        return
+    records = bronze.read_records(log, offset=min(cut.drop for cut in reinstatement.cuts.values()), at=end.version)
+    returned = quarantined.join(records, ["partition", "offset", "epoch"], "left_semi")
+    quarantine.update_rows(log, returned, "WHEN MATCHED AND t.outcome IS NULL THEN DELETE")
 
 
 def _restore_silver(log: TopicLog, plan: RestorePlan, intent: Intent, known: LogEnd, *, now: int) -> LogEnd:

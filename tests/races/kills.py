@@ -21,7 +21,7 @@ from tests.races.operations.cleaning import EARLIER, expiring, segmented
 from tests.races.operations.publishing import create_unpublished, publish_and_change
 from tests.races.operations.readers import exported
 from tests.races.operations.reverts import compacted
-from tests.races.operations.snapshots import named
+from tests.races.operations.snapshots import branched, named
 from tests.races.operations.state import MERGED, MORE, WAITING, create, records
 from tests.races.processes import kill, start
 from tests.tables import read_table_version, unpack_lake
@@ -43,6 +43,7 @@ LEAST: dict[str, int] = {
     "types": 6,
     "snapshot": 3,
     "truncate": 7,
+    "forward": 7,
     "keep": 4,
     "revert": 5,
     "maintain": 6,
@@ -66,7 +67,7 @@ GROUPS = {
     "appends": ["expected", "token", "plain", "bulk", "aside", "aside_without_token", "requeue"],
     "latest": ["merge", "rebuild", "types", "settings"],
     "topics": ["create", "delete", "repair", "upgrade"],
-    "snapshots": ["snapshot", "truncate", "keep", "maintain"],
+    "snapshots": ["snapshot", "truncate", "forward", "keep", "maintain"],
     "reverts": ["revert"],
     "readers": ["cut", "commit", "export", "import"],
     "cleaning": ["clean", "expire", "erase"],
@@ -84,6 +85,8 @@ def create_templates(spark: SparkSession, folder: Path, names: set[str]) -> dict
     topic.append(records(WAITING))
     if "named" in names:
         named(Lake(spark, str(folder / "named" / "lake"), clock=lambda: NOON))
+    if "branched" in names:
+        branched(Lake(spark, str(folder / "branched" / "lake"), clock=lambda: NOON))
     if "compacted" in names:
         compacted(Lake(spark, str(folder / "compacted" / "lake"), clock=lambda: NOON))
     if "restored" in names:

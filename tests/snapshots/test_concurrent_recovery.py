@@ -22,9 +22,7 @@ def test_later_appends_are_not_quarantined(lake: Lake, monkeypatch: pytest.Monke
     append_records(orders, a="1")
     orders.snapshot("s")
     append_records(orders, b="1")
-    run_before_first_call(
-        monkeypatch, restore.quarantine, "add_truncated", lambda: append_records(lake.topic("t"), x="1")
-    )
+    run_before_first_call(monkeypatch, restore, "_quarantine_leaving", lambda: append_records(lake.topic("t"), x="1"))
     orders.restore("s")
     rows = tables.read(lake.spark, orders.log.quarantine).collect()
     assert [(row["key"], row["epoch"]) for row in rows] == [("b", 0)], "x is in the log; a requeue would duplicate it"

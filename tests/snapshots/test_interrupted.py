@@ -15,14 +15,14 @@ from lakelog import Lake
 from tests.conftest import NOON
 from tests.races.operations import OPERATIONS
 from tests.races.operations.append import gated, split
-from tests.races.operations.snapshots import named
+from tests.races.operations.snapshots import branched, named
 from tests.races.operations.state import MERGED, WAITING, create, records
 from tests.snapshots.crashes import run
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-NAMES = ("snapshot", "truncate", "keep", "maintain", "aside", "aside_without_token", "requeue")
+NAMES = ("snapshot", "truncate", "forward", "keep", "maintain", "aside", "aside_without_token", "requeue")
 
 
 def create_template(spark: SparkSession, folder: Path, name: str) -> Path:
@@ -30,6 +30,9 @@ def create_template(spark: SparkSession, folder: Path, name: str) -> Path:
     own_lake = Lake(spark, str(folder / "template"), clock=lambda: NOON)
     if OPERATIONS[name].template == "named":
         named(own_lake)
+        return folder / "template"
+    if OPERATIONS[name].template == "branched":
+        branched(own_lake)
         return folder / "template"
     if OPERATIONS[name].template in ("gated", "aside"):
         gated(own_lake)
@@ -67,6 +70,18 @@ def test_next_append_finishes_interrupted_restore(
     assert interrupt_and_recover(spark, tmp_path, "truncate", 5, True, monkeypatch) is None
 
 
+@pytest.mark.long
+def test_next_append_finishes_the_return_of_a_log(
+    spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The crash is just before the records return to the log, or before they leave the quarantine."""
+    create_template(spark, tmp_path, "forward")
+    assert [interrupt_and_recover(spark, tmp_path, "forward", step, True, monkeypatch) for step in (3, 4)] == [
+        None,
+        None,
+    ]
+
+
 # In the long suite real processes are killed at the same steps (tests/races), in half the time.
 @pytest.mark.soak
 @pytest.mark.parametrize("name", NAMES)
@@ -76,7 +91,16 @@ def test_recovery_at_every_step(
     folder = create_template(spark, tmp_path, name)
     traced = shutil.copytree(folder, tmp_path / "traced")
     steps = run(Lake(spark, str(traced), clock=lambda: NOON), name, None, monkeypatch)
-    least = {"snapshot": 3, "truncate": 7, "keep": 4, "maintain": 6, "aside": 4, "aside_without_token": 4, "requeue": 4}
+    least = {
+        "snapshot": 3,
+        "truncate": 7,
+        "forward": 7,
+        "keep": 4,
+        "maintain": 6,
+        "aside": 4,
+        "aside_without_token": 4,
+        "requeue": 4,
+    }
     assert steps >= least[name]
     wrong = [
         interrupt_and_recover(spark, tmp_path, name, step, step % 2 == 0, monkeypatch) for step in range(1, steps + 1)

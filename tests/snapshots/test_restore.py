@@ -103,7 +103,7 @@ def test_bootstrap_after_restoring_back_and_forward(lake: Lake) -> None:
     append_records(orders, c="1")
     between = orders.position()
     restored = orders.restore("second")
-    assert (restored.anew, restored.epoch, read_live(orders)) == ([0], 2, {"a": "1", "b": "1"})
+    assert (restored.returning, restored.epoch, read_live(orders)) == ({0: (1, 2)}, 2, {"a": "1", "b": "1"})
     assert orders.validate(between).answer == "SNAPSHOT"
     append_records(orders, d="1")
     begun = orders.bootstrap()
@@ -129,7 +129,7 @@ def test_keep_rewinds_silver_and_merge_replays(lake: Lake) -> None:
     assert (orders.status().unmerged_records, orders.status().epoch) == (3, 0)
     assert orders.merge().records == 3
     assert (read_live(orders), orders.verify().problems) == ({"b": "2", "c": "1"}, [])
-    # If an earlier restore truncated the target's records, the log restarts at the target's end.
+    # If an earlier restore truncated the target's records, they return to the log.
     late = orders.snapshot("late")
     orders.restore("s")
     append_records(orders, d="1")
@@ -138,10 +138,10 @@ def test_keep_rewinds_silver_and_merge_replays(lake: Lake) -> None:
         orders.restore(late, log="keep")
     back = orders.restore("late")
     assert (back.replay, back.replay_records) == ({}, 0)
-    assert (back.anew, back.ends, back.epoch) == ([0], {0: 5, 1: 0}, 2)
+    assert (back.anew, back.ends, back.epoch) == ([], {0: 5, 1: 0}, 2)
     assert (read_live(orders), [part.log_start_offset for part in orders.status().partitions]) == (
         {"b": "2", "c": "1"},
-        [5, 0],
+        [0, 0],
     )
     append_records(orders, e="1")
     orders.merge()

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from lakelog.errors import GateFailed
 from lakelog.job import entry
 from tests.publishing.tables import create_published, put, read_published
 
@@ -40,6 +41,13 @@ def test_the_job_that_restores_a_lake_publishes(lake, capsys):
     assert (report["published"]["deleted"], report["publish_error"], read_published(customers)) == (1, None, GOOD)
 
 
+def test_a_lake_is_restored_and_published_in_python(lake):
+    customers, _ = publish_bad_load(lake)
+    customers.snapshot("before", at=1)
+    (restored,) = lake.restore("before", publish=True)
+    assert (restored.published.deleted, read_published(customers)) == (1, GOOD)
+
+
 def test_a_failed_audit_holds_the_publish_back_and_the_change_stands(lake, tmp_path, cli, capsys):
     customers, load = publish_bad_load(lake)
     rule = {"type": "expect_rows_to_satisfy", "kwargs": {"name": "not_b", "expression": "email != 'b'"}}
@@ -54,4 +62,7 @@ def test_a_failed_audit_holds_the_publish_back_and_the_change_stands(lake, tmp_p
     restored = cli(["restore", "customers", "--to", "1", "--root", lake.root, "--yes"])
     assert (restored.code, restored.out.startswith("customers: restored to")) == (3, True)
     assert "its published table still has the earlier rows" in restored.err
+    with pytest.raises(GateFailed, match="still has the earlier rows") as failed:
+        customers.restore(1, publish=True)
+    assert failed.value.details["change"]["version"] == 1
     assert (1, "wrong") in read_published(customers)

@@ -215,7 +215,7 @@ def test_restoring_a_snapshot_returns_to_its_rows(lake, tmp_path):
     topic.restore("before", log="keep")
     topic.merge()
     assert read(topic) == {1: "first", 2: "good"}, "a replay omits the load"
-    assert topic.restore("with").anew == [0]
+    assert topic.restore("with").returning == {0: (2, 5)}
     assert (read(topic), topic.verify().problems) == ({1: "bad", 2: "good", 3: "bad"}, [])
     assert append(topic, "good", [2], token="good").repeated, "the snapshot has that load"
     topic.restore("without")

@@ -60,6 +60,15 @@ class Record:
 Timeline = tuple[Record, ...]
 
 
+@dataclass(frozen=True)
+class LogVersion:
+    """The log just before a restore or revert."""
+
+    timeline: Timeline
+    tokens: Mapping[str, Timeline]
+    reverted_files: frozenset[str]
+
+
 def compute_partition(key: int, partitions: int) -> int:
     """Return ``pmod(xxhash64(key), partitions)`` for an INT key, with Spark's seed of 42."""
     mask = (1 << 64) - 1
@@ -86,6 +95,7 @@ class Model:
         merged: The part of ``timeline`` that the latest table covers.
         removed: The records that have left the log.
         lossy: Whether the log was ever cleaned, truncated, restarted or erased from.
+        may_have_expired: Whether earlier versions of the log may be unreadable.
         erased: The records that no read may return.
         erased_keys: The keys that no dump may insert.
         expirable: The tombstones that a clean has seen, and that the latest table may therefore have lost.
@@ -95,6 +105,7 @@ class Model:
         snapshots: What each snapshot covers, by name or id.
         holes: The reverted record that each hole in the timeline stands for.
         reverted_files: The files that a source no longer loads, even after a restore.
+        log_versions: The logs that a restore can bring back, oldest first.
     """
 
     strategy: str
@@ -105,6 +116,7 @@ class Model:
     merged: Timeline = ()
     removed: set[Record] = field(default_factory=set)
     lossy: bool = False
+    may_have_expired: bool = False
     erased: set[Record] = field(default_factory=set)
     erased_keys: set[int] = field(default_factory=set)
     expirable: set[Record] = field(default_factory=set)
@@ -116,6 +128,7 @@ class Model:
     created: list[Record] = field(default_factory=list)
     holes: dict[Record, Record] = field(default_factory=dict)
     reverted_files: set[str] = field(default_factory=set)
+    log_versions: tuple[LogVersion, ...] = ()
 
     # ---- reading ----
 
@@ -280,14 +293,27 @@ class Model:
 
     def restore(self, target: Timeline) -> None:
         """Return the table and the log to a state. Other records move to the quarantine, and their tokens are freed."""
+        self._remember_log()
         leaving = [record for record in self.log if record not in target]
         self.quarantine += leaving
         self.removed.update(leaving)
         self.tokens = {token: timeline for token, timeline in self.tokens.items() if self.continues(target, timeline)}
         self.timeline = self.merged = target
 
+    def reinstate(self, version: LogVersion, records: set[Record]) -> None:
+        """After a restore, take these records of the timeline, the tokens and the ledger from an earlier log."""
+        self.removed = (self.removed | set(self.timeline)) - records
+        self.quarantine = [record for record in self.quarantine if record not in records]
+        self.tokens = {token: after for token, after in version.tokens.items() if self.continues(self.timeline, after)}
+        loaded = {name for name, after in self.ledger if self.continues(self.timeline, after)}
+        self.reverted_files = (self.reverted_files - loaded) | version.reverted_files
+
+    def _remember_log(self) -> None:
+        self.log_versions += (LogVersion(self.timeline, dict(self.tokens), frozenset(self.reverted_files)),)
+
     def revert(self, load: Sequence[Record]) -> None:
         """Drop records. Each leaves a hole, which keeps its offset and which no read returns."""
+        self._remember_log()
         self.quarantine += [record for record in load if record not in self.removed]
         holes = {record: replace(record) for record in load}
         self.holes |= {hole: record for record, hole in holes.items()}

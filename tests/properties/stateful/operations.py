@@ -16,6 +16,7 @@ import pytest
 from deltalake import DeltaTable
 from pyspark.sql.types import LongType
 
+from lakelog.api.restore import LOG_NOT_RETURNED
 from lakelog.api.sync import restrict_to_listed_keys, sync_rows
 from lakelog.errors import ExpectedOffsetMismatch, InvalidRequest, LogIncomplete, OffsetOutOfRange, Refused
 from lakelog.model.mapping import RowMapping
@@ -298,11 +299,41 @@ def restore(episode):
     model = episode.model
     point, target = draw_state(episode)
     result = episode.topic.restore(point)
-    may_restart = model.lossy or not starts_with(model.timeline, target)
+    is_off_history = not starts_with(model.timeline, target)
     model.restore(target)
+    if is_off_history and LOG_NOT_RETURNED not in result.warnings:
+        _reinstate(episode, next(old for old in reversed(model.log_versions) if starts_with(old.timeline, target)))
     for partition in result.anew:
-        assert may_restart, f"partition {partition} restarted although its log was complete"
+        assert model.lossy or model.may_have_expired, f"partition {partition} restarted although its log was complete"
         model.lose(record for record in target if record.partition == partition)
+    return result
+
+
+def _reinstate(episode, version):
+    """Take the log from an earlier version. It may lack records only if some were ever removed."""
+    model = episode.model
+    kept = {(row["partition"], row["offset"]) for row in collect(episode.reader.read())}
+    records = {record for record in model.timeline if not model.lossy or (record.partition, record.offset) in kept}
+    model.reinstate(version, records - model.erased)
+
+
+@operation(2, when=lambda episode: episode.model.merged and episode.model.log)
+def undo(episode):
+    """Restore or revert, sometimes append, and then make the call that the result gives to undo it."""
+    model = episode.model
+    merged = model.merged
+    result = episode.random.choice([restore, revert])(episode)
+    if result is None:
+        return
+    before = model.log_versions[-1]
+    if episode.chance(0.5):
+        _append(episode, episode.draw_batch(), None, native=not episode.widened)
+    episode.note(result.undo)
+    undone = eval(result.undo.replace("publish=True", "publish=False"), {"lake": episode.lake})
+    assert undone.warnings == []
+    model.restore(before.timeline)
+    model.merged = merged
+    _reinstate(episode, before)
 
 
 @operation(1, when=lambda episode: episode.model.merged)
@@ -346,6 +377,7 @@ def revert(episode):
     # Winners that compaction had removed return to the log, unless they precede its start.
     kept = {(row["partition"], row["offset"]) for row in collect(episode.reader.read())}
     model.removed -= {r for r in model.find_winners(model.merged).values() if (r.partition, r.offset) in kept}
+    return result
 
 
 @operation(1, when=lambda episode: not episode.model.lossy)

@@ -17,6 +17,7 @@ from tests.races.operations.state import (
     Batch,
     Operation,
     appended,
+    create,
     holds,
     latest,
     model,
@@ -35,6 +36,30 @@ def named(lake: Lake) -> None:
     topic.snapshot("s", keep="60 days")
     topic.append(records(WAITING))
     topic.merge()
+
+
+def branched(lake: Lake) -> None:
+    """Create the template topic with a snapshot ``later`` whose second batch a restore has replaced with another."""
+    topic = create(lake)
+    topic.append(records(MERGED))
+    topic.snapshot("s")
+    topic.append(records(WAITING))
+    topic.snapshot("later")
+    topic.restore("s")
+    appended(topic, MORE)
+
+
+def is_reinstated(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
+    """The next write finishes the restore, and each record is either in the log or in the quarantine."""
+    topic = lake.topic("t")
+    if other_first:
+        appended(topic, LATER)
+        holds(topic, MERGED, WAITING if begun else MORE, LATER)
+    operation.call(lake)
+    holds(topic, MERGED, WAITING)
+    assert len(topic.loads()) == 2
+    assert topic.quarantined().count() == len(records(MORE)) + (len(records(LATER)) if other_first else 0)
+    reads_on(topic, "s", MERGED, WAITING)
 
 
 def at_snapshot(topic: Topic) -> None:

@@ -1,0 +1,95 @@
+"""Spell the commands that follow a restore or revert: undo it, keep the bad input out, and bring good ones back."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from lakelog.log import ledger
+from lakelog.log.loads import Appends
+from lakelog.maintenance.revert.target import is_named
+from lakelog.model.hints import spell_command
+from lakelog.model.loads import SHORT_ID_LENGTH
+from lakelog.model.results import Restored
+from lakelog.model.text import choose_hint
+from lakelog.model.topic_log import TopicLog
+from lakelog.snapshots.plan import UndoPoint
+from lakelog.snapshots.removed_inputs import Removal, find_lost_files
+
+
+def spell_restore(topic: str, to: UndoPoint | int, *, publish: bool = True, **options: object) -> str:
+    """Return the call or command that restores a topic."""
+    point = to if isinstance(to, int) else str(to)
+    return choose_hint(
+        spell_command("restore", topic, point, **options, publish=publish),
+        spell_command("restore", topic, to=point, **options, publish=None if publish else False),
+    )
+
+
+def _spell_revert(topic: str, name: str) -> str:
+    return choose_hint(spell_command("revert", topic, name, publish=True), spell_command("revert", topic, name))
+
+
+def add_inputs(result: Restored, removals: Sequence[Removal]) -> Restored:
+    """Add the inputs that will load again, and those that cannot."""
+    return replace(
+        result,
+        reloading=[removal.input for removal in removals if not removal.is_lost],
+        lost=[removal.input for removal in removals if removal.is_lost],
+    )
+
+
+def add_commands(result: Restored, removals: Sequence[Removal], appends: Appends, undo: UndoPoint | None) -> Restored:
+    """Add the commands for the usual case, in which the first input after the restore point is the bad one.
+
+    A requeue would give the good records new offsets, and a dump's records are only its differences from the bad one.
+    They therefore return with the log, from which a revert then takes the bad input.
+    """
+    suspect = next((removal for removal in removals if removal.input.records), None)
+    if suspect is None or _is_database_read(suspect):
+        return result
+    revert = _spell_revert(result.topic, _name_uniquely(suspect, appends))
+    instead = [] if undo is None else [spell_restore(result.topic, undo, publish=False), revert]
+    keep_out = []
+    if suspect.is_source_file:
+        keep_out = [revert]
+    elif not suspect.is_lost:
+        # A position moves past a load only while that load is in the log.
+        keep_out = instead
+    loses_others = any(removal.is_lost and not _is_part_of(removal, suspect) for removal in removals)
+    bring_back = instead if loses_others and keep_out != instead else []
+    return replace(result, suspect=suspect.input.name, keep_out=keep_out, bring_back=bring_back)
+
+
+def add_requeues(log: TopicLog, result: Restored) -> Restored:
+    """After a restore that has no better way to bring back its lost files, add the commands that requeue them."""
+    wanted = {(item.load, item.name) for item in result.lost if item.source and item.name != result.suspect}
+    if not wanted or result.bring_back or len(result.keep_out) > 1:
+        return result
+    files = [file for file in find_lost_files(log) if (file.load, file.name) in wanted]
+    return replace(result, bring_back=[file.requeue for file in files if file.requeue])
+
+
+def _is_database_read(removal: Removal) -> bool:
+    """Return whether the source will read the table as it is by then, and not repeat what it had read."""
+    return removal.entry is not None and "layout" in removal.entry["more"]
+
+
+def _is_dump(removal: Removal) -> bool:
+    return removal.entry is not None and removal.entry.get("compared") == ledger.DUMP
+
+
+def _is_part_of(removal: Removal, suspect: Removal) -> bool:
+    return removal is suspect or (_is_dump(suspect) and removal.input.load == suspect.input.load)
+
+
+def _name_uniquely(removal: Removal, appends: Appends) -> str:
+    """Return the file's name or path if a revert finds just that file by it, and otherwise the id of its load."""
+    batch = removal.input.load
+    loads = {load.id: load for load in appends.list_loads()}
+    is_separable = len(loads[batch].files) == 1 or all(row.file_ranges for row in appends.batches[batch])
+    paths = [path for load in loads.values() for path in load.files if path not in load.reverted_files]
+    for name in filter(None, (removal.input.name, removal.path)) if is_separable else ():
+        if not name.startswith("-") and sum(is_named(path, name) for path in paths) == 1:
+            return name
+    return batch[:SHORT_ID_LENGTH]
