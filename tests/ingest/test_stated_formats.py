@@ -3,6 +3,7 @@
 import itertools
 
 import pytest
+from pyarrow import compute
 
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.values import numbers, stated, times
@@ -42,6 +43,18 @@ def test_times(spark, options):
     parse_instant = stated.build_time_parser("timestamp", formats)
     assert any(row[2] for row in rows)
     assert {(text, parse_day(text), parse_instant(text)) for text in texts} == set(map(tuple, rows))
+
+
+@pytest.mark.parametrize(
+    ("type_name", "pattern"),
+    [("date", "M/d/yyyy"), ("date", "d-MMM-yy"), ("timestamp", "dd.MM.yyyy"), ("timestamp", "M/d/yyyy h:mm a")],
+)
+def test_the_shortcut_for_columns_matches_only_valid_times(type_name, pattern):
+    formats = ValueFormats(date_format=pattern)
+    texts = list(map("".join, itertools.product(DATES, CLOCKS)))
+    matches = compute.match_substring_regex(texts, stated.build_valid_pattern(type_name, formats)).to_pylist()
+    assert any(matches)
+    assert None not in map(stated.build_time_parser(type_name, formats), itertools.compress(texts, matches))
 
 
 def test_numbers(spark):

@@ -172,13 +172,17 @@ def find_time_type(texts: Collection[str], formats: ValueFormats) -> DataType | 
 
 
 def _are_times(texts: Collection[str], type_name: str, formats: ValueFormats) -> bool:
+    """Return whether all texts have a reading. Arrow confirms most of them, and the rest are parsed one by one."""
     import pyarrow
+    from pyarrow import compute
 
     parse = stated.build_time_parser(type_name, formats)
     if parse(next(iter(texts))) is None:
         return False
     if all(map(str.isascii, texts)) and not times.resembles_iso(times.choose_patterns(type_name, formats)):
         column = pyarrow.array(list(texts), pyarrow.string())
+        if valid := stated.build_valid_pattern(type_name, formats):
+            column = column.filter(compute.invert(compute.match_substring_regex(column, valid)))
         texts = column.filter(canonical.convert_texts(column, type_name).is_null()).to_pylist()
     return None not in map(parse, texts)
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import datetime
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.values import numbers, times
@@ -32,6 +32,19 @@ FIELDS = {
     "a": "[AP]M",
     "VV": r"[\w/+:-]+",
 }
+# The values of fields that are valid in every combination.
+VALID_FIELDS = {
+    **{field: FIELDS[field] for field in ("yy", "MMM", "MMMM", "a", "SSS", "SSSSSS")},
+    **dict.fromkeys(("M", "h"), "0?[1-9]|1[0-2]"),
+    **dict.fromkeys(("MM", "hh"), "0[1-9]|1[0-2]"),
+    **dict.fromkeys(("mm", "ss"), r"[0-5]\d"),
+    "yyyy": r"[12]\d{3}",
+    "d": r"0?[1-9]|1\d|2[0-8]",
+    "dd": r"0[1-9]|1\d|2[0-8]",
+    "H": r"[01]?\d|2[0-3]",
+    "HH": r"[01]\d|2[0-3]",
+}
+TOKEN = re.compile(r"'[^']*'|([A-Za-z])\1*|.")
 TimeParser = Callable[[str], "int | None"]
 
 
@@ -72,20 +85,35 @@ def build_time_parser(type_name: str, formats: ValueFormats) -> TimeParser:
     return parse
 
 
-def _compile_pattern(pattern: str, type_name: str) -> TimeParser:
-    letters = []
+def build_valid_pattern(type_name: str, formats: ValueFormats) -> str | None:
+    """Return a regular expression for RE2 that matches most valid texts of the stated format, and no invalid one.
 
-    def translate(match: re.Match[str]) -> str:
-        token = match[0]
-        if token in FIELDS:
-            letters.append("V" if token[0] in "XxZ" else token[0])
-            return f"({FIELDS[token]})"
-        return {"[": "(?:", "]": ")?", "''": "'"}.get(token) or re.escape(token.strip("'"))
+    There is none for several formats, which may read a text differently.
+    """
+    patterns = times.choose_patterns(type_name, formats)
+    if len(patterns) != 1 or not set(_list_fields(patterns[0])) <= VALID_FIELDS.keys():
+        return None
+    has_clock = any(field[0] not in "yMd" for field in _list_fields(patterns[0]))
+    return None if type_name == "date" and has_clock else f"(?i)^{_translate(patterns[0], VALID_FIELDS)}$"
 
-    source = re.sub(r"'[^']*'|([A-Za-z])\1*|.", translate, times.allow_midnight(pattern, type_name))
+
+def _list_fields(pattern: str) -> list[str]:
+    return [match[0] for match in TOKEN.finditer(pattern) if match[1]]
+
+
+def _translate(pattern: str, fields: Mapping[str, str]) -> str:
+    """Turn a Spark datetime pattern into a regular expression with a group for each field."""
+    tokens = [match[0] for match in TOKEN.finditer(pattern)]
     # Spark closes the optional sections that a pattern leaves open.
-    fields = times.strip_literals(pattern)
-    expression = re.compile(source + ")?" * (fields.count("[") - fields.count("]")), re.ASCII | re.IGNORECASE)
+    tokens += ["]"] * (tokens.count("[") - tokens.count("]"))
+    known = {"[": "(?:", "]": ")?", "''": "'", **{field: f"({text})" for field, text in fields.items()}}
+    return "".join(known.get(token) or re.escape(token.strip("'")) for token in tokens)
+
+
+def _compile_pattern(pattern: str, type_name: str) -> TimeParser:
+    pattern = times.allow_midnight(pattern, type_name)
+    letters = ["V" if field[0] in "XxZ" else field[0] for field in _list_fields(pattern)]
+    expression = re.compile(_translate(pattern, FIELDS), re.ASCII | re.IGNORECASE)
 
     def parse(text: str) -> int | None:
         if not (match := expression.fullmatch(text.strip(" "))):

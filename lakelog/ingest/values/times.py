@@ -106,17 +106,16 @@ def _validate_patterns(option: str, formats: ValueFormats) -> list[str]:
     return patterns
 
 
-def strip_literals(pattern: str) -> str:
-    """Replace the quoted text in a pattern with spaces."""
+def _strip_literals(pattern: str) -> str:
     return re.sub("'[^']*'", " ", pattern)
 
 
 def _has_zone(pattern: str) -> bool:
-    return re.search("[VXxZ]", strip_literals(pattern)) is not None
+    return re.search("[VXxZ]", _strip_literals(pattern)) is not None
 
 
 def _find_pattern_problem(pattern: str) -> str | None:
-    fields = strip_literals(pattern)
+    fields = _strip_literals(pattern)
     depth = 0
     for match in re.finditer(r"([A-Za-z])\1*|[%#{}'\[\]]", fields):
         token = match[0]
