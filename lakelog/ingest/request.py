@@ -6,7 +6,7 @@ A request is a DataFrame with these columns:
 - ``block``: the start of the file split.
 - ``line``, ``row_order``: consecutive row numbers within a Spark partition, before and after rows are dropped.
 - ``partition``, ``key``, ``value``, ``headers``, ``timestamp``, ``tombstone``, ``expected_offset``: the record.
-- ``problem``: ``NAME<tab>reason``, or NULL for a valid record.
+- ``problem``: ``NAME<tab>reason``, possibly with a kind (see `model.problems`), or NULL for a valid record.
 - ``raw``: the original input of an invalid record, if requested.
 - ``absent``: optional. The value fields that the record does not have, as opposed to having them as NULL. It lists
   them all for a record that has only a key, and is NULL or empty if the value itself is NULL.

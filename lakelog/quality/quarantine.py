@@ -23,6 +23,7 @@ from lakelog.log import loads
 from lakelog.metadata.log_rows import RECORD_COLUMNS
 from lakelog.model.loads import BatchRow
 from lakelog.model.names import quote_literal
+from lakelog.model.problems import drop_kind
 from lakelog.model.records import build_lookup, build_timestamp
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.spark_functions import F
@@ -147,7 +148,7 @@ def add_rejected(
     _ensure_table(log)
     ordered = not log.rule.versioned
     rows = screening.select_quarantined(screened, ordered=ordered, partitions=log.partitions)
-    reason = F.when(F.col("problem").isNull(), F.lit(GATE_FAILED)).otherwise(F.regexp_replace("problem", "\t", ": "))
+    reason = F.coalesce(F.regexp_replace(drop_kind(F.col("problem")), "\t", ": "), F.lit(GATE_FAILED))
     valid_partition = F.col("partition").between(0, log.partitions - 1)
     end = build_lookup(
         [ends.get(index, 0) for index in range(log.partitions)],

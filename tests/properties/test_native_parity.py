@@ -73,7 +73,8 @@ def stage_natively(log, source):
     try:
         (record,) = stage_input(log, collect_input(log, source), NOON, listed=1).rows
     except InvalidRecords as error:
-        return f"{error.name}\t{error.problems[0]['reason']}"
+        (problem,) = error.problems
+        return "\t".join(filter(None, (error.name, problem.get("kind"), problem["reason"])))
     return [*(getattr(record, name) for name in COMPARED), record.size]
 
 

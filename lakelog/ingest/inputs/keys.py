@@ -11,6 +11,7 @@ from lakelog.errors import InvalidRequest
 from lakelog.ingest.columns import is_struct
 from lakelog.ingest.inputs.opening import parse_request
 from lakelog.model.json_values import to_json_value
+from lakelog.model.problems import split_problem
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 from lakelog.storage.frames import prepare_for_collect
@@ -85,5 +86,5 @@ def parse_key(spark: SparkSession, key: Any, data_type: DataType) -> ParsedKey:
     with small_statement(spark):
         row = prepare_for_collect(rows.select("key", "problem", F.xxhash64("key").alias("hash"))).collect()[0]
     if row["problem"] is not None:
-        raise InvalidRequest(f"key={key!r}: {row['problem'].partition(chr(9))[2]}")
+        raise InvalidRequest(f"key={key!r}: {split_problem(row['problem'])['reason']}")
     return ParsedKey(row["key"], data_type, row["hash"])

@@ -33,6 +33,10 @@ class InvalidMessage(Exception):
     """A message cannot be decoded. The text becomes the problem of its record."""
 
 
+class MismatchedValue(InvalidMessage):
+    """A value does not convert to its column's type."""
+
+
 class UnavailableValue(InvalidMessage):
     """A column holds a placeholder instead of its unchanged value."""
 
@@ -57,7 +61,7 @@ class MessageConverters(Converters):
         """Quote the value, with the reason if there is one."""
         reason = f": {error}" if isinstance(error, Mismatch) and error.args else ""
         expected = field.data_type.simpleString()
-        return InvalidMessage(f"{field.path} should be {expected} but is {format_json(value)[:60]}{reason}")
+        return MismatchedValue(f"{field.path} should be {expected} but is {format_json(value)[:60]}{reason}")
 
     def check_unknown(self, field: Field, unknown: dict[str, Any]) -> None:
         """Follow ``unknown.columns``, but not in a key: dropping part of one would merge distinct rows."""

@@ -10,6 +10,7 @@ from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.inputs.opening import ORDER
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging.numbering import Group
+from lakelog.model.problems import split_problem
 from lakelog.model.spark_functions import F
 
 if TYPE_CHECKING:
@@ -59,10 +60,7 @@ def list_problems(
     for row in rows:
         group = (row["src"], row["block"], row["row_order"] >> 33)
         base, min_order, _ = positions[group]
-        entry: dict[str, Any] = {
-            "record": base + row["row_order"] - min_order,
-            "reason": row["problem"].split("\t", 1)[1],
-        }
+        entry: dict[str, Any] = {"record": base + row["row_order"] - min_order, **split_problem(row["problem"])}
         if request.offsets:
             entry |= {"file": format_file_path(row["src"]), "offset": row["line"]}
         elif row["src"]:

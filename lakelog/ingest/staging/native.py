@@ -149,6 +149,8 @@ def _validate_all(
             validator.complete(rows[-1])
         except RecordProblem as problem:
             problems.append({"record": number, "reason": str(problem)})
+            if problem.kind:
+                problems[-1]["kind"] = problem.kind
             names.add(problem.name)
     negative = sum(record.expected_offset < UNCONDITIONAL for record in rows)
     if negative and log.config.flag("check.expected.offsets"):

@@ -15,6 +15,7 @@ from lakelog.ingest.values.texts import NO_FORMATS, describe_mismatch, is_number
 from lakelog.ingest.values.times import DATETIME_PATTERNS
 from lakelog.model.config import did_you_mean
 from lakelog.model.hints import copy_hint
+from lakelog.model.problems import MISMATCH_PREFIX
 from lakelog.model.records import (
     LTZ,
     coalesce_problems,
@@ -107,7 +108,7 @@ def convert_column(
         return column.cast(target_type), None
     if source in INTEGER_RANKS and target in INTEGER_RANKS:
         cast = column.try_cast(target_type)
-        message = F.concat(F.lit(f"{name} should be {target} but is "), column.cast("string"))
+        message = F.concat(F.lit(f"{MISMATCH_PREFIX}{name} should be {target} but is "), column.cast("string"))
         return cast, F.when(column.isNotNull() & cast.isNull(), message)
     if (source, target) == ("timestamp_ntz", "timestamp"):
         return interpret_as_utc(column), None
@@ -141,7 +142,7 @@ def complete_conversion(
         return F.transform(F.array(text), build)[0]
 
     converted = F.coalesce(known, F.when(text.isNotNull(), evaluate(lambda item: parse_text(item, type_name, formats))))
-    message = F.concat(F.lit(name), evaluate(lambda item: describe_mismatch(item, type_name, formats)))
+    message = evaluate(lambda item: describe_mismatch(F.lit(name), item, type_name, formats))
     return converted, F.when(text.isNotNull() & converted.isNull(), message)
 
 
@@ -159,7 +160,7 @@ def _require_value(
     column: Column, converted: Column, target: str, name: str, formats: ValueFormats | None
 ) -> tuple[Column, Column]:
     """Return a converted column, and a problem wherever the conversion turned a value into NULL."""
-    message = F.concat(F.lit(name), describe_mismatch(column.cast("string"), target, formats))
+    message = describe_mismatch(F.lit(name), column.cast("string"), target, formats)
     return converted, F.when(column.isNotNull() & converted.isNull(), message)
 
 

@@ -20,6 +20,7 @@ from lakelog.ingest.values.texts import NO_FORMATS, list_hints
 from lakelog.model.delta_types import SQL_TYPE_NAMES, DeltaType
 from lakelog.model.expected_offsets import UNCONDITIONAL
 from lakelog.model.json_values import EPOCH
+from lakelog.model.problems import MISMATCH
 from lakelog.model.records import FIXED_WIDTHS, MAX_INLINE_FIELDS
 
 # Wide enough for every DECIMAL, and independent of the application's own context.
@@ -55,11 +56,12 @@ class Record:
 
 
 class RecordProblem(Exception):
-    """The reason why one record is invalid, and the name of the resulting error."""
+    """The reason why one record is invalid, the name of the resulting error, and the problem's kind if it has one."""
 
-    def __init__(self, reason: str, name: str = "INVALID_RECORD") -> None:
+    def __init__(self, reason: str, name: str = "INVALID_RECORD", *, kind: str = "") -> None:
         super().__init__(reason)
         self.name = name
+        self.kind = kind
 
 
 class NewColumn(Exception):
@@ -75,7 +77,7 @@ def build_mismatch(where: str, text: str, type_name: str, *, typed: bool = False
         for pattern, hint in hints.items()
         if compile_java(rf'(?s)"?\s*(?:{pattern})\s*"?').fullmatch(text[:60])
     )
-    return RecordProblem(f"{where} should be {type_name} but is {text[:60]}{next(matching, '')}")
+    return RecordProblem(f"{where} should be {type_name} but is {text[:60]}{next(matching, '')}", kind=MISMATCH)
 
 
 def to_python(column: Any) -> list[Any]:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-import re
 from typing import TYPE_CHECKING
 
 from lakelog.ingest.options import ValueFormats, format_option
 from lakelog.ingest.values import numbers, times
-from lakelog.model.hints import name_option, spell_option
+from lakelog.model.hints import locate_source_option, name_option, spell_option
+from lakelog.model.problems import MISMATCH_PREFIX
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
 
@@ -65,8 +65,8 @@ def parse_text(text: Column, type_name: str, formats: ValueFormats | None) -> Co
     return numbers.parse_decimal(text, int(precision), int(scale))
 
 
-def describe_mismatch(text: Column, type_name: str, formats: ValueFormats | None) -> Column:
-    """Build `` should be TYPE but is TEXT``, with a hint if one applies. ``text`` may be JSON."""
+def describe_mismatch(name: Column, text: Column, type_name: str, formats: ValueFormats | None) -> Column:
+    """Build the problem ``NAME should be TYPE but is TEXT``, with a hint if one applies. ``text`` may be JSON."""
     quoted = F.substring(text, 1, 60)
     if hints := list_hints(type_name, formats):
         # The hints are appended, and one replacement removes all but the first that applies. Separate conditions
@@ -80,12 +80,7 @@ def describe_mismatch(text: Column, type_name: str, formats: ValueFormats | None
             rf"(?s)\A(?=([^\x00]*))(?:{'|'.join(choices)})?.*",
             "$1" + "".join(f"${{hint{index}}}" for index in range(len(hints))),
         )
-    return F.concat(F.lit(f" should be {type_name} but is "), quoted)
-
-
-def is_mismatch(reason: str) -> bool:
-    """Return whether a record is invalid for the reason that `describe_mismatch` gives."""
-    return re.search(r" should be [a-z]\S* but is ", reason) is not None
+    return F.concat(F.lit(MISMATCH_PREFIX), name, F.lit(f" should be {type_name} but is "), quoted)
 
 
 def list_hints(type_name: str, formats: ValueFormats | None) -> dict[str, str]:
@@ -160,9 +155,10 @@ def _advise_another_pattern(option: str, formats: ValueFormats) -> str:
     reason = f"it does not match the format {' or '.join(patterns)}"
     if len(patterns) > 1:
         reason += ", or they read it differently"
-    listed = f"{stated} = {json.dumps([*patterns, 'PATTERN'], ensure_ascii=False)}"
+    extended = [*patterns, "PATTERN"]
     return f"{reason}; to accept several, " + choose_hint(
-        f"pass {listed}", f"repeat --{stated.replace('_', '-')}, or set {listed} on the source in lakelog.toml"
+        f"pass {stated} = {json.dumps(extended, ensure_ascii=False)}",
+        f"repeat {name_option(stated)}, or set {locate_source_option(stated, extended)}",
     )
 
 

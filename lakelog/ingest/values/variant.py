@@ -111,7 +111,7 @@ class _Converter:
 
     def _report_null(self, json: Column, converted: Column, type_name: str, where: Column) -> Column:
         """Report a JSON value other than null whose conversion is NULL."""
-        message = F.concat(where, describe_mismatch(F.to_json(json), type_name, self.formats))
+        message = describe_mismatch(where, F.to_json(json), type_name, self.formats)
         return F.when(converted.isNull() & F.try_variant_get(json, "$", "string").isNotNull(), message)
 
     def _is_rounded(self, json: Column) -> Column:

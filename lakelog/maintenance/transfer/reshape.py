@@ -13,6 +13,7 @@ from lakelog.ingest.values.conversion import convert_column
 from lakelog.ingest.values.texts import is_number
 from lakelog.model.mapping import RowMapping, find_references, parse_rename
 from lakelog.model.names import format_json_key, quote_identifier
+from lakelog.model.problems import drop_kind
 from lakelog.model.records import (
     Types,
     build_not_null_sql,
@@ -176,7 +177,7 @@ def convert_records(selected: DataFrame, new: TopicLog) -> DataFrame:
     rows = selected.select(
         F.when(original["key"].isNotNull(), key).alias("key"),
         F.when(original["value"].isNotNull(), value).alias("value"),
-        coalesce_problems(problems).alias("problem"),
+        drop_kind(coalesce_problems(problems)).alias("problem"),
         ORIGINAL,
     )
     problem = F.when(

@@ -18,9 +18,9 @@ from lakelog.ingest.files.tasks import get_codec
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import flatten_types
 from lakelog.ingest.sharing import MustSplit
-from lakelog.ingest.values.texts import is_mismatch
 from lakelog.model.hints import locate_source_option, spell_source_option
 from lakelog.model.mapping import find_references
+from lakelog.model.problems import MISMATCH
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.files import advice
 from lakelog.sources.files.contents import Contents
@@ -106,7 +106,7 @@ def explain_stop(
     if not names_file:
         edit_message(error, lambda text: text.removeprefix(f"{topic}: "))
         extend_message(error, before=f"{topic}: {source.directory}/{delivery.name}:")
-    if isinstance(error, InvalidRecords) and error.problems and is_mismatch(error.problems[0]["reason"]):
+    if isinstance(error, InvalidRecords) and error.problems and error.problems[0].get("kind") == MISMATCH:
         extend_message(error, after=_advise_type_change())
     stop = f"The source stops here, with {format_count(waiting, 'new file')}, until that file is corrected."
     exclude = advice.list_exclude(delivery.name)

@@ -25,6 +25,7 @@ from lakelog.model.hints import compare_hint
 from lakelog.model.limits import BROADCAST_MAX_KEYS
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import format_json_key, quote_identifier, quote_literal
+from lakelog.model.problems import split_problem
 from lakelog.model.records import UNUSED_FIELD, format_ddl
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
@@ -214,7 +215,7 @@ class Comparison:
                 "key": format_json_key(key),
                 "difference": kind,
                 "columns": list(columns) if kind == "different" else [],
-                **({"problem": problem.partition("\t")[2]} if problem else {}),
+                **({"problem": split_problem(problem)["reason"]} if problem else {}),
             }
             for key, columns, problem in rows.selectExpr("to_json(struct(key))", "columns", "problem").collect()
         ]

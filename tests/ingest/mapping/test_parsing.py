@@ -45,7 +45,7 @@ def test_csv_is_filtered_renamed_and_typed(parse):
     assert parse(text, select=select, where="shop = 'x' AND price > 5", delete_when="gone") == [
         ((1,), ("A", PRICE), False),
         ((3,), None, True),
-        "INVALID_RECORD\tprice should be decimal(6,2) but is much",
+        "INVALID_RECORD\ttype_mismatch\tprice should be decimal(6,2) but is much",
     ]
     assert [row.line for row in parse.rows] == [2, 4, 6]
 

@@ -1,0 +1,30 @@
+"""The kind of an invalid record's problem, by which callers choose their advice.
+
+In a DataFrame, a problem is one string: ``NAME<tab>reason``, or ``NAME<tab>kind<tab>reason``. The kind is never stored.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from lakelog.model.spark_functions import F
+
+if TYPE_CHECKING:
+    from pyspark.sql import Column
+
+# A value does not convert to its column's type.
+MISMATCH = "type_mismatch"
+# Precedes the reason of such a problem.
+MISMATCH_PREFIX = f"{MISMATCH}\t"
+
+
+def split_problem(problem: str) -> dict[str, str]:
+    """Return the ``reason`` of a problem, and its ``kind`` if it has one."""
+    rest = problem.partition("\t")[2]
+    reason = rest.removeprefix(MISMATCH_PREFIX)
+    return {"reason": reason} if reason == rest else {"reason": reason, "kind": MISMATCH}
+
+
+def drop_kind(problem: Column) -> Column:
+    """Remove the kind from a problem, which may not have its name yet."""
+    return F.regexp_replace(problem, rf"\A([A-Z_]+\t)?{MISMATCH_PREFIX}", "$1")
