@@ -18,6 +18,7 @@ from benchmarks import (
     scale,
     scheduled,
     warm,
+    wide,
     year,
 )
 from benchmarks.table import print_heading
@@ -35,6 +36,7 @@ def main() -> None:
             "remote",
             "warm",
             "backlog",
+            "wide",
             "continuous",
             "year",
             "replicate",
@@ -49,7 +51,7 @@ def main() -> None:
     parser.add_argument(
         "--repeats",
         type=int,
-        help="for scheduled and year (default 1), remote, warm, backlog, replicate and tables (3): runs of each kind",
+        help="runs of each kind (default 1 for scheduled and year, and otherwise 3)",
     )
     runs = parser.add_argument_group("scheduled")
     runs.add_argument("--rows", type=int, default=1_000_000, help="keys of the large topic (default 1000000)")
@@ -133,6 +135,9 @@ def main() -> None:
         counts = [int(count) for count in options.files.split(",")]
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(backlog.main, options.kinds.split(","), counts, options.repeats or 3).result()
+    if options.what in ("wide", "all"):
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            pool.submit(wide.main, options.repeats or 3).result()
     if options.what in ("merge", "all"):
         sizes = [int(float(keys) * 1_000_000) for keys in options.keys.split(",")]
         merge.main(sizes, options.batches, contenders or list(merge.PARTS), options.work)
