@@ -251,6 +251,17 @@ def test_a_value_outside_the_sample_widens_the_type_or_stops_the_load(spark, cli
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("name", ["1.csv", "1.json"])
+def test_conditions_are_checked_against_the_start_of_a_large_file(spark, cli, monkeypatch, name):
+    monkeypatch.setattr(sampling, "SAMPLE_ROWS", 2)
+    monkeypatch.setattr("lakelog.ingest.files.csv_files.SPLIT_BYTES", 1)
+    monkeypatch.setattr("lakelog.ingest.files.csv_files._split_files", lambda *_: pytest.fail("The file was read"))
+    Path("in", name).write_text("id,status\n" + "1,a\n" * 9 if name == "1.csv" else '{"id": 1, "status": "a"}\n' * 9)
+    assert propose(cli, "--where 'length(status) > 0 AND id BETWEEN 1 AND 5'")[0] == "status STRING"
+    assert "Invalid where" in cli("init t ./in --dry-run --where 'length(statuss) > 0'").err
+
+
+@pytest.mark.long
 def test_formats_follow_select_and_declared_types(spark, cli):
     write(day=["21/5/2026"], other=["5/21/2026"], price=["$1.50"])
     assert propose(cli, "--select 'id, other AS due'")[:2] == ("due DATE", {"date_format": "M/d/yyyy"})

@@ -44,7 +44,12 @@ class CsvFiles(NamedTuple):
 
 
 def read_csv(
-    spark: SparkSession, paths: Sequence[str], settings: CsvSettings, types: Mapping[str, DataType]
+    spark: SparkSession,
+    paths: Sequence[str],
+    settings: CsvSettings,
+    types: Mapping[str, DataType],
+    *,
+    may_split: bool = True,
 ) -> CsvFiles:
     """Read CSV files as strings.
 
@@ -77,7 +82,7 @@ def read_csv(
     parts = []
     whole = set(sizes)
     split = None
-    if large and csv_pieces.is_splittable(layout):
+    if may_split and large and csv_pieces.is_splittable(layout):
         # On serverless compute, only a topic has a place to cache the pieces, and inference has no topic.
         with contextlib.suppress(NotReady):
             split = _split_files(spark, sorted(large), layout, settings)

@@ -74,7 +74,8 @@ class FileOptions:
     """How to read files: their format (by default from the extension), CSV dialect, decoding, values and order.
 
     ``mapping`` is what will be applied to the rows. Its preset and the columns that it reads affect the reading.
-    ``aliases`` are the topic's ``column.aliases``, which apply first.
+    ``aliases`` are the topic's ``column.aliases``, which apply first. With ``is_sample``, the caller reads at most
+    the first rows, so large CSV files are not cut into pieces.
     """
 
     form: str | None = None
@@ -85,6 +86,7 @@ class FileOptions:
     mapping: RowMapping = field(default=RowMapping(), compare=False)
     record_path: str | None = None
     aliases: Mapping[str, str] = field(default_factory=dict, compare=False)
+    is_sample: bool = field(default=False, compare=False)
 
     @classmethod
     def of(
@@ -408,7 +410,7 @@ def _open_csv(
         source: name for source, name in fed.items() if has_usual_spelling(types[name].simpleString(), options.formats)
     }
     frame, layout, states = csv_files.read_csv(
-        spark, paths, settings, {source: types[targets[source]] for source in targets}
+        spark, paths, settings, {source: types[targets[source]] for source in targets}, may_split=not options.is_sample
     )
     names = layout.names
     columns = set(frame.columns)

@@ -151,7 +151,7 @@ def sample_directory(
         errors.append(InvalidRequest(f"{file.path} has none of the columns of most other files."))
         del readable[file]
     renamings = find_renamings({file.name: found for file, found in readable.items()}, [*keys, *named])
-    options = replace(options, aliases=select_aliases(renamings))
+    options = replace(options, aliases=select_aliases(renamings), is_sample=True)
     groups: dict[tuple[str, object], dict[File, FileRows]] = {}
     for file, found in readable.items():
         groups.setdefault((found.form, found.layout), {})[file] = found.rename(options.aliases)
@@ -163,6 +163,9 @@ def sample_directory(
             paths = [file.path for file in group]
             opened = open_files(start_spark(), paths, options, known, directories=[source.directory])
         assert isinstance(opened, (TabularInput, JsonLines))
+        if isinstance(opened, JsonLines) and any(readable[file].is_partial for file in group):
+            count = sum(len(readable[file].rows) for file in group)
+            return replace(opened, origin=replace(opened.origin, rows=opened.origin.rows.limit(count)))
         return opened
 
     def sample_group(group: Mapping[File, FileRows], formats: ValueFormats) -> Sample:
