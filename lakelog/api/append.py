@@ -374,6 +374,8 @@ def parse_input(
         return replace(request, rows=rows), stored
 
     with tables.translate_errors(log.name), tables.translate_input_errors():
+        if isinstance(gate, AppendGate):
+            source = gate.tap(source, mapping)
         request, value = parse(log.types.value)
         fitted = value
         present = fitting.list_present(value, inferred)
@@ -385,9 +387,11 @@ def parse_input(
         if fitted != value or (fit and present):
             request, value = parse(fitted)
         request = order_moved_keys(request, log.rule)
-    wider = replace(log, types=Types(log.types.key, value))
-    if gate is not None:
-        gate.log = wider
+        wider = replace(log, types=Types(log.types.key, value))
+        if gate is not None:
+            gate.log = wider
+        if isinstance(gate, AppendGate):
+            request = gate.bind(request)
     expected = [*list_names("value", log.types.value), *list_awaited(log.types.value, inferred)]
     return wider, replace(
         resolve_changes(wider, request),

@@ -103,7 +103,7 @@ def build_rule_columns(
     Args:
         available: The input columns: ``key``, ``value`` and any of the source columns in `METADATA_COLUMNS`.
         any_row: Any non-null integer column. See `records.build_constant`.
-        prefix: The prefix of the input columns' names.
+        prefix: The prefix of the input columns' names, apart from `INPUT`.
     """
     fields = {
         name: F.col(f"{prefix}{side}")[field] if field else F.col(f"{prefix}{side}")
@@ -116,7 +116,7 @@ def build_rule_columns(
         if source in available and name not in used_names
     }
     time = {"_now": build_timestamp(now, f"{prefix}{any_row}")} if "_now" not in used_names else {}
-    kept = [F.col(f"{prefix}{INPUT}.*")] if INPUT in available else []
+    kept = [F.col(f"{INPUT}.*")] if INPUT in available else []
     return [*(column.alias(name) for name, column in {**fields, **metadata, **time}.items()), *kept]
 
 

@@ -6,7 +6,6 @@ records verdicts only if all its files pass. A file that fails gets its verdict 
 
 from __future__ import annotations
 
-import json
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -27,17 +26,16 @@ ROW_EXPECTATIONS = (
     "expect_column_values_to_",
     "expect_column_value_lengths_",
     "expect_column_pair_values_",
-    "expect_multicolumn_sum_",
+    "expect_multicolumn_",
     "expect_select_column_values_",
 )
-COMPARING_ENDINGS = ("_be_unique", "_be_increasing", "_be_decreasing")
+COMPARING_ENDINGS = ("_be_unique", "_be_outliers")
 
 
 def holds_for_parts(check: Check) -> bool:
     """Return whether files with the same columns each pass a check of Great Expectations if they pass it together."""
     is_about_rows = check.type.startswith(ROW_EXPECTATIONS) and not check.type.endswith(COMPARING_ENDINGS)
-    arguments = json.dumps(check.kwargs, default=str).replace('{"$PARAMETER": "now"}', "")
-    reads_counts = check.kwargs.get("mostly", 1) != 1 or "$PARAMETER" in arguments
+    reads_counts = check.kwargs.get("mostly", 1) != 1 or bool(check.parameters)
     return (is_about_rows or check.type in COLUMN_RULES) and not reads_counts
 
 

@@ -436,7 +436,7 @@ def _clear_earlier_attempt(log: TopicLog, token: str | None, since: int | None, 
     if earlier_id is None:
         return None
     batch = uuid.uuid4().hex
-    quarantine.clear_attempt(log, batch=batch, earlier=earlier_id)
+    quarantine.clear_attempt(log, batch=batch, earlier=earlier_id, token=token)
     return batch
 
 
