@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING
 from lakelog.api.configuration import require_publishable
 from lakelog.api.context import TopicContext
 from lakelog.api.copying import COPIED
+from lakelog.api.inheritance import Inheritance, find_interrupted
 from lakelog.api.lake_table import LakeTable
-from lakelog.api.lifecycle import omit_setting_warnings
+from lakelog.api.lifecycle import omit_setting_warnings, remove_remains
 from lakelog.errors import Invalid, InvalidConfig, LakelogError, Refused, extend_message
 from lakelog.ingest.inputs.fitting import keep_widened
 from lakelog.maintenance import configure
@@ -46,7 +47,8 @@ def apply_declarations(lake: BaseLake, declarations: Mapping[str, TopicDeclarati
         InvalidConfig: Some declarations cannot be applied. The error lists all of them, and nothing was written.
     """
     table = LakeTable(lake.spark, lake.root)
-    existing = [] if table.properties() is None else lake.topics()
+    listed = [] if table.properties() is None else lake.topics()
+    existing = [name for name in declarations if name in listed and not find_interrupted(lake._context, name)]
     defaults = table.defaults()
     plans = []
     errors = {}
@@ -61,6 +63,12 @@ def apply_declarations(lake: BaseLake, declarations: Mapping[str, TopicDeclarati
     if not dry_run:
         _execute(lake, [plan for plan in plans if plan.change.action != NONE])
     return Applied(lake.root, dry_run, [plan.change for plan in plans])
+
+
+def check_creation(lake: BaseLake, name: str, declared: TopicDeclaration) -> None:
+    """Raise the error that would keep a declared topic from being created, once its name is free."""
+    _plan_creation(lake, name, declared, LakeTable(lake.spark, lake.root).defaults())
+    target.require_separate(lake.spark, lake.root, name, config.parse(declared.settings).get(target.SETTING, ""))
 
 
 def _plan_creation(lake: BaseLake, name: str, declared: TopicDeclaration, defaults: Mapping[str, str]) -> _Plan:
@@ -166,13 +174,15 @@ def _execute(lake: BaseLake, plans: list[_Plan]) -> None:
                 topic.configure(pending.settings, value=pending.value)
                 configure.add_comments(topic.log, plan.comments)
             else:
+                inherited = find_interrupted(lake._context, name) or Inheritance()
+                remove_remains(lake._context, name)
                 # The plan already reports these.
                 with omit_setting_warnings():
                     lake.create_topic(
                         name,
                         key=pending.key,
                         value=pending.value,
-                        partitions=pending.partitions or 1,
+                        partitions=pending.partitions or inherited.partitions,
                         config=pending.settings,
                     )
         except LakelogError as error:

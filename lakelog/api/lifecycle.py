@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any
 
+from lakelog.api import inheritance
 from lakelog.api.lake_context import LakeContext
 from lakelog.api.topic import Topic
 from lakelog.errors import Conflict, Damaged, InvalidConfig, InvalidRequest, NotFound, TopicNotFound
@@ -51,7 +52,9 @@ def create_topic(
     """
     check_topic_name(name)
     validate_partitions(partitions)
-    stored = parse(validate_settings(config or {}))
+    pending = inheritance.find_interrupted(context, name)
+    inherited = pending or inheritance.Inheritance()
+    stored = {**inherited.settings, **parse(validate_settings(config or {}))}
     is_lake = context.is_lake()
     settings = TopicConfig(stored, context.table.defaults())
     settings.check()
@@ -92,7 +95,8 @@ def create_topic(
         types,
         partitions=partitions,
         settings=stored,
-        comments=comments,
+        comments={**inherited.comments, **comments},
+        inherited=inherited.properties,
     )
     created = create_log(now=context.clock())
     topic = context.open_topic(name)
@@ -107,6 +111,8 @@ def create_topic(
     # If another process created the log, give it time to complete the topic.
     if created or not context.table.wait_for_topic(name, topic.uuid):
         _complete_topic(context, topic)
+    if pending is not None:
+        inheritance.store(context, name, None)
     if not created:
         hint = choose_hint(f"Open it with topic({name!r}), or choose another name.", "Choose another name.")
         raise InvalidRequest(f"The topic {name} already exists in {context.root}. {hint}", name="TOPIC_ALREADY_EXISTS")
@@ -200,8 +206,15 @@ def _complete_topic(context: LakeContext, topic: Topic) -> None:
     context.table.register_topic(topic.name, topic.uuid)
 
 
-def delete_topic(context: LakeContext, name: str, *, dry_run: bool) -> TopicDeleted:
-    """Permanently delete a topic's tables, files and catalog views."""
+def remove_remains(context: LakeContext, name: str) -> None:
+    """Remove the half-deleted or half-created topic of an interrupted replacement, if there is one."""
+    if inheritance.find_interrupted(context, name) is not None:
+        with contextlib.suppress(TopicNotFound):
+            delete_topic(context, name, dry_run=False, is_replaced=True)
+
+
+def delete_topic(context: LakeContext, name: str, *, dry_run: bool, is_replaced: bool = False) -> TopicDeleted:
+    """Permanently delete a topic's tables, files and catalog views. If it ``is_replaced``, its inheritance stays."""
     registered_uuid = context.get_registered_uuid(name)
     tables = delete.list_tables(context.spark, context.root, name)
     if registered_uuid is None and not tables:
@@ -209,6 +222,9 @@ def delete_topic(context: LakeContext, name: str, *, dry_run: bool) -> TopicDele
     deleted = TopicDeleted(name, [str(table) for table in tables], dry_run, _find_published(context, name))
     if dry_run:
         return deleted
+    if not is_replaced and inheritance.read(context, name) and not inheritance.find_interrupted(context, name):
+        # It is left from a replacement that never began, or that had nothing else left to do.
+        inheritance.store(context, name, None)
     # Another process may delete and recreate the topic from here on, so delete only tables with this UUID.
     log_uuid = delete.read_topic_uuid(context.spark, context.root, name)
     delete.require_droppable(context.spark, context.root, tables)

@@ -6,6 +6,7 @@ import logging
 from collections.abc import Mapping
 from dataclasses import replace
 
+from lakelog.api import reloading
 from lakelog.api.context import TopicContext
 from lakelog.api.quality import audit_topic
 from lakelog.errors import InvalidConfig
@@ -40,6 +41,10 @@ def publish_topic(
             " in place of true.",
             setting=SETTING,
         )
+    if reloading.is_reloading(context):
+        if not overwrite:
+            raise reloading.build_error(context)
+        reloading.finish(context)
     result = publish.publish(log, table, version=version, overwrite=overwrite, predecessor=predecessor)
     if result.version is not None:
         LOGGER.info(

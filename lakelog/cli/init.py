@@ -79,7 +79,9 @@ def init(
     ] = None,
     start_over: Annotated[
         bool,
-        typer.Option("--replace", help="Delete the topic and its published rows, so that all is loaded again."),
+        typer.Option(
+            "--replace", help="Load the source again from scratch. Settings and the published table are kept."
+        ),
     ] = False,
     deletion_vectors: DeletionVectors = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the section, and write nothing.")] = False,
@@ -132,7 +134,7 @@ def init(
         settings=keywords.parse_topic_settings(parse_settings(topic_settings, "--set"), draft.file.parent.resolve()),
     )
     source = request.source
-    if isinstance(source, DirectorySource):
+    if isinstance(source, DirectorySource) and not start_over:
         # Find a missing directory or a stray file before Spark starts.
         sampling.choose_files(source)
     settings = draft.settings.with_sources([source])
@@ -145,36 +147,59 @@ def init(
     if existing is not None and not start_over:
         request = topic_setup.recall_formats(request, existing)
     dialog = TerminalDialog(call)
-    section = topic_setup.derive_section(request, dialog, lambda: open_lake().spark, settings.defaults)
+    # Only a replacement needs Spark in a dry run.
+    earlier = functools.cache(lambda: replacement.Replacement(open_lake(), request, dialog, existing or {}))
+    completed = earlier().complete_request() if start_over else request
+    derived = topic_setup.derive_section(completed, dialog, lambda: open_lake().spark, settings.defaults)
 
-    is_same = existing is not None and setup.is_same_topic(existing, section, compare_value=bool(types))
+    is_same = existing is not None and setup.is_same_topic(existing, derived, compare_value=bool(types))
     is_repeated = is_same and not start_over
+    is_created = not is_repeated and (start_over or not dry_run)
+    section = derived
     if is_repeated:
-        section = topic_setup.adjust_section(existing, section, request)
+        section = topic_setup.adjust_section(existing, derived, request)
+    elif is_created:
+        earlier().require_allowed()
+        section = earlier().complete_section(derived)
     if not is_repeated or section != existing:
         draft.put("topics", topic, section, setup.COMMENTS)
+    missing_files = earlier().review(draft.settings) if is_created else []
     published = None
+    has_suites = False
     if not dry_run:
         lake = open_lake()
-        replaced = [] if existing is None else [f"[topics.{topic}] in {draft.file}"]
-        succession = {} if is_repeated else replacement.make_room(lake, request, dialog, replaced)
+        properties = {}
+        if is_created:
+            properties = earlier().record_options(derived)
+            earlier().make_room(properties)
         # An invalid declaration must not end up in the file.
         apply_declarations(lake, draft.settings.select_topics(topic), dry_run=True)
         draft.write()
         apply_declarations(lake, draft.settings.select_topics(topic), dry_run=False)
-        table_properties.change(lake.spark, lake.topic(topic).bronze, succession)
+        table_properties.change(lake.spark, lake.topic(topic).bronze, properties)
         if is_repeated and deletion_vectors:
             lake.topic(topic).configure(ALL_VECTORS)
         published = target.locate(lake.topic(topic).log)
-    _print_outcome(call, published, draft, topic, section, dry_run=dry_run)
+        has_suites = lake.topic(topic).config.is_set("quality.suites")
+    _print_outcome(
+        call, published, draft, topic, section, missing_files=missing_files, has_suites=has_suites, dry_run=dry_run
+    )
 
 
 def _print_outcome(
-    call: CommandContext, table: TableRef | None, draft: ConfigDraft, topic: str, section: Any, *, dry_run: bool
+    call: CommandContext,
+    table: TableRef | None,
+    draft: ConfigDraft,
+    topic: str,
+    section: Any,
+    *,
+    missing_files: list[str],
+    has_suites: bool,
+    dry_run: bool,
 ) -> None:
     if call.json:
         document = {"topic": topic, "file": str(draft.file), "section": section, "published": table and str(table)}
-        return output.print_json({**document, "dry_run": dry_run})
+        return output.print_json({**document, "missing_files": missing_files, "dry_run": dry_run})
     if draft.addition:
         output.print_line(f"{'Would add' if dry_run else 'Added'} to {draft.file}:\n\n{draft.addition}")
     else:
@@ -184,7 +209,7 @@ def _print_outcome(
         destination = f" and publish it to {table}" if table else ""
         output.print_line(f"Next, run `{command}` to load the source{destination}.")
         output.print_line("If a choice was wrong, repeat this command with --replace.")
-        if "quality.suites" not in draft.settings.topics[topic].settings:
+        if not has_suites:
             output.print_line(
                 f"To stop bad data with Great Expectations, save a suite as expectations/{topic}/append.json\n"
                 f"and run `lakelog topic configure {topic} quality.suites=expectations`."

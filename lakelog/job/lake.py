@@ -102,7 +102,8 @@ class Lake(BaseLake):
                 reader supports this.
             yes: Accept what the data suggests for the key, the order, the deletes and ``sync``, where they are left
                 out. Otherwise the call raises an error that shows the suggestions.
-            replace: Delete the topic and its published rows without asking, so that the source is loaded again.
+            replace: Delete the topic's records without asking, so that the next run loads the source again. The topic
+                keeps its settings, and the published table its rows until that run replaces them.
             dry_run: Return the configuration, with any suggestions, and change nothing.
             file_options: Any other option of the source, under its name in lakelog.toml. Examples are ``exclude``,
                 ``file_order`` and ``parts_by_date`` for a directory, ``delimiter``, ``date_format`` and ``record_path``

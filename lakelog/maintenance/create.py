@@ -51,8 +51,11 @@ def create_log(
     settings: Mapping[str, str],
     now: int,
     comments: Mapping[str, str] | None = None,
+    inherited: Mapping[str, str] | None = None,
 ) -> bool:
     """Create an empty log whose properties hold the types, partition count, settings and a new UUID.
+
+    ``inherited`` are further properties, from the topic that this one replaces.
 
     Returns:
         False if the log already exists or another process created it first.
@@ -66,6 +69,7 @@ def create_log(
         return False
     require_names_available(spark, root, name, target.resolve(spark, root, name, settings.get(target.SETTING, "")))
     properties = {
+        **(inherited or {}),
         **build_identity(str(uuid.uuid4()), partitions, evolution.serialize_types(types.key, types.value)),
         **({COMMENTS: json.dumps(comments)} if comments else {}),
         **{PREFIX + setting: text for setting, text in settings.items()},

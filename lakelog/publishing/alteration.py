@@ -230,6 +230,11 @@ def _choose_rewrite(log: TopicLog, definition: Definition, alteration: Alteratio
     return True
 
 
+def can_rewrite(log: TopicLog, definition: Definition, alteration: Alteration) -> bool:
+    """Return whether a rewrite would keep all of the table's definition."""
+    return not _list_rewrite_losses(log, definition, alteration)
+
+
 def _list_rewrite_losses(log: TopicLog, definition: Definition, alteration: Alteration) -> list[str]:
     written = index_fields(columns.build_table_schema(log))
     changed = {change.path[0] for change in alteration.changes}

@@ -415,7 +415,7 @@ class _Write:
     def _write(self, plan: Alteration) -> str:
         """Write the columns and the rows, and return the method that was used."""
         log = self.log
-        if plan.rewrite:
+        if plan.rewrite or self._has_former_key(plan):
             rewrite.rewrite(log, self._definition, plan, self._live, self._metadata)
             return "rewrite"
         if (changes := self._read_changes()) is not None:
@@ -429,6 +429,17 @@ class _Write:
         changes = Changes.compute(log, rows.compare(self._conversion, live, stored, every_row=self._is_untimed))
         self._merge(changes, self._alter(plan))
         return "compare"
+
+    def _has_former_key(self, plan: Alteration) -> bool:
+        """Return whether to rewrite a predecessor's rows, because they repeat this topic's key.
+
+        A MERGE would have to delete those in a commit of their own, and readers would miss them until the next.
+        """
+        is_taken_over = self.state.cursor is not None and self.state.cursor.uuid != self.log.uuid
+        if not is_taken_over or not alteration.can_rewrite(self.log, self._definition, plan):
+            return False
+        keys = columns.list_key_columns(self.log.types)
+        return not rows.find_duplicate_keys(self._conversion.read(self._stored), keys).isEmpty()
 
     @cached_property
     def _records(self) -> int:

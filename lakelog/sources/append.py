@@ -30,6 +30,8 @@ def append_from(
         Refused: The topic is paused (TOPIC_PAUSED).
         LakelogError: A source failed. Earlier batches stay in the log; ``details["sources"]`` lists finished sources.
     """
+    from lakelog.api.reloading import finish_if_loaded
+
     if not sources:
         raise InvalidRequest(
             f"{topic.name} has no sources.",
@@ -48,6 +50,7 @@ def append_from(
     except LakelogError as error:
         error.details = {**error.details, "sources": [result.to_dict() for result in results]}
         raise
+    finish_if_loaded(topic._context, results)
     return results
 
 

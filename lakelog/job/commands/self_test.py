@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.errors import UNSUPPORTED_FEATURE, ExpectedOffsetMismatch, LakelogError, NotFound, NotReady
-from lakelog.job.config.replacement import drop_published
 from lakelog.job.config.settings import Settings
 from lakelog.job.interrupt import Interrupted
 from lakelog.job.running.preparation import RunOptions
@@ -29,7 +28,7 @@ from lakelog.model.warning import omit_warnings
 from lakelog.publishing.target import DEFAULT_NAME
 from lakelog.sources.jdbc.connection import JdbcConnection
 from lakelog.sources.jdbc.source import JdbcSource
-from lakelog.storage import frames, scratch, table_properties, tables
+from lakelog.storage import filesystem, frames, scratch, table_properties, tables
 from lakelog.storage.deltars.stores import PACKAGES as NATIVE_PACKAGES
 from lakelog.storage.errors import summarize_error
 from lakelog.storage.filesystem import open_filesystem
@@ -411,7 +410,7 @@ class SelfTest:
                     self.lake.delete_topic(name)
             # Deleting a topic leaves its published table.
             if self.published is not None:
-                drop_published(self.lake, self.published)
+                _drop_published(self.lake, self.published)
             self.lake.delete_topic(self.name)
         except Exception as error:
             if self.topic_uuid is None and isinstance(error, NotFound):
@@ -442,3 +441,11 @@ class SelfTest:
         with system.open_output_stream(path) as stream:
             stream.write(text.encode())
         return location
+
+
+def _drop_published(lake: BaseLake, table: TableRef) -> None:
+    """Delete a published table with its files."""
+    if table.path is None:
+        tables.drop(lake.spark, table)
+    else:
+        filesystem.remove(lake.spark, table.path)

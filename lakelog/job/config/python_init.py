@@ -15,8 +15,9 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.job.config.init import ADJUSTABLE, NONE, Choices, describe_source, split_names
+from lakelog.job.config.kept_options import CHOICES, keep_options, warn_of_dropped
 from lakelog.job.config.keywords import KEYWORDS, parse_source_keywords, parse_topic_settings
-from lakelog.job.config.replacement import has_topic, make_room
+from lakelog.job.config.replacement import Replacement, has_topic
 from lakelog.job.config.settings import parse_mapping
 from lakelog.job.config.topic_setup import Dialog, SetupRequest, derive_section
 from lakelog.model.config import ALL_VECTORS
@@ -93,15 +94,24 @@ def init_topic(
 
 def _create(lake: BaseLake, request: SetupRequest) -> dict[str, Any]:
     dialog = _WarningDialog(request.topic)
-    section = derive_section(request, dialog, lambda: lake.spark, LakeTable(lake.spark, lake.root).defaults())
-    declarations = parse_mapping({"topics": {request.topic: section}}, lake.root).topics
+    earlier = Replacement(lake, request, dialog, {})
+    earlier.require_allowed()
+    options = json.loads(earlier.old.properties.get(SETTLED, "{}")).get(LAST_OPTIONS, {})
+    # As in a repeated call, the choices are remembered and the other options are not.
+    request = keep_options(request, dialog, options, stated=options.keys() - CHOICES)
+    derived = derive_section(request, dialog, lambda: lake.spark, LakeTable(lake.spark, lake.root).defaults())
+    section = earlier.complete_section(derived)
+    (source,) = section["sources"]
+    warn_of_dropped(dialog, options, source)
+    settings = parse_mapping({"topics": {request.topic: section}}, lake.root)
+    earlier.review(settings)
     if request.dry_run:
         return section
-    succession = make_room(lake, request, dialog)
-    apply_declarations(lake, declarations, dry_run=False)
+    settled = {SETTLED: _format_settled(request, source)}
+    earlier.make_room(settled)
+    apply_declarations(lake, settings.topics, dry_run=False)
     context = lake.topic(request.topic)._context
-    (source,) = section["sources"]
-    table_properties.change(lake.spark, context.bronze, {**succession, SETTLED: _format_settled(request, source)})
+    table_properties.change(lake.spark, context.bronze, settled)
     return _describe_topic(context, source)
 
 
@@ -203,8 +213,8 @@ def _require_same_choices(context: TopicContext, request: SetupRequest) -> None:
         return InvalidRequest(
             f"{context.name} already exists with {stored}, not {given}.",
             effect=NOTHING_WRITTEN,
-            fix="Correct the call or choose another name. Or pass replace=True once, which deletes the topic and its"
-            " published rows, so that the next run loads the source again.",
+            fix="Correct the call or choose another name. Or pass replace=True once, which deletes the topic's"
+            " records, so that the next run loads the source again.",
             name="TOPIC_ALREADY_EXISTS",
         )
 

@@ -1,115 +1,216 @@
-"""Replace a topic, as ``init --replace`` does."""
+"""Replace a topic, as ``init --replace`` does.
+
+The topic is deleted and created again, and leaves its settings to the new one as an `Inheritance`. The published table
+is not touched. The new topic takes it over in one commit, once it has loaded its sources (see `api.reloading`).
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING
+import json
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
 
+from lakelog.api import inheritance, lifecycle
+from lakelog.api.declarations import check_creation
+from lakelog.api.inheritance import Inheritance
+from lakelog.api.reloading import RELOADING
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.job.config import kept_options
+from lakelog.job.config.kept_settings import ORDERING, keep_settings
+from lakelog.job.config.lost_input import find_lost_input
+from lakelog.job.config.settings import Settings
 from lakelog.job.config.topic_setup import Dialog, SetupRequest
 from lakelog.latest import erased_keys
-from lakelog.log import ledger
+from lakelog.metadata.pause import PAUSED, parse_pause
+from lakelog.model import config
+from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import spell_option
 from lakelog.model.names import TableRef
+from lakelog.model.records import Types
 from lakelog.model.text import format_count
-from lakelog.publishing import ownership, target
+from lakelog.publishing import ownership, publish, target
+from lakelog.publishing.copies import ACCEPTED_ROOTS
 from lakelog.publishing.state import read_table_state
-from lakelog.sources.files.directory import DirectorySource
-from lakelog.sources.files.listing import list_files
-from lakelog.storage import filesystem, tables
+from lakelog.sources.configured import parse_source
+from lakelog.storage import frames, table_properties, tables
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
 
+# The log's property with the result of `kept_options.list_stated`, separated by spaces.
+STATED = f"{table_properties.PREFIX}topic.stated.options"
+
 
 def has_topic(lake: BaseLake, topic: str) -> bool:
-    """Return whether a topic exists, in a lake that may not exist yet."""
-    return lake._context.is_lake() and topic in lake.topics()
+    """Return whether a topic exists and is not halfway through a replacement, in a lake that may not exist yet."""
+    is_listed = lake._context.is_lake() and topic in lake.topics()
+    return is_listed and inheritance.find_interrupted(lake._context, topic) is None
 
 
-def make_room(
-    lake: BaseLake, request: SetupRequest, dialog: Dialog, sections: Sequence[str] = ()
-) -> dict[str, str | None]:
-    """Delete what an earlier attempt left, if the user asked for that, and otherwise refuse to touch it.
-
-    A published table that the user has named stays, with its grants and history.
+class Replacement:
+    """What has a topic's name already, which may be nothing. Call the methods in their order.
 
     Args:
-        sections: Describes the sections of lakelog.toml that the caller would replace.
+        existing: The topic's section of lakelog.toml, or an empty mapping.
 
-    Returns:
-        The properties with which the new topic replaces the rows of a named table, and inherits the erased keys.
+    Attributes:
+        old: All that the topic has, or what an interrupted replacement has saved of it.
     """
-    topic = request.topic
-    source = request.source
-    exists = has_topic(lake, topic)
-    owned = ownership.find_owned(lake.topic(topic).log) if exists else None
-    is_default = owned == TableRef.of(lake.root, topic, target.DEFAULT_NAME)
-    published = owned if is_default else find_published(lake, topic)
-    named = None if owned == published else owned
-    found = [
-        *sections,
-        *([f"the topic {topic} with all its records"] if exists else []),
-        *([f"the published table {published}"] if published else []),
-        *([f"the rows of {named}"] if named else []),
-    ]
-    if not found:
-        return {}
-    if not request.start_over:
-        raise InvalidRequest(
-            f"{topic} is set up differently already.",
-            effect=NOTHING_WRITTEN,
-            fix=f"Choose another name, or add {spell_option('replace')} to delete {' and '.join(found)}, and load the"
-            " source again.",
-            name="TOPIC_ALREADY_EXISTS",
-        )
-    if exists and isinstance(source, DirectorySource):
-        if names := list_reverted_files(lake.topic(topic), source):
-            dialog.warn(
-                f"The next run would load what you reverted: {', '.join(names)}. Move that out of {source} first."
+
+    def __init__(self, lake: BaseLake, request: SetupRequest, dialog: Dialog, existing: Mapping[str, Any]) -> None:
+        self._lake = lake
+        self._request = request
+        self._dialog = dialog
+        self._existing = existing
+        self._name = request.topic
+        self._topic = lake.topic(self._name) if has_topic(lake, self._name) else None
+        self._interrupted = inheritance.find_interrupted(lake._context, self._name)
+        self.old = _describe(self._topic) if self._topic else self._interrupted or Inheritance()
+        self._owned = ownership.find_owned(self._topic.log) if self._topic else None
+        self._default = TableRef.of(lake.root, self._name, target.DEFAULT_NAME)
+        self._orphan_claim = {} if self._owned or self._interrupted else self._claim_orphan()
+        self._sources = kept_options.list_sources(existing)
+        self._source = kept_options.find_source(request, self._sources)
+        self._kept_options: set[str] = set()
+        self._stored: Mapping[str, str] = {}
+
+    @property
+    def _published(self) -> TableRef | None:
+        return self._default if self._orphan_claim else self._owned
+
+    def _claim_orphan(self) -> dict[str, str]:
+        """Return the properties that take over the default table, if a deleted topic of this name has left it."""
+        state = read_table_state(self._lake.spark, self._default)
+        if state is None or state.cursor is None or state.cursor.topic != self._name:
+            return {}
+        columns = tables.read(self._lake.spark, self._default).columns
+        return {ownership.PREDECESSORS: state.cursor.uuid, ownership.FORMER_COLUMNS: json.dumps(columns)}
+
+    def _list_deleted(self) -> list[str]:
+        return [
+            *([f"the topic {self._name} with all its records and snapshots"] if self._topic else []),
+            *([f"the rows of {self._published}"] if self._published else []),
+            *([f"the choices in [topics.{self._name}]"] if self._existing else []),
+        ]
+
+    def require_allowed(self) -> None:
+        """Raise `InvalidRequest` if there is something to replace, and the user has not asked for that."""
+        if (found := self._list_deleted()) and not (self._request.start_over or self._request.dry_run):
+            raise InvalidRequest(
+                f"{self._name} is set up differently already.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Choose another name, or add {spell_option('replace')} to replace {' and '.join(found)}, and load"
+                " the source again.",
+                name="TOPIC_ALREADY_EXISTS",
             )
-    ancestry = _pass_on_erasures(lake.topic(topic), dialog) if exists else {}
-    dialog.confirm_deletion(f"Delete {' and '.join(found)}. Only what the source still has will be loaded again.")
-    succession = ownership.build_succession(lake.topic(topic).log, {}) if named else {}
-    if exists:
-        lake.delete_topic(topic)
-    if published:
-        drop_published(lake, published)
-    return {**succession, **ancestry}
+
+    def complete_request(self) -> SetupRequest:
+        """Return the request with the options of the source that are kept, because they affect the sample."""
+        stated = self.old.properties.get(STATED, "").split()
+        completed = kept_options.keep_options(self._request, self._dialog, self._source or {}, stated)
+        self._kept_options = completed.source_table.keys() - self._request.source_table.keys()
+        return completed
+
+    def complete_section(self, derived: dict[str, Any]) -> dict[str, Any]:
+        """Return the derived section with the settings and the other sources that are kept."""
+        if not self.old.uuid and not self._existing:
+            return derived
+        kept = keep_settings(self._request, derived, self._existing, self.old)
+        self._stored = kept.stored
+        (source,) = derived["sources"]
+        if self._source is None:
+            for item in self._sources:
+                location = parse_source(item, "init", self._request.folder)
+                self._dialog.warn(f"The source {location} is removed, with its options.")
+            return kept.section
+        kept_options.warn_of_dropped(self._dialog, self._source, source)
+        return {**kept.section, "sources": [source if item is self._source else item for item in self._sources]}
+
+    def record_options(self, derived: Mapping[str, Any]) -> dict[str, str]:
+        """Return the property that tells the next replacement which options came from this command."""
+        stated = kept_options.list_stated(derived["sources"][0], self._kept_options)
+        return {STATED: " ".join(stated)} if stated else {}
+
+    def review(self, settings: Settings) -> list[str]:
+        """Check that the new topic can be created and published, and warn of what it will lack. Writes nothing.
+
+        Returns:
+            The loaded files that the sources no longer have.
+        """
+        declared = settings.topics[self._name]
+        texts = config.parse({**self._stored, **declared.settings})
+        check_creation(self._lake, self._name, replace(declared, settings=texts))
+        # The user has just chosen these, or they describe the sample.
+        chosen = (config.INFERRED, *ORDERING, *self._request.settings)
+        for name, text in self.old.settings.items():
+            if name not in chosen and texts.get(name) != text:
+                outcome = f"becomes {texts[name]}" if name in texts else "no longer applies"
+                self._dialog.warn(f"The setting {name}={text} {outcome}.")
+        if pause := parse_pause(self._name, self.old.properties):
+            self._dialog.warn(f"The topic stays {pause.describe()}")
+        if self._topic is None:
+            return []
+        self._require_publishable(self._topic, declared, texts)
+        lost = find_lost_input(self._topic, settings.sources[self._name])
+        for warning in lost.warnings:
+            self._dialog.warn(warning)
+        if count := erased_keys.count_erased(self._topic.log, self.old.properties):
+            self._dialog.warn(
+                f"{self._name} has {format_count(count, 'erased key')}. Files of changes and messages that still have"
+                " such a key will load it again, and so will full dumps if the key's columns or types change. Remove"
+                " it from the source first, or erase it again after the next run."
+            )
+        return lost.files
+
+    def _require_publishable(self, topic: Topic, declared: TopicDeclaration, texts: Mapping[str, str]) -> None:
+        types = Types(
+            frames.parse_type(topic.spark, str(declared.key), what="key"),
+            frames.parse_type(topic.spark, str(declared.value), what="value"),
+        )
+        planned = replace(topic.log, types=types, config=config.TopicConfig(texts, topic.lake_defaults()))
+        if self._owned is not None and target.is_same(self._owned, target.locate(planned)):
+            former = json.loads(str(ownership.build_succession(topic.log, {})[ownership.FORMER_COLUMNS]))
+            publish.require_publishable(planned, self._owned, ownership.Predecessor(topic.uuid, former, {}))
+
+    def make_room(self, properties: Mapping[str, str]) -> None:
+        """Ask for confirmation, and delete the old topic. The new one will inherit from it, and get ``properties``."""
+        context = self._lake._context
+        if found := self._list_deleted():
+            until = " The published table keeps its rows until then." if self._published else ""
+            self._dialog.confirm_deletion(
+                f"Replace {' and '.join(found)}. The next run loads only what the source still has.{until}"
+            )
+        if not (self._topic or self._interrupted or self._orphan_claim):
+            return
+        inherited = _pass_on(self._topic) if self._topic else dict(self.old.properties)
+        inherited.pop(STATED, None)
+        if self._published is not None:
+            inherited[RELOADING] = "true"
+        if not context.is_lake():
+            context.table.create()
+        table_properties.require_writable(context.root, context.table.require_lake())
+        inherited |= {**self._orphan_claim, **properties}
+        inheritance.store(context, self._name, replace(self.old, settings=self._stored, properties=inherited))
+        if self._topic is None:
+            lifecycle.remove_remains(context, self._name)
+        else:
+            lifecycle.delete_topic(context, self._name, dry_run=False, is_replaced=True)
 
 
-def _pass_on_erasures(topic: Topic, dialog: Dialog) -> dict[str, str]:
-    """Return the property that keeps a topic's erased keys out of its replacement's dumps, and warn of other input."""
-    properties = topic._context.properties
-    count = erased_keys.count_erased(topic.log, properties)
-    if not count:
-        return {}
-    dialog.warn(
-        f"{topic.name} has {format_count(count, 'erased key')}. Files of changes and messages that still have such a"
-        " key will load it again, and so will full dumps if the key's columns or types change. Remove it from the"
-        " source first, or erase it again after the next run."
-    )
-    return erased_keys.build_ancestry(topic.uuid, properties)
+def _describe(topic: Topic) -> Inheritance:
+    context = topic._context
+    return Inheritance(topic.uuid, topic.partitions, context.settings, context.comments, context.properties)
 
 
-def list_reverted_files(topic: Topic, source: DirectorySource) -> list[str]:
-    """List the files that were reverted in a topic and are still in its directory. A new topic would load them."""
-    entries = ledger.read_entries(topic.log, *source.identities)
-    names = [file.name for file in list_files(source.directory, recursive=source.recursive) if source.takes(file.name)]
-    return [name for name in names if name in entries and entries[name].reverted]
-
-
-def find_published(lake: BaseLake, topic: str) -> TableRef | None:
-    """Return the table that ``publish.table=true`` names, if a topic of this name was the last to publish to it."""
-    table = TableRef.of(lake.root, topic, target.DEFAULT_NAME)
-    state = read_table_state(lake.spark, table)
-    return table if state is not None and state.cursor is not None and state.cursor.topic == topic else None
-
-
-def drop_published(lake: BaseLake, table: TableRef) -> None:
-    """Delete a published table with its files."""
-    if table.path is None:
-        tables.drop(lake.spark, table)
-    else:
-        filesystem.remove(lake.spark, table.path)
+def _pass_on(topic: Topic) -> dict[str, str]:
+    """Return the properties that give a successor the topic's published table, pause and erased keys."""
+    topic.refresh()
+    stored = topic._context.properties
+    properties = ownership.build_succession(topic.log, {}) | {
+        name: stored.get(name) for name in (PAUSED, ACCEPTED_ROOTS)
+    }
+    if erased_keys.count_erased(topic.log, stored):
+        properties |= erased_keys.build_ancestry(topic.uuid, stored)
+    return {name: text for name, text in properties.items() if text is not None}

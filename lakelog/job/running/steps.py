@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, TypeVar
 
-from lakelog.api import cleaning, publishing, snapshots
+from lakelog.api import cleaning, publishing, reloading, snapshots
 from lakelog.api.merge import confirm_merged
 from lakelog.api.topic import Topic
 from lakelog.errors import Conflict, Damaged, LakelogError, NotReady
@@ -23,7 +23,7 @@ from lakelog.metadata.progress import COUNTS, read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import DONE, FAILED, NOTHING, SKIPPED, Cleaned, Merged, Pause, Published, PublishedStatus
 from lakelog.model.text import format_count
-from lakelog.model.warning import warn
+from lakelog.model.warning import log_warning, warn
 from lakelog.publishing import target
 from lakelog.publishing.state import read_status as read_published_status
 from lakelog.quality import findings, suite_loader
@@ -126,9 +126,11 @@ def append(work: RunContext, on_progress: ProgressCallback) -> StepResult:
         return StepResult(SKIPPED, why="the topic has no sources")
     # Take the digest first, so that it cannot cover anything that arrives too late for this run.
     work.schedule["sources"] = digest = _digest_sources(work)
-    if work.is_idle and digest is not None and digest == work.previous["schedule"].get("sources"):
+    # Only `append_from` ends the reload of a replaced topic.
+    may_skip = not reloading.is_reloading(work.reader._context)
+    if may_skip and work.is_idle and digest is not None and digest == work.previous["schedule"].get("sources"):
         return _build_append_result([_clear(source) for source in work.recall("append")["report"]["sources"]], None)
-    if work.open_with_spark is not None and (idle := _report_if_idle(work)) is not None:
+    if may_skip and work.open_with_spark is not None and (idle := _report_if_idle(work)) is not None:
         return _build_append_result(idle, None)
     error: LakelogError | None = None
     try:
@@ -320,6 +322,10 @@ def publish(work: RunContext, on_progress: ProgressCallback) -> StepResult | Non
     table = target.locate(work.reader.log)
     if table is None:
         return None
+    context = (work.started or work.reader)._context
+    if reloading.is_reloading(context):
+        log_warning("%s", reloading.build_error(context))
+        return StepResult(SKIPPED, why="the replaced topic is not loaded completely")
     # No guard protects this table, so it is read only now, just before the publish.
     commit_cache.watch(work.reader.log.spark, table)
     # Others can change or drop the table, so the previous run's report says nothing about it.

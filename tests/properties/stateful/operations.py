@@ -622,6 +622,18 @@ def run_concurrently(episode):
         _compare_published(one)
 
 
+@operation(0.8)
+def run_while_paused(episode):
+    """A paused topic is neither loaded, merged nor cleaned, so the model stays as it is."""
+    directory = episode.directory / "waiting"
+    directory.mkdir(parents=True, exist_ok=True)
+    (directory / "1.ndjson").write_text("".join(f"{json.dumps(record)}\n" for record in encode(episode.draw_batch())))
+    pause = episode.topic.pause("an incident")
+    (report,) = episode.lake.run({"topics": {episode.topic.name: {"sources": [directory]}}})
+    assert report.pause == pause
+    episode.topic.resume()
+
+
 def _follow_partial_clean(episode):
     """A run cleans only what is due. It may remove superseded records and expired tombstones."""
     model = episode.model

@@ -15,7 +15,7 @@ from pyspark.sql.types import StringType, StructType
 
 from lakelog import InvalidRequest, Lake, NotReady, Topic
 from lakelog.api.lake_table import TOPIC_PROPERTY_PREFIX
-from lakelog.model.results import Position
+from lakelog.model.results import Position, TopicStatus
 from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY, PREFIX
 
 # Valid calls, and calls that have other errors too.
@@ -153,10 +153,17 @@ def test_out_of_range_date_error_matches_spark(lake: Lake) -> None:
     "open_topic", [lambda lake: lake.topic("t"), lambda lake: Topic(None, lake.root, "t", lake.clock, dict)]
 )
 def test_assigned_clock_reaches_operations(lake, monkeypatch, open_topic):
-    monkeypatch.setattr("lakelog.api.topic.read_status", lambda log, known, now: (now, None))
-    monkeypatch.setattr("lakelog.api.publishing.add_status", lambda context, status: status)
+    times = []
+
+    def record_time(log, known, now):
+        times.append(now)
+        return TopicStatus(log.name, "offset", 0, 0, 0, 0, 0, None, 0, 0, 0, [], {}), None
+
+    monkeypatch.setattr("lakelog.api.topic.read_status", record_time)
     lake.clock = lambda: 1
     topic, other = open_topic(lake), open_topic(lake)
     assert topic == other
     topic.clock = lambda: 2
-    assert (topic.status(), other.status()) == (2, 1)
+    topic.status()
+    other.status()
+    assert times == [2, 1]

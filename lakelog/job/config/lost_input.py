@@ -1,0 +1,90 @@
+"""Compare what a topic has loaded with what its replacement would load."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from lakelog.errors import NotFound
+from lakelog.log import ledger
+from lakelog.log.ledger import LedgerEntry
+from lakelog.model.text import format_count
+from lakelog.sources.files.contents import Contents
+from lakelog.sources.files.directory import DirectorySource
+from lakelog.sources.files.listing import File, list_files
+from lakelog.sources.files.name_order import strip_codec
+from lakelog.sources.protocol import normalize_location
+
+if TYPE_CHECKING:
+    from lakelog.api.topic import Topic
+    from lakelog.sources.protocol import Source
+
+# The number of files that a warning names.
+MAX_NAMES = 50
+
+
+class LostInput(NamedTuple):
+    """The loaded files that the sources no longer have, and the warnings about them and about other differences."""
+
+    files: list[str]
+    warnings: list[str]
+
+
+def find_lost_input(topic: Topic, sources: Sequence[Source]) -> LostInput:
+    """Find what ``sources`` cannot load again, and the reverted files that they would."""
+    listings = [(source, _list_loadable(source)) for source in sources if isinstance(source, DirectorySource)]
+    present = [file for _, files in listings for file in files]
+    identities = [name for name in ledger.list_sources(topic.log) if name.startswith(f"{DirectorySource.KIND} ")]
+    entries = [entry for identity in identities for entry in ledger.read_entries(topic.log, identity).values()]
+    missing = _list_missing(entries, present)
+
+    direct = [load for load in topic.loads() if load.source is None and not load.reverted]
+    appended = {path for load in direct for path in load.files if path not in load.reverted_files}
+    missing += sorted(set(map(normalize_location, appended)) - {normalize_location(file.path) for file in present})
+    warnings = []
+    if missing:
+        warnings.append(
+            f"{format_count(len(missing), 'loaded file')} cannot be loaded again: {_format_names(missing)}. Rows that"
+            " no other file has will leave the table. To keep them, put that into the source before the next run."
+        )
+    if records := sum(load.records for load in direct if not load.files):
+        warnings.append(f"No source has what was appended directly or requeued: {format_count(records, 'record')}.")
+    for source, files in listings:
+        own = ledger.read_entries(topic.log, *source.identities)
+        if reverted := [file.name for file in files if _is_reverted(own.get(file.name), file)]:
+            warnings.append(
+                f"The next run would load what you reverted: {', '.join(reverted)}. Move that out of {source} first."
+            )
+    return LostInput(missing, warnings)
+
+
+def _list_loadable(source: DirectorySource) -> list[File]:
+    try:
+        files = list_files(source.directory, recursive=source.recursive)
+    except NotFound:
+        return []
+    return [
+        file
+        for file in files
+        if source.takes(file.name) and not source.excludes(file.name) and not source.is_unfinished(file.name)
+    ]
+
+
+def _list_missing(entries: Sequence[LedgerEntry], present: Sequence[File]) -> list[str]:
+    """List the loaded files that are not present, neither compressed nor under another name."""
+    names = {strip_codec(file.name) for file in present}
+    absent = [item for item in entries if not (item.reverted or item.skipped or strip_codec(item.name) in names)]
+    sizes = {entry.size for entry in absent}
+    contents = Contents()
+    digests = {contents.hash(file) for file in present if file.size in sizes}
+    return sorted(entry.name for entry in absent if entry.content not in digests)
+
+
+def _is_reverted(entry: LedgerEntry | None, file: File) -> bool:
+    """Return whether a file was reverted, and has not been corrected since."""
+    return entry is not None and entry.reverted and Contents().hash(file) == entry.content
+
+
+def _format_names(names: Sequence[str]) -> str:
+    rest = f" and {len(names) - MAX_NAMES:,} more" if len(names) > MAX_NAMES else ""
+    return ", ".join(names[:MAX_NAMES]) + rest

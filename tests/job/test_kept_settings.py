@@ -1,0 +1,62 @@
+"""Which settings outlast ``init --replace``."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from lakelog.api.inheritance import Inheritance
+from lakelog.job.config.init import Choices
+from lakelog.job.config.kept_settings import keep_settings
+from lakelog.job.config.topic_setup import SetupRequest
+
+REQUEST = SetupRequest(
+    topic="orders",
+    source_table={"directory": "./in"},
+    folder=Path("/project"),
+    choices=Choices("id"),
+    types=None,
+    accept=True,
+    start_over=True,
+    dry_run=False,
+    deletion_vectors=False,
+)
+DERIVED = {"key": "id BIGINT", "value": "price DECIMAL(18,2), name STRING, title STRING, size STRUCT<a: INT, b: INT>"}
+
+
+@pytest.mark.parametrize(
+    ("name", "stored", "declared", "derived", "expected"),
+    [
+        ("publish.table", "/report", True, True, "/report"),
+        ("publish.table", "true", "./report", True, "./report"),
+        ("input.hazards", "warn", "fail", "fail", "warn"),
+        ("input.hazards", "fail", "fail", "fail_except_missing", "fail_except_missing"),
+        ("input.hazards.allowed", "total_row", None, "padded_key", "total_row,padded_key"),
+        ("quality.suites", "/project/suites", "suites", None, "suites"),
+        ("quality.suites", "/project/suites", None, None, "/project/suites"),
+        ("inferred.columns", "*,-price", "*,-price", "*", "*"),
+        ("compaction.strategy", "column", None, None, None),
+        ("compaction.strategy", "timestamp", None, None, "timestamp"),
+        ("column.aliases", "cost=price,sku=gone", None, None, "cost=price"),
+    ],
+)
+def test_setting(name, stored, declared, derived, expected):
+    def declare(value):
+        return {"settings": {} if value is None else {name: value}}
+
+    old = Inheritance(settings={name: stored})
+    kept = keep_settings(REQUEST, DERIVED | declare(derived), declare(declared), old)
+    assert (kept.stored | kept.section["settings"]).get(name) == expected
+    given = keep_settings(replace(REQUEST, settings={name: "given"}), DERIVED, declare(declared), old)
+    assert given.section["settings"][name] == "given"
+
+
+def test_columns_keep_their_comments_and_aliases():
+    old = Inheritance(partitions=3, settings={"column.aliases": "title=name"}, comments={"price": "net", "gone": "x"})
+    section = keep_settings(REQUEST, DERIVED, {}, old).section
+    assert section["value"] == "price DECIMAL(18,2) COMMENT 'net', name STRING, size STRUCT<a: INT, b: INT>"
+    assert section["partitions"] == 3
+
+    apart = keep_settings(replace(REQUEST, types="name STRING, title STRING"), DERIVED, {}, old)
+    assert "title STRING" in apart.section["value"]
+    assert apart.stored == apart.section["settings"] == {}
