@@ -12,6 +12,7 @@ from benchmarks import (
     continuous,
     many_tables,
     merge,
+    nested,
     remote,
     replicate,
     s3,
@@ -37,6 +38,7 @@ def main() -> None:
             "warm",
             "backlog",
             "wide",
+            "nested",
             "continuous",
             "year",
             "replicate",
@@ -138,6 +140,9 @@ def main() -> None:
     if options.what in ("wide", "all"):
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(wide.main, options.repeats or 3).result()
+    if options.what in ("nested", "all"):
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            pool.submit(nested.main, options.repeats or 3).result()
     if options.what in ("merge", "all"):
         sizes = [int(float(keys) * 1_000_000) for keys in options.keys.split(",")]
         merge.main(sizes, options.batches, contenders or list(merge.PARTS), options.work)

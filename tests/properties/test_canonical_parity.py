@@ -9,9 +9,11 @@ import random
 import pyarrow
 import pytest
 
-from lakelog.ingest.files.canonical_json import convert_lines, describe_type, list_layouts
+from lakelog.ingest.files.canonical_json import CANONICAL, convert_lines, list_layouts
+from lakelog.ingest.files.json_shapes import convert_usual_lines, describe_type
 from lakelog.ingest.inputs.mapping import apply_mapping
 from lakelog.ingest.inputs.opening import FileOptions, open_input
+from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.values.canonical import convert_texts
 from lakelog.ingest.values.scalars import parse_text
 from lakelog.model.mapping import RowMapping
@@ -177,10 +179,21 @@ NESTED = {"s": "string", "list": ["date"], "o": {"s": "string", "items": [{"q": 
 NESTED_DDL = "s STRING, list ARRAY<DATE>, o STRUCT<s: STRING, items: ARRAY<STRUCT<q: DECIMAL(12,2)>>>"
 COLUMNS_DDL = ", ".join(f"{name} {type_name}" for name, type_name in COLUMNS.items())
 KEY = {"id": "bigint"}
+UNUSUAL = {
+    "$b": "string",
+    "é": "tinyint",
+    "m": {"$b": "bigint", "k": "bigint"},
+    "o": [{"@t": "date", "v": {"x": ["string"]}}],
+    ":": "tinyint",
+}
+UNUSUAL_DDL = "`$b` STRING, `é` TINYINT, m MAP<STRING, BIGINT>, o ARRAY<STRUCT<`@t`: DATE, v: VARIANT>>, `:` TINYINT"
 # The shape of a line, the key type, the value type and the mapping.
 JSON_CASES = {
     "rows": ({**KEY, **COLUMNS, "s": "string"}, "id BIGINT", f"{COLUMNS_DDL}, s STRING", {}),
     "records": ({"key": KEY, "value": NESTED, "tombstone": "boolean"}, "id BIGINT", NESTED_DDL, {}),
+    "unusual rows": ({**KEY, **UNUSUAL}, "id BIGINT", UNUSUAL_DDL, {}),
+    "unusual records": ({"key": KEY, "value": UNUSUAL, "tombstone": "boolean"}, "id BIGINT", UNUSUAL_DDL, {}),
+    "unusual mapped": ({**KEY, "m": {"k": "bigint"}}, "id BIGINT", "n MAP<STRING, BIGINT>", {"select": "id, m AS n"}),
     "scalars": (
         {"key": "string", "value": "double", "timestamp": "bigint", "partition": "tinyint"},
         "STRING",
@@ -197,7 +210,7 @@ JSON_CASES = {
 }
 
 
-@pytest.mark.parametrize("case", keep_in_default(JSON_CASES, "rows"))
+@pytest.mark.parametrize("case", keep_in_default(JSON_CASES, "rows", "unusual rows"))
 def test_json_lines_agree(spark, tmp_path, case):
     shape, key, value, mapping = JSON_CASES[case]
     rng = random.Random(case)
@@ -216,3 +229,20 @@ def test_json_lines_agree(spark, tmp_path, case):
         )
         batches = pyarrow.table({"text": (tmp_path / "a.jsonl").read_bytes().split(b"\n")}).to_batches(8)
         assert sum(convert_lines(batch["text"], layouts).is_valid().true_count for batch in batches) > 100
+
+
+@pytest.mark.long
+def test_unusual_fields_keep_the_shortcut(spark):
+    wide = ", ".join(f"f{index}: INT" for index in range(600))
+    value = f"`@é` INT, m MAP<STRING, INT>, deep {'STRUCT<a: ' * 9}INT{'>' * 9}, wide STRUCT<{wide}>, day DATE"
+    types = Types(frames.parse_type(spark, "id INT", what="key"), frames.parse_type(spark, value, what="value"))
+    row = {"id": 1, "@é": 2, "m": {"k": 3}, "wide": {"f7": 4}, "day": "31.01.2026"}
+    texts = [json.dumps(row), json.dumps({**row, "m": {"k": "x"}})]
+    lines = frames.create_local_frame(spark, "text STRING", [(text,) for text in texts])
+    rows = convert_usual_lines(lines, types, ValueFormats(date_format="dd.MM.yyyy"), mapped=False)
+    assert list(
+        map(tuple, rows.selectExpr("text", f"to_json({CANONICAL}.value)", f"{CANONICAL}.absent").collect())
+    ) == [
+        (None, '{"@é":2,"m":{"k":3},"wide":{"f7":4},"day":"2026-01-31"}', "deep"),
+        (texts[1], None, None),
+    ]

@@ -7,26 +7,22 @@ types: only declared fields, each with its usual spelling. Any other line keeps 
 from __future__ import annotations
 
 import functools
+import json
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from lakelog.ingest.columns import is_struct
-from lakelog.ingest.files.tasks import ship_modules
 from lakelog.ingest.values import canonical
-from lakelog.model.records import Types, format_ddl
 
 if TYPE_CHECKING:
     import pyarrow
-    from pyspark.sql import DataFrame
 
 # The column of converted lines. It is NULL for the lines that keep their text.
 CANONICAL = "canonical"
-# Beyond these, RE2 runs out of memory for its automaton, and becomes slow.
-MAX_FIELDS = 500
-MAX_DEPTH = 6
-PLAIN_NAME = re.compile(r"[^\W\d][\w.-]*")
+# The shape of a value that is skipped here and converted in `json_shapes`, and the levels that it may have.
+DEFERRED = "deferred"
+DEFERRED_DEPTH = 8
 SPACE = r"[ \t]*"
 HEX = "[0-9a-fA-F]"
 UNICODE_ESCAPE = (
@@ -42,8 +38,8 @@ JSON_PATTERNS = {
     "millis": r"0|[1-9]\d{0,12}",
     "false": "false",
 }
-# Kinds of record metadata that allow only some values of their type.
-NARROWED_TYPES = {"millis": "bigint", "false": "boolean"}
+# The types of record metadata that allows only some values, and of the NULL that stands in for a deferred value.
+ARROW_TYPES = {"millis": "bigint", "false": "boolean", DEFERRED: "boolean"}
 METADATA = {"timestamp": "millis", "tombstone": "boolean", "partition": "int"}
 # In a flat row, a tombstone flag also affects the value.
 FLAT_METADATA = {"_timestamp": "millis", "_tombstone": "false", "_partition": "int"}
@@ -69,44 +65,6 @@ class LineLayout(NamedTuple):
     value: str | list[str]
     prefix: str | None
     required: list[str]
-
-
-def convert_usual_lines(lines: DataFrame, types: Types, *, mapped: bool) -> DataFrame:
-    """Add the `CANONICAL` column to lines, and clear the ``text`` of those that it holds, if the types allow it.
-
-    It is a struct of ``key``, ``value``, the fields of `METADATA`, and ``absent``: the value fields that the line does
-    not have, separated by commas. ``mapped`` is as in `json_layout.split_objects`.
-    """
-    key = describe_type(types.key)
-    value = describe_type(types.value)
-    if key is None or value is None or len(list(list_field_names([key, value]))) > MAX_FIELDS:
-        return lines
-    ship_modules(canonical.__name__, __name__)
-    passed = [field for field in lines.schema if field.name != "text"]
-    record = (
-        f"key: {format_ddl(types.key)}, value: {format_ddl(types.value)},"
-        " timestamp: bigint, tombstone: boolean, partition: int, absent: string"
-    )
-    columns = [f"{field.name} {field.dataType.simpleString()}" for field in passed]
-    converted = lines.selectExpr(*[field.name for field in passed], "binary(text) AS text").mapInArrow(
-        functools.partial(convert_batches, layouts=list_layouts(key, value, mapped=mapped)),
-        ", ".join([*columns, "text binary", f"{CANONICAL} struct<{record}>"]),
-    )
-    return converted.withColumn("text", converted["text"].cast("string"))
-
-
-def describe_type(data_type: Any, depth: int = 0) -> Shape | None:
-    """Return the shape of a Spark type, or None if any part of it has no usual spelling."""
-    if depth > MAX_DEPTH:
-        return None
-    if is_struct(data_type):
-        fields = {field.name: describe_type(field.dataType, depth + 1) for field in data_type}
-        return fields if all(fields.values()) and all(map(PLAIN_NAME.fullmatch, fields)) and fields else None
-    if data_type.typeName() == "array":
-        element = describe_type(data_type.elementType, depth + 1)
-        return element and [element]
-    name = data_type.simpleString()
-    return name if name == "string" or canonical.build_pattern(name) else None
 
 
 def list_layouts(key: Shape, value: Shape, *, mapped: bool) -> list[LineLayout]:
@@ -140,14 +98,38 @@ def list_field_names(shape: Shape) -> Iterator[str]:
             yield from list_field_names(part)
 
 
+def has_deferred(shape: Shape) -> bool:
+    """Return whether a shape has a `DEFERRED` part."""
+    if isinstance(shape, str):
+        return shape == DEFERRED
+    return any(map(has_deferred, shape.values() if isinstance(shape, dict) else shape))
+
+
+def _build_name_pattern(name: str) -> str:
+    """Match a field's name and its colon. Some writers escape what is not ASCII."""
+    spellings = dict.fromkeys((json.dumps(name, ensure_ascii=False), json.dumps(name)))
+    return f"(?:{'|'.join(map(re.escape, spellings))}){SPACE}:"
+
+
+def _build_skip_pattern() -> str:
+    """Match any value, by its strings and brackets alone. The parsers check the rest of its syntax."""
+    string = JSON_PATTERNS["string"]
+    nested = ""
+    for _ in range(DEFERRED_DEPTH):
+        nested = rf'|[\[{{](?:[^"\[\]{{}}]|{string}{nested})*[\]}}]'
+    return rf"[\w.+-]+|{string}{nested}"
+
+
 def build_json_pattern(shape: Shape) -> str:
     """Build the pattern of a value. Arrow itself rejects repeated fields and misplaced commas between fields."""
     if isinstance(shape, dict):
-        members = [f'"{re.escape(name)}"{SPACE}:{SPACE}(?:{build_json_pattern(shape[name])}|null)' for name in shape]
+        members = [f"{_build_name_pattern(name)}{SPACE}(?:{build_json_pattern(shape[name])}|null)" for name in shape]
         return rf"\{{{SPACE}(?:(?:{'|'.join(members)}){SPACE}(?:,{SPACE})?)*\}}"
     if isinstance(shape, list):
         element = f"(?:{build_json_pattern(shape[0])}|null){SPACE}"
         return rf"\[{SPACE}(?:{element}(?:,{SPACE}{element})*)?\]"
+    if shape == DEFERRED:
+        return _build_skip_pattern()
     if shape in JSON_PATTERNS:
         return JSON_PATTERNS[shape]
     pattern = canonical.build_pattern(shape)
@@ -156,29 +138,32 @@ def build_json_pattern(shape: Shape) -> str:
     return f'"(?:{pattern})"' if shape in TIME_TYPES else str(pattern)
 
 
-def build_arrow_type(shape: Shape, *, times_as_text: bool = False) -> pyarrow.DataType:
-    """Build the Arrow type of a shape."""
+def build_arrow_type(shape: Shape, *, for_reader: bool = False) -> pyarrow.DataType:
+    """Build the Arrow type of a shape. The reader gets times as text, and deferred fields under unused names."""
     import pyarrow
 
     if isinstance(shape, dict):
-        return pyarrow.struct([(name, build_arrow_type(shape[name], times_as_text=times_as_text)) for name in shape])
+        unused = {name: f"\t{name}" for name in shape if for_reader and shape[name] == DEFERRED}
+        return pyarrow.struct(
+            [(unused.get(name, name), build_arrow_type(shape[name], for_reader=for_reader)) for name in shape]
+        )
     if isinstance(shape, list):
-        return pyarrow.list_(build_arrow_type(shape[0], times_as_text=times_as_text))
-    is_text = times_as_text and shape in TIME_TYPES
-    return canonical.to_arrow_type("string" if is_text else NARROWED_TYPES.get(shape) or shape)
+        return pyarrow.list_(build_arrow_type(shape[0], for_reader=for_reader))
+    is_text = for_reader and shape in TIME_TYPES
+    return canonical.to_arrow_type("string" if is_text else ARROW_TYPES.get(shape) or shape)
 
 
 def convert_batches(
     batches: Iterable[pyarrow.RecordBatch], *, layouts: Sequence[LineLayout]
 ) -> Iterator[pyarrow.RecordBatch]:
-    """Apply `convert_lines` to the last column of each batch."""
+    """Apply `convert_lines` to the last column of each batch. Deferred fields still need a line's text."""
     import pyarrow
     from pyarrow import compute
 
     for batch in batches:
         *passed, lines = batch.columns
         records = convert_lines(lines.cast(pyarrow.binary()), layouts)
-        remaining = compute.if_else(records.is_null(), lines, None)
+        remaining = lines if has_deferred(layouts[0].fields) else compute.if_else(records.is_null(), lines, None)
         yield pyarrow.RecordBatch.from_arrays([*passed, remaining, records], [*batch.schema.names, CANONICAL])
 
 
@@ -207,19 +192,26 @@ def convert_lines(lines: pyarrow.Array, layouts: Sequence[LineLayout]) -> pyarro
 def _read_records(lines: pyarrow.Array, layout: LineLayout, record_type: pyarrow.StructType) -> pyarrow.Array:
     """Read lines that match a layout's pattern. A record is NULL if its meaning is not certain after all."""
     import pyarrow
-    from pyarrow import compute, json
+    from pyarrow import compute
+    from pyarrow.json import ParseOptions, ReadOptions, read_json
 
     # The cast rejects invalid UTF-8.
     as_list = pyarrow.ListArray.from_arrays([0, len(lines)], lines.cast(pyarrow.string()))
     data = compute.binary_join(as_list, "\n")[0].as_buffer()
-    table = json.read_json(
+    table = read_json(
         pyarrow.BufferReader(data),
-        json.ReadOptions(use_threads=False, block_size=len(data) + 1),
-        json.ParseOptions(explicit_schema=pyarrow.schema(build_arrow_type(layout.fields, times_as_text=True))),
+        ReadOptions(use_threads=False, block_size=len(data) + 1),
+        ParseOptions(
+            explicit_schema=pyarrow.schema(build_arrow_type(layout.fields, for_reader=True)),
+            unexpected_field_behavior="ignore",
+        ),
     )
     # Some versions of Arrow read a list of only nulls as an invalid array.
     table.validate(full=True)
-    fields = {name: _convert_times(table[name].combine_chunks(), shape) for name, shape in layout.fields.items()}
+    fields = {
+        name: _convert_times(column.combine_chunks(), layout.fields[name])
+        for name, column in zip(layout.fields, table.columns, strict=True)
+    }
 
     def pack(source: str | list[str] | None, name: str) -> Any:
         if isinstance(source, list):
@@ -229,8 +221,9 @@ def _read_records(lines: pyarrow.Array, layout: LineLayout, record_type: pyarrow
     key = pack(layout.key, "key")
     value = pack(layout.value, "value")
     metadata = [pack(None if layout.prefix is None else layout.prefix + name, name) for name in METADATA]
-    is_struct_value = pyarrow.types.is_struct(value.type)
-    columns = dict(zip([field.name for field in value.type], value.flatten(), strict=True)) if is_struct_value else {}
+    # A deferred field may contain any name, so Spark then lists the absent columns.
+    lists_absent = pyarrow.types.is_struct(value.type) and not has_deferred(layout.fields)
+    columns = dict(zip([field.name for field in value.type], value.flatten(), strict=True)) if lists_absent else {}
     # A search cannot tell whether a line has a field if another field has the same name.
     uses = Counter(list_field_names(layout.fields))
     needed = [*[fields[name] for name in layout.required], *[columns[name] for name in columns if uses[name] > 1]]
@@ -266,7 +259,7 @@ def _list_absent(lines: pyarrow.Array, columns: Mapping[str, pyarrow.Array]) -> 
     from pyarrow import compute
 
     parts = [
-        compute.if_else(compute.match_substring_regex(lines, f'"{re.escape(name)}"{SPACE}:'), "", f"{name},")
+        compute.if_else(compute.match_substring_regex(lines, _build_name_pattern(name)), "", f"{name},")
         for name, column in columns.items()
         if column.null_count
     ]

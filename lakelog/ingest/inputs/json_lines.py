@@ -7,13 +7,12 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, cast
 
 from lakelog.ingest.columns import fold_name, is_index, is_struct, list_names
-from lakelog.ingest.files.canonical_json import convert_usual_lines
 from lakelog.ingest.files.json_layout import classify_objects
+from lakelog.ingest.files.json_shapes import convert_usual_lines
 from lakelog.ingest.files.ndjson import parse_lines
 from lakelog.ingest.limits import check_json_schema, drop_if_too_deep
 from lakelog.ingest.request import RecordSource, Request
 from lakelog.ingest.values import serialization as values
-from lakelog.ingest.values.texts import NO_FORMATS
 from lakelog.model.records import FLAT_FIELDS, Types
 from lakelog.model.spark_functions import F
 from lakelog.storage import frames
@@ -42,9 +41,9 @@ class JsonLines(RecordSource):
         """Parse the lines as ``types``. Runs no Spark job."""
         require_string_map_keys(types)
         origin = self.origin
-        uses_arrow = origin.large and origin.formats == NO_FORMATS and not self.keep_text
+        uses_arrow = origin.large and not self.keep_text
         rows = parse_lines(
-            convert_usual_lines(origin.rows, types, mapped=self.mapped) if uses_arrow else origin.rows,
+            convert_usual_lines(origin.rows, types, origin.formats, mapped=self.mapped) if uses_arrow else origin.rows,
             types,
             raw=raw,
             ignore_unknown=ignore_unknown,
