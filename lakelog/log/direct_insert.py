@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from lakelog.log.ledger import SourceToken
-from lakelog.log.tokens import Token
+from lakelog.log.tokens import Token, TokenWithMarker
 from lakelog.metadata.tail import LogEnd
 from lakelog.model import delta_types, limits
 from lakelog.model.delta_types import DeltaType
@@ -37,12 +37,12 @@ PARTITION_COLUMNS = ("partition", "segment")
 
 
 def is_suitable(log: TopicLog, batch: Batch, token: Token | None) -> bool:
-    """Return whether a batch is small, and its token needs no other check than a lookup in the ledger."""
+    """Return whether a batch is small, and its token needs no other check than a lookup of its rows."""
     # A NULL has no size in the log, but up to 16 bytes in Arrow.
     cells = batch.records * len(list_nested_types(log.types.value))
     size_bytes = max(cells, sum(share.octets for share in batch.shares.values()))
     is_small = batch.records <= limits.SINGLE_TASK_MAX_RECORDS and size_bytes <= limits.SINGLE_TASK_MAX_BYTES
-    return is_small and type(token) is SourceToken
+    return is_small and type(token.token if isinstance(token, TokenWithMarker) else token) is SourceToken
 
 
 def try_insert(

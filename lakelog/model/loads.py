@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any
 
 from lakelog.model.results import Published, Result
@@ -181,7 +182,7 @@ class BatchRow:
         """The number of those records."""
         return sum(part.records for part in self.kept_ranges)
 
-    @property
+    @cached_property
     def file_ranges(self) -> list[OffsetRange]:
         """The offsets of each file, if the append recorded them."""
         ranges = []

@@ -183,12 +183,13 @@ def add_rejected(
         clauses = f"{update_open} WHEN MATCHED THEN UPDATE SET t.batch = s.batch, t.attempt = s.attempt {clauses}"
     if earlier is not None and token is not None:
         clauses += _build_cleanup_clauses(in_batch, batch, token)
-    _merge(
-        log,
-        rows.select(*record, *_build_metadata_columns(metadata)),
-        on=f"{in_batch} AND t.identity = s.identity AND t.token <=> s.token",
-        clauses=clauses,
-    )
+    with small_statement(log.spark, screened.records):
+        _merge(
+            log,
+            rows.select(*record, *_build_metadata_columns(metadata)),
+            on=f"{in_batch} AND t.identity = s.identity AND t.token <=> s.token",
+            clauses=clauses,
+        )
 
 
 def _look_up_token(tokens: Mapping[str, str]) -> Column:
@@ -234,6 +235,9 @@ def find_attempts(log: TopicLog, *, token: str | None, digest: str | None, since
     """
     if not exists(log):
         return []
+    # Most tokens are new, which takes no Spark job to find out where delta-rs can read the table.
+    if token is not None and not find_used_tokens(log, [token]):
+        return []
     matches = F.col("token") == token if token is not None else F.col("token").isNull() & (F.col("digest") == digest)
     stored = tables.read(log.spark, log.quarantine)
     if "batch" not in stored.columns:
@@ -253,7 +257,7 @@ def find_attempts(log: TopicLog, *, token: str | None, digest: str | None, since
 
 def find_used_tokens(log: TopicLog, tokens: Iterable[str]) -> set[str]:
     """Return those of the tokens under which records were quarantined. Cost: one metadata query."""
-    query = f"SELECT DISTINCT token FROM t WHERE token IN ({', '.join(map(quote_literal, tokens))})"  # noqa: S608
+    query = f"SELECT token FROM t WHERE token IN ({', '.join(map(quote_literal, tokens))}) GROUP BY token"  # noqa: S608
     return {row["token"] for row in select_if_exists(log.spark, log.quarantine, query)}
 
 

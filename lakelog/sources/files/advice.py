@@ -146,6 +146,7 @@ def build_parts_error(topic: str, name: str, reason: str, counts: Mapping[str, i
         f" file holds the whole table, set {spell_source_option('parts_by_date', False)}.",
         name="SYNC_UNCONFIRMED",
         counts=counts,
+        file=name,
     )
 
 
@@ -159,6 +160,7 @@ def build_folder_error(topic: str, name: str, sibling: str, counts: Mapping[str,
         " Only if this file holds the whole table, sync it by hand.",
         name="SYNC_UNCONFIRMED",
         counts=counts,
+        file=name,
     )
 
 

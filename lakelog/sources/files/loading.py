@@ -193,6 +193,8 @@ class _Loader:
             plan.waiting[plan.loads[len(loads)].delivery.name] = "it is still being written"
         self._total = sum(len(load.delivery.files) for load in loads)
         self._count = 0
+        if self._total > batches.FEW_FILES:
+            self.on_progress(0, self._total)
         if loads and not self.done:
             self._first_warnings = self._find_dump_warning()
         if not all(map(self._load, batches.group_loads(self.topic, self.source, loads, self.listing.contents))):
@@ -353,13 +355,17 @@ def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load],
     token = SourceToken.of(source.identity, listing.build_entries(batch), require_unchanged)
     token = replace(token, paths=tuple(f"{source.directory.rstrip('/')}/{load.delivery.name}" for load in batch))
     if batch[0].is_correction or batch[0].placement:
-        token = replace(token, compared=ledger.CORRECTION, placement=batch[0].placement)
-    return try_append(
-        topic,
-        [FileInDirectory(path, source.directory) for path in paths],
-        token,
-        listing.epoch,
-        **source.files,
-        **options,
-        **source.mapping.arguments(),
-    )
+        placement = batch[0].placement
+        if placement is not None:
+            placement = placement._replace(hazard=Hazard(placement.hazard, file=paths[0]))
+        token = replace(token, compared=ledger.CORRECTION, placement=placement)
+    with batches.read_in_few_tasks(topic.log.spark, paths):
+        return try_append(
+            topic,
+            [FileInDirectory(path, source.directory) for path in paths],
+            token,
+            listing.epoch,
+            **source.files,
+            **options,
+            **source.mapping.arguments(),
+        )

@@ -303,7 +303,7 @@ def test_invalid_settings(settings):
 
 
 @pytest.mark.parametrize(
-    ("cores", "size", "count"), [(1, 1, 200), (2, 64 << 20, 4), (64, 64 << 20, 64), (640, 1, 2000)]
+    ("cores", "size", "count"), [(1, 1, 1000), (2, 64 << 20, 4), (64, 64 << 20, 64), (640, 1, 2000)]
 )
 def test_an_append_grows_with_the_cores(monkeypatch, cores, size, count):
     monkeypatch.setattr(batches, "count_cores", lambda spark: cores)
