@@ -105,6 +105,7 @@ class Model:
         snapshots: What each snapshot covers, by name or id.
         holes: The reverted record that each hole in the timeline stands for.
         reverted_files: The files that a source no longer loads, even after a restore.
+        dumps: The timeline just before each whole dump, and the keys that it appended, by the id of its load.
         log_versions: The logs that a restore can bring back, oldest first.
     """
 
@@ -128,6 +129,7 @@ class Model:
     created: list[Record] = field(default_factory=list)
     holes: dict[Record, Record] = field(default_factory=dict)
     reverted_files: set[str] = field(default_factory=set)
+    dumps: dict[str, tuple[Timeline, set[int]]] = field(default_factory=dict)
     log_versions: tuple[LogVersion, ...] = ()
 
     # ---- reading ----
@@ -252,7 +254,9 @@ class Model:
             update = replace(update, timestamp=now)
         return replace(message, update=update)
 
-    def compare_dump(self, dump: Sequence[Message], now: int) -> tuple[Counter[str], list[Message]]:
+    def compare_dump(
+        self, dump: Sequence[Message], now: int, *, is_whole: bool = True
+    ) -> tuple[Counter[str], list[Message]]:
         """Return the number of keys with each outcome, and the messages that a sync appends."""
         counts, changes = Counter(), []
         winners, live = self.find_winners(self.timeline), self.find_live(self.timeline)
@@ -271,6 +275,8 @@ class Model:
                 row = replace(row, timestamp=current.version, inherited=True, sync_time=True)
             elif not self.beats(Record(0, 0, row, own), current):
                 counts["late"] += 1
+                if is_whole and row.key not in self.erased_keys:
+                    changes.append(row)
                 continue
             if row.key in self.erased_keys and row.key not in live:
                 counts["erased"] += 1
@@ -310,6 +316,13 @@ class Model:
 
     def _remember_log(self) -> None:
         self.log_versions += (LogVersion(self.timeline, dict(self.tokens), frozenset(self.reverted_files)),)
+
+    def find_agreed(self, ids: Iterable[str]) -> set[Record]:
+        """Return the records that some of these dumps found in place of their own rows."""
+        agreed = set()
+        for before, keys in (self.dumps[name] for name in ids if name in self.dumps):
+            agreed.update(record for key, record in self.find_winners(before).items() if key not in keys)
+        return agreed
 
     def revert(self, load: Sequence[Record]) -> None:
         """Drop records. Each leaves a hole, which keeps its offset and which no read returns."""

@@ -19,6 +19,8 @@ from pyspark.sql.types import LongType
 from lakelog.api.restore import LOG_NOT_RETURNED
 from lakelog.api.sync import restrict_to_listed_keys, sync_rows
 from lakelog.errors import ExpectedOffsetMismatch, InvalidRequest, LogIncomplete, OffsetOutOfRange, Refused
+from lakelog.log.loads import Appends
+from lakelog.maintenance.revert.dumps import list_dumps
 from lakelog.model.mapping import RowMapping
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.loading import append_new_files
@@ -117,7 +119,7 @@ def overwrite_dump(episode):
     source = DirectorySource(str(directory), sync=True)
     with _within_run(episode):
         assert [append_new_files(episode.topic, source).files for _ in range(2)] == [1, 0]
-    _follow_sync(episode, episode.model.compare_dump(dump, episode.clock())[1])
+    _follow_dump(episode, episode.model.compare_dump(dump, episode.clock())[1])
 
 
 @operation(2)
@@ -133,7 +135,10 @@ def sync_listed_keys(episode):
     narrow = functools.partial(restrict_to_listed_keys, broadcast=True)
     with _within_run(episode):
         sync_rows(episode.topic._context, frame, RowMapping(), narrow=narrow)
-    _follow_sync(episode, [message for message in model.compare_dump(rows, episode.clock())[1] if message.key in keys])
+    _follow_sync(
+        episode,
+        [message for message in model.compare_dump(rows, episode.clock(), is_whole=False)[1] if message.key in keys],
+    )
 
 
 @operation(1.5, when=lambda episode: episode.model.log)
@@ -221,9 +226,31 @@ def _sync(episode, dump, token):
     counts, messages = model.compare_dump(dump, episode.clock())
     outcomes = ("inserted", "updated", "deleted", "unchanged", "late", "erased")
     assert_same("the result", Counter({name: getattr(result, name) for name in outcomes}).elements(), counts.elements())
-    _follow_sync(episode, messages)
+    _follow_dump(episode, messages)
     if token:
         model.tokens[token] = model.timeline
+
+
+def _follow_dump(episode, messages):
+    """Follow a whole dump. The log does not record one that only repeats the dump before it."""
+    model = episode.model
+    new = _list_dump_ids(episode) - model.dumps.keys()
+    if new:
+        model.dumps[new.pop()] = (model.timeline, {message.key for message in messages})
+        _follow_sync(episode, messages)
+    else:
+        appended = {(record.key, record.version) for record in model.log}
+        assert all((message.key, model.get_version(message)) in appended for message in messages)
+        _follow_sync(episode, [])
+
+
+def _list_dump_ids(episode):
+    return {dump.id for dump in list_dumps(Appends(episode.reader.log))}
+
+
+def _select_records(model, loads):
+    spans = [(index, range(*span)) for load in loads for index, span in load.offsets.items()]
+    return [r for r in model.timeline if any(r.partition == index and r.offset in span for index, span in spans)]
 
 
 def _follow_sync(episode, messages):
@@ -357,8 +384,7 @@ def revert(episode):
     loads = [load for load in episode.reader.loads() if not load.reverted][: 3 if episode.chance(0.6) else None]
     chosen = episode.random.sample(loads, min(len(loads), episode.random.choice([1, 1, 2])))
     episode.note(f"{[load.offsets for load in chosen]}")
-    spans = [(index, range(*span)) for load in chosen for index, span in load.offsets.items()]
-    records = [r for r in model.timeline if any(r.partition == index and r.offset in span for index, span in spans)]
+    records = _select_records(model, chosen)
     if not records:
         return
     try:
@@ -368,7 +394,10 @@ def revert(episode):
         assert model.lossy, error
         return
     before = model.find_live(model.merged)
-    model.revert(records)
+    # A record of a reverted load stays for as long as a dump that agreed with it.
+    reverted = _select_records(model, [load for load in episode.reader.loads() if load.reverted])
+    leaving = {*records, *model.find_agreed(result.loads)} - model.find_agreed(_list_dump_ids(episode))
+    model.revert([record for record in reverted if record in leaving])
     model.reverted_files.update(path.rpartition("/")[2] for path in result.files)
     after = model.find_live(model.merged)
     changed = sum(before[key] is not after[key] for key in before.keys() & after.keys())
