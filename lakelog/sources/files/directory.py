@@ -1,4 +1,4 @@
-"""A directory as a source. `plan` decides what to load, and `loading` appends it."""
+"""A directory as a source. `planning` decides what to load, and `loading` appends it."""
 
 from __future__ import annotations
 

@@ -28,7 +28,8 @@ from lakelog.sources.files import advice, bad_files, batches, dumps, parts
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.file_rows import read_rows
 from lakelog.sources.files.listing import File, ends_line, is_unchanged, list_files
-from lakelog.sources.files.plan import REVERTED, Load, Plan, plan_loads
+from lakelog.sources.files.plan import REVERTED, Load, Plan
+from lakelog.sources.files.planning.loads import plan_loads
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.moved import require_unmoved
 from lakelog.sources.protocol import ProgressCallback, build_batch, build_result, ignore_progress

@@ -18,7 +18,7 @@ from lakelog.sources.configured import DirectorySource, parse_sources
 from lakelog.sources.files import batches, loading
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.listing import list_files
-from lakelog.sources.files.plan import plan_loads
+from lakelog.sources.files.planning.loads import plan_loads
 from tests.api.sources.inputs import DAY, keys, names, write
 from tests.conftest import Clock
 from tests.quality.folders import rows

@@ -10,7 +10,7 @@ from lakelog.sources.configured import parse_source
 from lakelog.sources.files import bad_files
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.listing import File
-from lakelog.sources.files.plan import plan_loads
+from lakelog.sources.files.planning.loads import plan_loads
 
 START = 1_766_000_000
 HEADER = b"id,qty\n"

@@ -1,0 +1,123 @@
+"""Plan files of changes. Each one loads, at the end or before files that were loaded ahead of it."""
+
+from __future__ import annotations
+
+import itertools
+import posixpath
+from collections.abc import Sequence
+from dataclasses import replace
+
+from lakelog.log.ledger import LedgerEntry, Placement
+from lakelog.sources.files import advice, copies
+from lakelog.sources.files.deliveries import Delivery
+from lakelog.sources.files.name_order import AUTO, MODIFIED, get_stem
+from lakelog.sources.files.plan import Load
+from lakelog.sources.files.planning.planner import Planner, is_clearly_before
+from lakelog.sources.files.planning.policy import Policy
+
+
+class ChangePlanner(Planner):
+    """Plans a source without ``sync``."""
+
+    def _goes_first(self, delivery: Delivery, others: Sequence[Delivery]) -> bool:
+        previous = self._find_previous(delivery.name)
+        is_repair = previous is not None and (previous.reverted or self._has_grown(delivery.files[0], previous))
+        return is_repair and not self._has_archive(delivery, others)
+
+    def _has_archive(self, delivery: Delivery, others: Sequence[Delivery]) -> bool:
+        stem = get_stem(posixpath.basename(delivery.name))
+        return any(posixpath.basename(other.name).startswith(stem) for other in others)
+
+    def _check_order(self, deliveries: Sequence[Delivery]) -> None:
+        """Ask if doubtful names of changes contradict the modification times, or warn if the order is settled."""
+        if not self.policy.needs_order:
+            return
+        times = {delivery.name: delivery.modified for delivery in deliveries}
+        for first, second in self.order.list_doubtful_pairs(times):
+            if is_clearly_before(times[second], times[first]):
+                if self.source.file_order == AUTO:
+                    raise advice.build_order_error(first, second, ())
+                self.plan.warnings[second] = advice.describe_doubtful_order(second, first)
+        if self.policy is Policy.LENIENT:
+            likely = {name: index for index, name in enumerate(self.order.sort(times))}
+            for first, second in itertools.pairwise(itertools.filterfalse(self._find_previous, times)):
+                if likely[second] < likely[first]:
+                    self.plan.warnings[second] = advice.describe_arrival(second, f"seems older than {first}")
+
+    def _place(self, delivery: Delivery) -> Load:
+        """Place a file by what the ledger has under its name."""
+        name = delivery.files[0].name
+        entry = self.entries.get(name)
+        previous = self._find_previous(name)
+        if previous and previous.reverted:
+            return self._place_correction(delivery, previous)
+        if previous:
+            return self._place_rewritten(delivery, previous)
+        if entry and entry.settings:
+            # It was set aside, and keeps the place of its first attempt.
+            first = (*entry.earlier, entry)[0]
+            return self._put_before(delivery, self._list_later(first), is_certain=True)
+        return self._place_new(delivery)
+
+    def _place_new(self, delivery: Delivery) -> Load:
+        if not self.policy.needs_order:
+            return Load(delivery)
+        name = delivery.files[0].name
+        later = self._list_newer(name)
+        match = None if later else self.matches.get(name)
+        if self.policy is Policy.LENIENT:
+            self._warn_of_arrival(name, later, match)
+            return Load(delivery)
+        if match and match.original.taken_ms and not match.original.is_empty:
+            keys = tuple(other.key for other in self._list_loaded_after(match.original))
+            doubt = advice.describe_equal_changes(name, match.original.name)
+            return Load(delivery, placement=Placement(keys, doubt, is_certain=False) if keys else None)
+        return self._put_before(delivery, later, is_certain=False)
+
+    def _place_correction(self, delivery: Delivery, reverted: LedgerEntry) -> Load:
+        is_correction = self._is_ordered(reverted.name) or reverted.reload or not self._is_reused(reverted)
+        if is_correction and reverted.unplaced:
+            return self._put_before(delivery, self._list_later(reverted), is_certain=True)
+        return Load(delivery, is_correction=is_correction)
+
+    def _place_rewritten(self, delivery: Delivery, previous: LedgerEntry) -> Load:
+        file = delivery.files[0]
+        is_ordered = self._is_ordered(file.name)
+        if self.source.is_change_stream:
+            raise self._build_changed_error(file, previous)
+        has_grown = self._has_grown(file, previous)
+        if has_grown or (previous.is_empty and is_ordered):
+            later = self._list_later(previous)
+            load = self._put_before(delivery, later, is_certain=is_ordered or self.order.is_random)
+            return replace(load, completes=previous if has_grown else None)
+        if self._is_next_under_name(previous) and not (self.order.is_random and not self.source.stated_order):
+            return Load(delivery, is_first_reuse=not self._is_reused(previous))
+        if previous.is_empty:
+            return self._put_before(delivery, self._list_loaded_after(previous), is_certain=True)
+        raise self._build_changed_error(file, previous)
+
+    def _is_ordered(self, name: str) -> bool:
+        return name in self.order.positions or self.source.stated_order == MODIFIED
+
+    def _list_later(self, entry: LedgerEntry) -> list[LedgerEntry]:
+        """List the loaded files that belong after an entry: by its name if that has an order, or else by arrival."""
+        if self._is_ordered(entry.name):
+            return self._list_newer(entry.name)
+        return self._list_loaded_after(entry)
+
+    def _put_before(self, delivery: Delivery, later: Sequence[LedgerEntry], *, is_certain: bool) -> Load:
+        if not later or self.policy is Policy.ARRIVAL:
+            return Load(delivery)
+        is_certain = is_certain or self.source.stated_order is not None
+        later = sorted(later, key=lambda entry: self.rank[entry.delivery])
+        hazard = advice.describe_late_changes(delivery.name, later[0].name, is_certain=is_certain)
+        return Load(delivery, placement=Placement(tuple(entry.key for entry in later), hazard, is_certain))
+
+    def _warn_of_arrival(self, name: str, later: Sequence[LedgerEntry], match: copies.Match | None) -> None:
+        """Warn of a file that is late, or that repeats one which others may have followed."""
+        if later:
+            self.plan.warnings[name] = advice.describe_arrival(name, f"arrived after {later[0].name}")
+        elif match and not match.original.is_empty:
+            is_overtaken = match.original.taken_ms and self._list_loaded_after(match.original)
+            if is_overtaken or match.verdict == copies.RESENT:
+                self.plan.warnings[name] = advice.describe_arrival(name, f"has the content of {match.original.name}")

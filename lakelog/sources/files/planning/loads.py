@@ -1,0 +1,75 @@
+"""Compare a directory's listing with its ledger.
+
+`plan_loads` does no I/O of its own. It gets the listing and the ledger, and asks `Contents` for a file's digest only if
+the name, the size and the modification time leave doubt.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from lakelog.log.ledger import LedgerEntry
+from lakelog.sources.files.contents import Contents
+from lakelog.sources.files.deliveries import take_inventory
+from lakelog.sources.files.listing import File
+from lakelog.sources.files.plan import MTIME_TOLERANCE_MS, REVERTED, Plan
+from lakelog.sources.files.planning.changes import ChangePlanner
+from lakelog.sources.files.planning.dumps import DumpPlanner
+from lakelog.sources.files.planning.policy import resolve_policy
+from lakelog.sources.files.settings import DirectorySettings
+
+
+def plan_loads(
+    source: DirectorySettings,
+    files: Sequence[File],
+    entries: Mapping[str, LedgerEntry],
+    contents: Contents,
+    *,
+    has_versions: bool = False,
+    settings: str = "",
+    find_copies: bool = True,
+) -> Plan:
+    """Compare a listing with the ledger.
+
+    Args:
+        has_versions: The topic's rows say which change is the newest, so a late file does no harm.
+        settings: A digest of how files are read. A file that was set aside under another one is tried again.
+        find_copies: Read new files to recognize their content. Otherwise a copy counts as a load.
+
+    Raises:
+        Refused: A loaded file was rewritten, and is not the next delivery under its name (SOURCE_FILE_CHANGED).
+        InvalidRequest: Neither the names nor the modification times give the order of the new files.
+    """
+    inventory = take_inventory(source, files, entries)
+    plan = Plan(passed_over=inventory.unfinished, skipped=inventory.skipped)
+    unchanged = set()
+    for file in (file for delivery in inventory.deliveries for file in delivery.files):
+        entry = entries.get(file.name)
+        if (
+            entry is not None
+            and not entry.reload
+            and entry.settings in ("", settings)
+            and _is_appended(file, entry, contents)
+        ):
+            unchanged.add(file.name)
+            if entry.skipped:
+                plan.skipped[entry.delivery] = entry.skipped
+            else:
+                plan.loaded.append(file)
+            if entry.reverted:
+                plan.skipped[entry.delivery] = REVERTED
+    new = [delivery for delivery in inventory.deliveries if any(file.name not in unchanged for file in delivery.files)]
+    if new:
+        policy = resolve_policy(source, has_versions=has_versions)
+        create_planner = DumpPlanner if source.sync else ChangePlanner
+        planner = create_planner(source, entries, contents, plan, new=new, unchanged=unchanged, policy=policy)
+        planner.add_loads(inventory, find_copies=find_copies and not source.is_change_stream)
+    return plan
+
+
+def _is_appended(file: File, entry: LedgerEntry, contents: Contents) -> bool:
+    """Return whether a file is the one in the ledger. It is read only if its size and mtime leave doubt."""
+    is_settled = file.modified // 1_000_000 < entry.taken_ms - MTIME_TOLERANCE_MS
+    if is_settled and (file.size, file.modified) == (entry.size, entry.modified):
+        return True
+    return file.size == entry.size and contents.hash(file) == entry.content

@@ -1,0 +1,212 @@
+"""The steps of planning that dumps and changes share: sorting, finding copies, and consulting the ledger."""
+
+from __future__ import annotations
+
+import itertools
+import posixpath
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from lakelog.ingest.files.file_order import sort_paths
+from lakelog.log.ledger import LedgerEntry
+from lakelog.model.records import as_datetime
+from lakelog.sources.files import advice, copies
+from lakelog.sources.files.contents import Contents
+from lakelog.sources.files.deliveries import Delivery, Inventory
+from lakelog.sources.files.listing import File
+from lakelog.sources.files.name_order import ARRIVAL, MISTYPED_DAYS, MODIFIED, NameOrder, get_stem
+from lakelog.sources.files.plan import COPY, MTIME_TOLERANCE_MS, OUTDATED, Load, Plan
+from lakelog.sources.files.planning.policy import Policy
+from lakelog.sources.files.settings import DirectorySettings
+
+
+def is_clearly_before(first_ns: int, second_ns: int) -> bool:
+    """Compare two modification times, allowing for coarse clocks."""
+    return first_ns < second_ns - MTIME_TOLERANCE_MS * 1_000_000
+
+
+class Planner(ABC):
+    """Adds the new and changed deliveries to a plan."""
+
+    def __init__(
+        self,
+        source: DirectorySettings,
+        entries: Mapping[str, LedgerEntry],
+        contents: Contents,
+        plan: Plan,
+        *,
+        new: Sequence[Delivery],
+        unchanged: set[str],
+        policy: Policy,
+    ) -> None:
+        self.source = source
+        self.entries = entries
+        self.contents = contents
+        self.plan = plan
+        self.new = new
+        self.unchanged = unchanged
+        self.policy = policy
+        history = [revision for entry in entries.values() for revision in (*entry.earlier, entry)]
+        # The ledger's times outlast a copy of the folder.
+        times = {entry.delivery: entry.modified for entry in history} | {item.name: item.modified for item in new}
+        self.order = NameOrder(times, source.stated_order)
+        names = sort_paths(times) if self.policy is Policy.LENIENT else source.sort(times, self.order)
+        self.rank = {name: index for index, name in enumerate(names)}
+        self.mistyped = self.order.find_mistyped() if self.policy.needs_order else set()
+        self.history = sorted(history, key=lambda entry: (entry.taken_ms, entry.revision, self.rank[entry.delivery]))
+        self.in_force = [entry for entry in self.history if not entry.skipped and not entry.reverted]
+        self.is_before_any = self.order.compare_with([entry.delivery for entry in self.in_force])
+        self.matches: dict[str, copies.Match] = {}
+
+    def add_loads(self, inventory: Inventory, *, find_copies: bool) -> None:
+        """Leave out what is outdated, a copy or incomplete, and give the rest its place."""
+        if self.policy is Policy.STRICT and (
+            ambiguity := self.order.find_ambiguity(delivery.name for delivery in self.new)
+        ):
+            raise advice.build_order_error(*ambiguity)
+        ready = []
+        for delivery in self.new:
+            self.plan.skipped.pop(delivery.name, None)
+            for file in delivery.files:
+                if entry := self.entries.get(file.name):
+                    self.plan.revisions[file.name] = entry.revision + 1
+            if not self._hold_back(delivery, inventory):
+                ready.append(delivery)
+        if find_copies:
+            ready = self._drop_copies(ready)
+        ready = self._sort(ready)
+        if find_copies:
+            self._warn_of_mistyped_dates(ready)
+            self._check_order(ready)
+        self.plan.loads = [self._place(delivery) for delivery in ready]
+
+    def _hold_back(self, delivery: Delivery, inventory: Inventory) -> bool:
+        """Record why a delivery does not load now, and return whether that is so."""
+        return False
+
+    def _goes_first(self, delivery: Delivery, others: Sequence[Delivery]) -> bool:
+        """Return whether a delivery whose name says nothing about time loads before the others."""
+        return False
+
+    @abstractmethod
+    def _check_order(self, deliveries: Sequence[Delivery]) -> None:
+        """Raise or warn if the order of the sorted deliveries is in doubt."""
+
+    @abstractmethod
+    def _place(self, delivery: Delivery, /) -> Load:
+        """Find the place of a delivery among the loaded ones."""
+
+    def _warn_of_mistyped_dates(self, deliveries: Sequence[Delivery]) -> None:
+        for name in self.mistyped.intersection(delivery.name for delivery in deliveries):
+            self.plan.warnings[name] = advice.describe_mistyped_date(name, is_placed=self.policy is Policy.STRICT)
+
+    def _sort(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
+        """Sort by name. A name that is reused or mistyped goes before the files that were clearly written after it."""
+        reused = set() if self.source.is_change_stream else self._list_reused(deliveries)
+        by_time = set(filter(self._find_previous, reused)) if self.policy is Policy.LENIENT else reused | self.mistyped
+        by_name = sorted(deliveries, key=lambda delivery: self.rank[delivery.name])
+        ordered = [delivery for delivery in by_name if delivery.name not in by_time]
+        for delivery in (delivery for delivery in by_name if delivery.name in by_time):
+            index = 0 if self._goes_first(delivery, ordered) else len(ordered)
+            while index and is_clearly_before(delivery.modified, ordered[index - 1].modified):
+                index -= 1
+            ordered.insert(index, delivery)
+        return ordered
+
+    def _list_reused(self, deliveries: Sequence[Delivery]) -> set[str]:
+        """List the names that say nothing about time, as they are not new or have dated archive copies beside them."""
+        dated = "".join(f"/{item.name}" for item in deliveries if self.order.get_day(item.name))
+        return {
+            delivery.name
+            for delivery in deliveries
+            if delivery.name not in self.order.positions
+            and (self._find_previous(delivery.name) or f"/{get_stem(posixpath.basename(delivery.name))}" in dated)
+        }
+
+    def _drop_copies(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
+        """Mark the deliveries that only repeat another, and return the others."""
+        originals = copies.Originals(
+            [
+                *(entry for entry in (*self.history, *self.plan.obsolete) if entry.skipped.startswith(OUTDATED)),
+                *(entry for entry in self.history if not entry.skipped),
+            ],
+            [file for delivery in deliveries for file in delivery.files],
+            present=[self.entries[name].key for name in self.unchanged],
+            order=self.order,
+            contents=self.contents,
+            are_dumps=bool(self.source.sync),
+        )
+        reused = self._list_reused(deliveries)
+        verdicts = (copies.MOVED,) if self.policy in (Policy.ARRIVAL, Policy.LENIENT) else (copies.MOVED, copies.RESENT)
+        doubtful = (copies.UNCLEAR, copies.RESENT) if self.policy is Policy.LENIENT else (copies.UNCLEAR,)
+        kept = []
+        # Of two equal new files, the one that is named like most others is the original.
+        for delivery in sorted(self._sort(deliveries), key=lambda item: -self.order.count_series(item.name)):
+            files = [file for file in delivery.files if file.name not in self.unchanged]
+            is_rewritten = delivery.name in reused or any(self._find_previous(file.name) for file in files)
+            matches = {file: match for file in files if not is_rewritten and (match := originals.match(file, delivery))}
+            if len(matches) == len(files) and all(match.verdict in verdicts for match in matches.values()):
+                self._mark_obsolete(delivery, f"{COPY} {matches[files[0]].original.delivery}")
+                continue
+            if not self.source.stated_order:
+                self.matches |= {file.name: match for file, match in matches.items() if match.verdict in doubtful}
+            originals.add(delivery)
+            kept.append(delivery)
+        return kept
+
+    def _mark_obsolete(self, delivery: Delivery, reason: str) -> None:
+        self.plan.skipped[delivery.name] = reason
+        for file in delivery.files:
+            if file.name not in self.unchanged:
+                entry = self.contents.build_entry(file, delivery.name, self.plan.revisions.get(file.name, 0))
+                self.plan.obsolete.append(replace(entry, skipped=reason))
+
+    def _find_previous(self, name: str) -> LedgerEntry | None:
+        """Return the last file of a name that was loaded, even if it was then reverted."""
+        entry = self.entries.get(name)
+        revisions = [*entry.earlier, entry] if entry else []
+        return next((revision for revision in reversed(revisions) if not revision.skipped), None)
+
+    def _list_newer(self, name: str) -> list[LedgerEntry]:
+        """List the loaded files that are newer by their names."""
+        if not self.is_before_any(name):
+            return []
+        newer = [entry for entry in self.in_force if self.order.precedes(name, entry.delivery)]
+        return [entry for entry in newer if not self._is_mistyped(entry, name)]
+
+    def _is_mistyped(self, entry: LedgerEntry, name: str) -> bool:
+        """Return whether a loaded file is dated long after both its own arrival and the date in a new name."""
+        day = self.order.get_day(entry.delivery)
+        new_day = self.order.get_day(name)
+        return bool(day and new_day and (day - max(new_day, as_datetime(entry.taken_ms).date())).days >= MISTYPED_DAYS)
+
+    def _list_loaded_after(self, first: LedgerEntry) -> list[LedgerEntry]:
+        """List the files that were loaded after an entry was written, except those that are older by their names."""
+        after = itertools.takewhile(lambda entry: entry is not first, reversed(self.history))
+        return [
+            entry
+            for entry in reversed(list(after))
+            if not (entry.skipped or entry.reverted or self.order.precedes(entry.delivery, first.delivery))
+            and entry.delivery != first.delivery
+        ]
+
+    def _has_grown(self, file: File, entry: LedgerEntry) -> bool:
+        return file.size > entry.size and self.contents.hash_start(file, entry.size) == entry.content
+
+    def _is_reused(self, entry: LedgerEntry) -> bool:
+        """Return whether an entry's name has had an earlier delivery that stands."""
+        earlier = self.entries[entry.name].earlier
+        return any(other.revision < entry.revision and not (other.skipped or other.reverted) for other in earlier)
+
+    def _is_next_under_name(self, previous: LedgerEntry) -> bool:
+        """Return whether new content under a name is the next delivery, as opposed to an edit of an old one."""
+        if self.source.stated_order in (ARRIVAL, MODIFIED):
+            return True
+        if previous.name in self.order.positions:
+            return bool(self.source.sync)
+        later = self._list_loaded_after(previous)
+        return self._is_reused(previous) or self.unchanged.isdisjoint(entry.name for entry in later)
+
+    def _build_changed_error(self, file: File, previous: LedgerEntry) -> Exception:
+        return advice.build_changed_error(self.source, file, previous, self.contents.hash(file))
