@@ -81,7 +81,8 @@ def run(
     if not (quiet or call.json):
         if all_topics and (idle := [item.topic for item in list_runs(result) if item.is_idle and not item.pause]):
             output.print_line(f"Nothing to do: {', '.join(idle)}")
-            reports.print_unloaded_files([item for item in list_runs(result) if item.is_idle])
+        if all_topics:
+            reports.print_unloaded_files(list_runs(result))
         for taken in getattr(result, "snapshots", ()):
             output.print_line(f"{taken.topic}: snapshot {taken.name}: {taken.id}")
     return report_run(call, result, list_runs(result))

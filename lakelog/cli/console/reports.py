@@ -40,6 +40,7 @@ from lakelog.model.results import (
     WhatIf,
 )
 from lakelog.model.results.run_display import count_append_warnings, describe_unloaded_files
+from lakelog.model.results.runs import NOTHING
 from lakelog.model.text import format_count, format_size
 
 # The noun and the description for each tombstone counter of `Cleaned`.
@@ -205,9 +206,11 @@ def print_source_result(result: Taken) -> None:
 
 
 def print_unloaded_files(runs: Sequence[Run]) -> None:
-    """Print the files that wait or were skipped, for runs whose steps are not shown."""
+    """Print the files that wait or were skipped, for appends that had nothing to do and so are not shown."""
     for run in runs:
-        report = next((step.report for step in run.steps if step.step == "append"), None) or {}
+        report = (
+            next((step.report for step in run.steps if (step.step, step.outcome) == ("append", NOTHING)), None) or {}
+        )
         for source in report.get("sources", ()):
             for phrase in describe_unloaded_files(source):
                 print_line(f"{run.topic}: {phrase}")
