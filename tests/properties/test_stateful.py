@@ -41,6 +41,20 @@ def test_administration_under_the_worst_settings(spark, tmp_path, seed):
         check(episode)
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [1, 2])
+def test_reverts_among_dumps(spark, tmp_path, seed):
+    episode = Episode(spark, tmp_path, seed, keys=24)
+    script = "overwrite_dump sync append_natively sync merge revert sync revert merge revert"
+    for episode.step, name in enumerate(script.split(), 1):
+        episode.clock.tick(STEP_MS)
+        OPERATIONS[name].run(episode)
+        for check in (checks.status, checks.log, checks.latest):
+            check(episode)
+    for check, _ in checks.CHECKS:
+        check(episode)
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("worst", [False, True], ids=["default settings", "worst settings"])
 @pytest.mark.parametrize("seed", range(8))

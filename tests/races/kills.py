@@ -20,7 +20,7 @@ from tests.races.operations.append import gated, split
 from tests.races.operations.cleaning import EARLIER, expiring, segmented
 from tests.races.operations.publishing import create_unpublished, publish_and_change
 from tests.races.operations.readers import exported
-from tests.races.operations.reverts import compacted
+from tests.races.operations.reverts import compacted, dumped
 from tests.races.operations.snapshots import branched, named
 from tests.races.operations.state import MERGED, MORE, WAITING, create, records
 from tests.races.processes import kill, start
@@ -46,6 +46,7 @@ LEAST: dict[str, int] = {
     "forward": 7,
     "keep": 4,
     "revert": 5,
+    "revert_before_dump": 5,
     "maintain": 6,
     "cut": 4,
     "commit": 2,
@@ -69,6 +70,7 @@ GROUPS = {
     "topics": ["create", "delete", "repair", "upgrade"],
     "snapshots": ["snapshot", "truncate", "forward", "keep", "maintain"],
     "reverts": ["revert"],
+    "dumps": ["revert_before_dump"],
     "readers": ["cut", "commit", "export", "import"],
     "cleaning": ["clean", "expire", "erase"],
     "publishing": ["publish", "republish", "adopt", "copy"],
@@ -89,6 +91,8 @@ def create_templates(spark: SparkSession, folder: Path, names: set[str]) -> dict
         branched(Lake(spark, str(folder / "branched" / "lake"), clock=lambda: NOON))
     if "compacted" in names:
         compacted(Lake(spark, str(folder / "compacted" / "lake"), clock=lambda: NOON))
+    if "dumped" in names:
+        dumped(Lake(spark, str(folder / "dumped" / "lake"), clock=lambda: NOON))
     if "restored" in names:
         shutil.copytree(folder / "sound", folder / "restored")
         log = Lake(spark, str(folder / "restored" / "lake"), clock=lambda: NOON).topic("t").bronze

@@ -10,7 +10,7 @@ from tests.races.operations.append import bulk, is_appended_once, is_put_aside_o
 from tests.races.operations.cleaning import is_cleaned, is_erased, is_expired
 from tests.races.operations.publishing import adopt, copy, is_adopted, is_copied, is_published, is_republished, publish
 from tests.races.operations.readers import exported, imported, is_committed, is_cut, is_exported, is_imported
-from tests.races.operations.reverts import is_reverted, revert
+from tests.races.operations.reverts import equals_dump, is_reverted, revert
 from tests.races.operations.snapshots import is_kept, is_maintained, is_reinstated, is_rewound, is_truncated
 from tests.races.operations.state import ENDS, KEEP_DAYS, MORE, SETTINGS, WIDER, Operation, create, records
 from tests.races.operations.tables import goes_on_beside, is_created, is_deleted, is_repaired, is_upgraded
@@ -44,6 +44,7 @@ OPERATIONS = {
         Operation("forward", "branched", lambda lake: lake.topic("t").restore("later"), is_reinstated),
         Operation("keep", "named", lambda lake: lake.topic("t").restore("s", log="keep"), is_rewound),
         Operation("revert", "compacted", revert, is_reverted),
+        Operation("revert_before_dump", "dumped", revert, equals_dump),
         Operation("maintain", "named", lambda lake: lake.topic("t").maintain(), is_maintained),
         Operation("clean", "segments", lambda lake: lake.topic("t").clean(force=True), is_cleaned),
         Operation("expire", "expiring", lambda lake: lake.topic("t").clean(roll_idle=True), is_expired),

@@ -41,3 +41,23 @@ def is_reverted(operation: Operation, lake: Lake, other_first: bool, begun: bool
     assert topic.verify().problems == []
     # The other records of the load had been superseded, and compaction removed them.
     assert sorted(topic.quarantined().select("partition", "offset").collect()) == [(0, 5), (1, 2)]
+
+
+def dumped(lake: Lake) -> None:
+    """Create a topic in which a dump corrected one of the bad load's rows, and agreed with the other."""
+    topic = lake.create_topic("t", key="STRING", value="INT")
+    topic.append([{"key": "a", "value": 0}, {"key": "b", "value": 2}], token="bad")
+    topic.sync([{"key": "a", "value": 1}, {"key": "b", "value": 2}])
+    topic.merge()
+
+
+def equals_dump(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
+    """Whoever finishes the revert keeps the record that the dump agreed with."""
+    topic = lake.topic("t")
+    if other_first:
+        topic.merge()
+    operation.call(lake)
+    for rows in (topic.latest(), topic.read()):
+        assert sorted(rows.select("key", "value").collect()) == [("a", 1), ("b", 2)]
+    assert topic.quarantined().select("key", "value").collect() == [("a", 0)]
+    assert topic.verify().problems == []
