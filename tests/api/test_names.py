@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from lakelog import Lake
+from lakelog import Lake, LakelogWarning
 from lakelog.errors import Invalid, InvalidRequest, NotFound
 from tests.conftest import CliResult
 from tests.snapshots.topics import read_commit_time
@@ -208,8 +208,9 @@ def test_session_settings_do_not_affect_results(lake: Lake) -> None:
         topic.merge()
         assert lake.spark.table(topic.silver.sql()).columns == columns
         # A naive timestamp is UTC. A timestamp after the last commit reads the current version.
-        assert [row["value"] for row in topic.latest(at=committed).collect()] == ["1"]
-        assert [row["value"] for row in topic.latest(at="2999-01-01").collect()] == ["2"]
+        with pytest.warns(LakelogWarning, match="America/New_York"):
+            assert [row["value"] for row in topic.latest(at=committed.removesuffix("+00:00")).collect()] == ["1"]
+        assert [row["value"] for row in topic.latest(at="2999-01-01T00:00Z").collect()] == ["2"]
         with pytest.raises(NotFound, match="go back to"):
             topic.latest(at="2020-01-01T00:00:00+02:00")
         topic.merge(rebuild=True)

@@ -154,9 +154,9 @@ def test_points_can_be_versions_or_times(lake: Lake) -> None:
     assert changes(later, at) == {"a": ("changed", "2", "1", 1, 0), "b": ("removed", "1", None, 2, None)}
     assert changes(at, "now") == {"a": ("changed", "1", "2", 0, 1), "c": ("added", None, "1", None, 4)}
     for call in (
-        lambda: orders.snapshot("never", at="2020-01-01"),
-        lambda: orders.diff("2020-01-01"),
-        lambda: orders.restore("2020-01-01"),
+        lambda: orders.snapshot("never", at="2020-01-01T00:00Z"),
+        lambda: orders.diff("2020-01-01T00:00Z"),
+        lambda: orders.restore("2020-01-01T00:00Z"),
     ):
         with pytest.raises(NotFound) as missing:
             call()

@@ -135,8 +135,11 @@ def test_undone_states_stay_on_the_timeline(lake, tmp_path):
         orders.latest(f"published:{restored.published_version + 1}")
 
 
-@pytest.mark.parametrize("interval", [pytest.param(10, marks=pytest.mark.long), 3])
-def test_retention_counts_from_the_replacement(lake, clock, interval):
+@pytest.mark.parametrize(
+    ("interval", "maintains"),
+    [(3, False), *(pytest.param(interval, True, marks=pytest.mark.long) for interval in (3, 10))],
+)
+def test_retention_counts_from_the_replacement(lake, clock, interval, maintains):
     """With an interval of 3, the next commit writes a checkpoint, and Delta deletes all commits before it."""
     topic = create_topic(lake)
     lake.spark.sql(f"ALTER TABLE {topic.silver.sql()} SET TBLPROPERTIES ('delta.checkpointInterval' = '{interval}')")
@@ -146,9 +149,10 @@ def test_retention_counts_from_the_replacement(lake, clock, interval):
     topic = lake.topic("t")
     append_records(topic, a="bad")
     topic.merge()
-    topic.roll()
-    topic.clean(force=True)
-    topic.maintain()
+    if maintains:
+        topic.roll()
+        topic.clean(force=True)
+        topic.maintain()
 
     assert Path(topic.silver.path, "_delta_log", f"{good:020}.json").exists() == (interval == 10)
     assert [version.restorable for version in topic.versions()] == [True, True, False][: 3 if interval == 10 else 2]
@@ -161,9 +165,27 @@ def test_retention_counts_from_the_replacement(lake, clock, interval):
 
 
 @pytest.mark.long
+def test_restore_of_a_quiet_topic_can_be_undone(lake, clock):
+    topic = create_topic(lake)
+    append_records(topic, a="1")
+    topic.merge()
+    append_records(topic, a="1")
+    topic.merge()
+    assert "changes no row" in " ".join(topic.restore(1, dry_run=True).warnings)
+    append_records(topic, a="2")
+    topic.merge()
+    topic = copy_backdated(lake, clock, 20).topic("t")
+    assert "changes no row" not in " ".join(topic.restore(1).warnings)
+    # A version from today has the replaced rows, so they outlast the commits from before the restore's checkpoint.
+    assert read_live(topic, 4) == {"a": "2"}
+    assert read_live(topic) == {"a": "1"}
+
+
+@pytest.mark.long
 def test_every_name_in_a_catalog_over_connect(spark, tmp_path):
     schema = f"shop_{uuid.uuid4().hex[:8]}"
     with connect_to(spark) as client:
+        client.sql(f"CREATE SCHEMA {schema}")
         lake = Lake(client, schema)
         orders = load_orders(lake, tmp_path / "in")
         published = target.locate(orders.log)
