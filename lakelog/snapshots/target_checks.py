@@ -34,7 +34,7 @@ def list_target_warnings(log: TopicLog, to: Point, target: RestoreTarget) -> lis
         if _has_current_rows(log, target):
             warnings.append(
                 f"This restore changes no row: the latest table already has the rows of version {target.version}. To"
-                f" undo a change, choose the version before it from {versions_hint(log.name)}."
+                f" undo a merge, choose the version before it from {versions_hint(log.name)}."
             )
     return warnings
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import json
 import re
 import shutil
 import subprocess
@@ -122,14 +121,15 @@ class Tmux:
 
 
 @pytest.fixture
-def prices(lake: Lake) -> Lake:
+def prices(lake: Lake, tmp_path: Path) -> Lake:
     """The topic used by the shell example in docs/guides/querying.md."""
-    config = {"compaction.strategy": "header", "compaction.strategy.header": "seq"}
-    topic = lake.create_topic("prices", key="STRING", value="INT", config=config)
-    file = find_block("docs/guides/querying.md", "file: prices.ndjson")
-    topic.append([json.loads(line) for line in file.text.splitlines()])
-    topic.merge()
-    topic.append([{"key": "fig", "value": 40, "timestamp": 1700000005000, "headers": [["seq", 7]]}])
+    inbox = tmp_path / "in"
+    inbox.mkdir()
+    (inbox / "day-1.csv").write_text(find_block("docs/guides/querying.md", "file: in/day-1.csv").text)
+    os.utime(inbox / "day-1.csv", (1, 1))
+    lake.run(lake.init("prices", inbox, key_columns="fruit", order_by="seq", delete_when="op = 'D'"))
+    topic = lake.topic("prices")
+    topic.append([{"key": {"fruit": "fig"}, "value": {"price": 40, "seq": 7}}])
     topic.merge()
     return lake
 
