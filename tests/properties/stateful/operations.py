@@ -10,6 +10,7 @@ import warnings
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -313,7 +314,18 @@ def draw_state(episode) -> tuple[str | int, Timeline]:
     else:
         point, state = episode.random.choice(list(model.versions.items())[-3 if episode.chance(0.7) else 0 :])
     episode.note(f"at {point}")
+    check_versions(episode)
     return point, state
+
+
+def check_versions(episode) -> None:
+    """Check that the live rows change only where the timeline starts a new state."""
+    model = episode.model
+    listed = episode.reader.versions()
+    assert listed[0].restorable, listed
+    for earlier, later in pairwise(sorted(model.versions)):
+        if model.find_live(model.versions[earlier]) != model.find_live(model.versions[later]):
+            assert any(earlier < state.version <= later for state in listed), (earlier, later, listed)
 
 
 def is_replayable(model, state: Timeline) -> bool:
