@@ -77,27 +77,6 @@ def list_violated_rules(log: TopicLog) -> list[str]:
         return sorted(row["rule"] for row in rules.collect())
 
 
-def add_truncated(log: TopicLog, leave: Mapping[int, int], *, before: int, source: str, now: int) -> None:
-    """Copy the log records that a restore will truncate into the quarantine. Idempotent for the same ``source``.
-
-    Args:
-        leave: The first offset to copy in each partition.
-        before: The epoch that the restore starts. Only earlier epochs are copied, so that a slow caller does not
-            copy records appended after the truncation.
-        source: A unique label for the restore.
-    """
-    if not leave:
-        return
-    first = build_lookup([leave.get(index, 0) for index in range(log.partitions)], F.col("partition"))
-    truncated = tables.read(log.spark, log.table).filter(
-        F.col("partition").isin(sorted(leave)) & (F.col("segment") >= 0) & (F.col("offset") >= min(leave.values()))
-    )
-    truncated = truncated.filter(F.col("control").isNull() & (F.col("offset") >= first) & (F.col("epoch") < before))
-    rows = [row for row in loads.Appends(log).rows if row.end > leave.get(row.partition, row.end)]
-    with small_statement(log.spark, sum(row.records for row in rows)):
-        add_removed(log, truncated, rows, reason=RESTORED, source=source, now=now)
-
-
 def add_removed(
     log: TopicLog, stored: DataFrame, rows: Iterable[BatchRow], *, reason: str, source: str, now: int
 ) -> None:

@@ -53,7 +53,8 @@ def test_deletion_vectors_and_long_retention_in_a_catalog(spark, tmp_path, clock
         "people", key="STRING", value="STRING", config={"scratch.directory": str(tmp_path)}
     )
     topic.append([{"key": key, "value": "v"} for key in ("ann", "bob")])
-    quarantine.add_truncated(topic.log, {0: 0}, before=1, source="test", now=clock.now)
+    records = spark.table(topic.bronze.sql()).filter("control IS NULL")
+    quarantine.add_removed(topic.log, records, [], reason=quarantine.RESTORED, source="test", now=clock.now)
     table_properties.change(spark, topic.log.quarantine, {"delta.enableDeletionVectors": "true"})
     retentions = ("delta.logRetentionDuration", "delta.deletedFileRetentionDuration")
     table_properties.change(spark, topic.bronze, dict.fromkeys(retentions, "interval 365 days"))
