@@ -11,12 +11,17 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from lakelog.errors import LakelogError
+from lakelog.ingest.columns import fold_name
+from lakelog.ingest.inputs.json_lines import JsonLines
 from lakelog.ingest.sharing import FileIndex, MustSplit
 from lakelog.ingest.staging.screening import Screening
 from lakelog.ingest.staging.spark import Batch
 from lakelog.metadata import verdicts
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.mapping import find_references
 from lakelog.model.results import PASSED, QUARANTINED, Appended, Finding, Verdict
+from lakelog.model.row_rules import INPUT
+from lakelog.model.spark_functions import F
 from lakelog.quality import deletes
 from lakelog.quality.gate import AppendGate
 from lakelog.quality.suites import COLUMN_RULES, Check
@@ -70,6 +75,7 @@ class FileGate(AppendGate):
         ]
         if failed := [str(verdict.file) for verdict in judged if not verdict.ok]:
             raise MustSplit("a file fails a rule", failed)
+        self._require_fields_in_each(screened)
         common = self._check_together(batch, self._compute_metrics(screened, splits=splits))
         # Verdicts of one time are listed by run ID, and the last file is the newest.
         runs = sorted((verdict.run for verdict in judged), reverse=True)
@@ -83,6 +89,18 @@ class FileGate(AppendGate):
             self.log, self.suite, aside, screened.rows.filter("problem IS NULL"), {}, self.now
         )
         self.verdict = self._build_verdict(aside, screened, splits=splits)
+
+    def _require_fields_in_each(self, screened: Screening) -> None:
+        """Separate the JSON files without a field that only rules read. Alone, such a file breaks those rules."""
+        if self._input is None or not isinstance(self._input.source, JsonLines) or INPUT not in screened.rows.columns:
+            return
+        flags = {fold_name(path[0]) for path in find_references(self._input.mapping.delete_when)}
+        required = self._input.values.keys() - flags
+        names = [name for name in screened.rows.select(f"{INPUT}.*").columns if fold_name(name) in required]
+        if names:
+            counts = screened.rows.groupBy("src").agg(*[F.count(F.col(INPUT)[name]) for name in names]).collect()
+            if lacking := [source for source, *found in counts if not all(found)]:
+                raise MustSplit("a file lacks a field that a rule reads", lacking)
 
     def _check_together(self, batch: Batch, metrics: dict[str, object]) -> list[Finding]:
         """Run Great Expectations once, and return the findings that hold for every file."""

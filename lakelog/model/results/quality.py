@@ -52,7 +52,7 @@ class Verdict(Result):
         from_offsets: For a merge, the start of the validated range.
         to_offsets: The end of that range. ``to_epochs`` and ``to_batches`` identify its last records.
         accepts: For an accepted merge, the run whose failures were accepted, with the ``reason``.
-        file: For an append from a directory source, the path of the file or dump that was judged.
+        file: For an append from a directory source, the path of the file or dump that was validated.
     """
 
     _SHOWN = ("topic", "door", "outcome", "run", "version", "records", "quarantined", "reason", "file")

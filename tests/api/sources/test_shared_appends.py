@@ -85,6 +85,17 @@ def test_a_rule_that_raises_holds_back_no_earlier_file(create):
 
 
 @pytest.mark.long
+def test_a_file_borrows_no_field_from_another(create):
+    inbox = create(
+        [stock("expect_column_values_to_be_in_set", column="unit", value_set=["kg"])], {"unknown.columns": "ignore"}
+    )
+    inbox.write("json", '{"id": 1, "qty": 1, "unit": "kg"}', '{"id": 2, "qty": 2}')
+    with pytest.raises(GateFailed, match="could not be evaluated"):
+        inbox.load()
+    assert inbox.read_log() == [(1, 1)]
+
+
+@pytest.mark.long
 def test_the_first_file_with_a_column_chooses_its_type(create):
     inbox = create([], {"unknown.columns": "add"})
     records = [{"id": 1}, {"id": 2}, {"id": 3, "size": 1}, {"id": 4, "size": "XL"}]
