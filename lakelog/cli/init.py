@@ -15,7 +15,7 @@ from lakelog.cli.console.input import parse_settings
 from lakelog.cli.topics import DeletionVectors
 from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.model.config import ALL_VECTORS
-from lakelog.model.names import TableRef, check_topic_name
+from lakelog.model.names import TableRef, check_topic_name, to_local_path
 
 if TYPE_CHECKING:
     from lakelog.job.config.draft import ConfigDraft
@@ -108,6 +108,8 @@ def init(
     from lakelog.sources.files.directory import DirectorySource
     from lakelog.sources.kafka.source import KafkaSource
     from lakelog.storage import table_properties
+    from lakelog.storage.offered_session import offer_session
+    from lakelog.storage.session import has_launcher
 
     check_topic_name(topic)
     draft = ConfigDraft(root=call.root, config=call.config)
@@ -134,7 +136,10 @@ def init(
         settings=keywords.parse_topic_settings(parse_settings(topic_settings, "--set"), draft.file.parent.resolve()),
     )
     source = request.source
-    if isinstance(source, DirectorySource) and not start_over:
+    is_path = isinstance(source, DirectorySource) and to_local_path(source.directory) is not None
+    # Spark resolves a path against its default file system.
+    is_ambiguous = is_path and (has_launcher() or "spark.hadoop.fs.defaultFS" in draft.settings.spark)
+    if isinstance(source, DirectorySource) and is_path and not (is_ambiguous or start_over):
         # Find a missing directory or a stray file before Spark starts.
         sampling.choose_files(source)
     settings = draft.settings.with_sources([source])
@@ -142,6 +147,7 @@ def init(
     open_lake = functools.cache(lambda: call.start_spark(settings, writing=not dry_run))
     if types or isinstance(source, KafkaSource) or importlib.util.find_spec("pyspark") is None:
         open_lake()
+    offer = functools.partial(offer_session, open_lake().spark if is_ambiguous else None, lambda: open_lake().spark)
 
     existing = draft.content.get("topics", {}).get(topic)
     if existing is not None and not start_over:
@@ -149,8 +155,9 @@ def init(
     dialog = TerminalDialog(call)
     # Only a replacement needs Spark in a dry run.
     earlier = functools.cache(lambda: replacement.Replacement(open_lake(), request, dialog, existing or {}))
-    completed = earlier().complete_request() if start_over else request
-    derived = topic_setup.derive_section(completed, dialog, lambda: open_lake().spark, settings.defaults)
+    with offer():
+        completed = earlier().complete_request() if start_over else request
+        derived = topic_setup.derive_section(completed, dialog, lambda: open_lake().spark, settings.defaults)
 
     is_same = existing is not None and setup.is_same_topic(existing, derived, compare_value=bool(types))
     is_repeated = is_same and not start_over
@@ -163,7 +170,8 @@ def init(
         section = earlier().complete_section(derived)
     if not is_repeated or section != existing:
         draft.put("topics", topic, section, setup.COMMENTS)
-    missing_files = earlier().review(draft.settings) if is_created else []
+    with offer():
+        missing_files = earlier().review(draft.settings) if is_created else []
     published = None
     has_suites = False
     if not dry_run:

@@ -14,6 +14,7 @@ from types import FrameType
 from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
+from lakelog.storage.errors import translate_python_mismatch
 from lakelog.storage.local_spark.crashes import translate_crash, translate_full_disk
 
 if TYPE_CHECKING:
@@ -44,7 +45,7 @@ def to_lakelog_error(error: BaseException) -> LakelogError:
         return error
     # A panic in delta-rs is not an Exception, and its class cannot be imported.
     if isinstance(error, Exception) or type(error).__name__ == "PanicException":
-        known = translate_crash(error) or translate_full_disk(error)
+        known = translate_crash(error) or translate_full_disk(error) or translate_python_mismatch(error)
         return known or LakelogError(f"{type(error).__name__}: {' '.join(str(error).split())[:500]}", name="UNEXPECTED")
     return Interrupted(signal.SIGINT)
 

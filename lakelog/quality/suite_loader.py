@@ -12,7 +12,7 @@ from lakelog.model.names import resolve_folder
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import deletes
 from lakelog.quality.suites import DEFAULT, STAGES, Suite, parse_suite
-from lakelog.storage.filesystem import read_text_files
+from lakelog.storage.input_access import read_text_files
 
 
 def read_builtin_suite(stage: str) -> tuple[str, str]:

@@ -155,10 +155,24 @@ def summarize_error(error: BaseException) -> str:
     return lines[0].removeprefix(": ").strip()[:300]
 
 
+def translate_python_mismatch(error: BaseException) -> NotReady | None:
+    """Return the error for workers with another version of Python, which Spark names only at the end of a traceback."""
+    found = re.search(r"Python in worker has different version:? (.+?) than that in driver:? (\d+\.\d+)", str(error))
+    if found is None:
+        return None
+    return NotReady(
+        f"Spark's workers run Python {found[1]}, and this process runs Python {found[2]}. Reading CSV, JSON and change"
+        " messages needs the same minor version on both.",
+        fix=f"Run lakelog with Python {found[1]}, or set PYSPARK_PYTHON on the cluster to a Python {found[2]}.",
+    )
+
+
 def translate_error(error: BaseException, table: object) -> LakelogError | None:
     """Return the lakelog error for a Spark or Delta exception on ``table``, or None if it is not recognized."""
     if catalog_error := translate_restriction(error, table) or translate_unopened(error, table):
         return catalog_error
+    if mismatch := translate_python_mismatch(error):
+        return mismatch
     if is_lost_response(error):
         return NotReady(f"{table}: the catalog's response was incomplete or invalid. Try again.")
     condition = get_condition(error)

@@ -89,17 +89,6 @@ def _to_uri(location: str) -> str:
     return re.sub(r"^s3[an]://", "s3://", store) + quote(path) + (f"?{options}" if options else "")
 
 
-def is_file(location: str) -> bool:
-    """Return whether a location, taken literally, is a file. Return False if that cannot be determined."""
-    from pyarrow import fs
-
-    try:
-        system, path = open_filesystem(location)
-        return bool(system.get_file_info(path).type == fs.FileType.File)
-    except (InvalidRequest, OSError):
-        return False
-
-
 def list_directory(spark: SparkSession, folder: str) -> list[str]:
     """List a directory's entries, sorted. Return an empty list if the directory does not exist.
 

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidConfig
 from lakelog.storage import conf_requests
+from lakelog.storage.offered_session import offer_session
 from lakelog.storage.operation_conf import (
     FILES_PER_PARTITION,
     MAX_SNAPSHOT_PARTITIONS,
@@ -114,7 +115,8 @@ def operation(spark: SparkSession | None, *, keeps: Collection[str] = ()) -> Ite
     try:
         with state.lock:
             _begin_operation(spark, state, layer, keeps)
-        yield
+        with offer_session(spark):
+            yield
     finally:
         with state.lock:
             state.operations = [other for other in state.operations if other is not layer]

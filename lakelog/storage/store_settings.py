@@ -125,10 +125,11 @@ def explain_spark_only(location: str, settings: Mapping[str, str], environment: 
     providers = hadoop.get("fs.s3a.aws.credentials.provider", "") if scheme in S3_SCHEMES else ""
     if other := next((name for name in providers.replace(",", " ").split() if not STANDARD_PROVIDER.search(name)), ""):
         return f"only Spark has the credential provider {other}"
-    return "" if _has_credentials(location, settings, environment) else "delta-rs finds no credentials"
+    return "" if has_credentials(location, settings, environment) else "delta-rs finds no credentials"
 
 
-def _has_credentials(location: str, settings: Mapping[str, str], environment: Mapping[str, str]) -> bool:
+def has_credentials(location: str, settings: Mapping[str, str], environment: Mapping[str, str] = os.environ) -> bool:
+    """Return whether a client other than Spark finds credentials for a location. Sends no request."""
     scheme = get_scheme(location)
     options = build_storage_options(location, settings, environment)
     if scheme in S3_SCHEMES:

@@ -12,6 +12,7 @@ from lakelog import Lake
 from lakelog.job import notebook
 from lakelog.job.running import engines, steps
 from lakelog.job.running.engines import Engines
+from lakelog.job.running.preparation import RunOptions
 from lakelog.job.running.steps import StepResult
 from lakelog.quality import engine, library
 from lakelog.storage.statement import override_conf
@@ -41,7 +42,9 @@ def test_no_step_starts_after_a_notebook_is_interrupted(tmp_path, monkeypatch):
     monkeypatch.setattr(engines, "SHUTDOWN_TIMEOUT_SECONDS", 0)
 
     with pytest.raises(KeyboardInterrupt):
-        notebook.run(Lake(str(tmp_path / "lake")), config, None, 2, every=None, stop=None)
+        notebook.run(
+            Lake(str(tmp_path / "lake")), config, RunOptions(parallel=2, root=str(tmp_path / "lake")), stop=None
+        )
     has_returned.set()
     for thread in threads:
         thread.join(30)

@@ -12,12 +12,12 @@ import io
 import json
 import os
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TextIO
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.files.detection import choose_codec, detect_encoding, detect_json_layout
-from lakelog.ingest.files.file_set import require_unchanged
+from lakelog.ingest.files.file_set import require_unchanged, to_paths
 from lakelog.ingest.files.tasks import (
     LARGE_INPUT_BYTES,
     MAX_BATCH_CHARACTERS,
@@ -44,6 +44,8 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
 CHUNK = 1 << 16
+# The number of bytes from which the layout of a remote file is detected.
+REMOTE_SAMPLE_BYTES = 1 << 14
 NOT_WHITESPACE = re.compile(r"[^ \t\r\n]")
 
 
@@ -65,13 +67,13 @@ def read_lines(
     uris = list_input_files(text)
     local = resolve_local_files(spark, uris)
     states = read_states(spark, paths, uris)
+    sizes = {uri: state.size for uri, state in states.items()}
     if record_path:
         kinds = {"array"}
     elif local is None:
-        kinds = {_inspect_remote(spark, paths, uris)}
+        kinds = _inspect_remote(spark, paths, sizes)
     else:
         kinds = {_inspect_local(path, limit) for path in local}
-    sizes = {uri: state.size for uri, state in states.items()}
     rows: DataFrame
     if kinds <= {"plain"}:
         text = create_text_reader(spark, uris).text(list(paths)) if local else text
@@ -115,14 +117,31 @@ def _inspect_local(path: str, limit: int) -> str:
         raise InvalidRequest(f"{path} {describe_read_error(error)}.", effect=NOTHING_WRITTEN, file=path) from error
 
 
-def _inspect_remote(spark: SparkSession, paths: Sequence[str], uris: Sequence[str]) -> str:
-    """Classify remote files like `_inspect_local`, by what precedes the first object in one of them."""
-    if any(get_codec(uri) in ("zstd", "zip") for uri in uris):
-        return "unknown"
-    pieces = create_reader(spark).option("lineSep", "{").text(list(paths)).filter("_metadata.file_block_start = 0")
-    first = pieces.selectExpr("substring(binary(value), 1, 1000)").limit(1).collect()
-    start = bytes(first[0][0]) if first else b""
-    return "unknown" if start.strip() in (b"[", b"[]") or detect_encoding(start) != "utf-8" else "plain"
+def _inspect_remote(spark: SparkSession, paths: Sequence[str], sizes: Mapping[str, int]) -> set[str]:
+    """Classify remote files like `_inspect_local`. Cost: one Spark job for all small files, and one for each other."""
+    if any(get_codec(uri) in ("zstd", "zip") for uri in sizes):
+        return {"unknown"}
+    start = f"substring(binary(value), 1, {REMOTE_SAMPLE_BYTES})"
+    large = [uri for uri, size in sizes.items() if size >= LARGE_INPUT_BYTES]
+    kinds = set()
+    if len(large) < len(sizes):
+        small = (
+            create_reader(spark).text(list(paths), wholetext=True).filter(f"_metadata.file_size < {LARGE_INPUT_BYTES}")
+        )
+        kinds = {_classify_start(bytes(row[0])) for row in small.selectExpr(start).collect()}
+    for path in to_paths(large):
+        # An array may be one line of any length.
+        pieces = create_reader(spark).text(path, lineSep="}").filter("_metadata.file_block_start = 0")
+        kinds.add(_classify_start(b"".join(row[0] + b"}" for row in pieces.selectExpr(start).take(100))))
+    return kinds
+
+
+def _classify_start(sample: bytes) -> str:
+    # The first of some indented objects may be longer than the sample.
+    if re.match(rb"\s*\{[ \t]*[\r\n]+[ \t]*\"", sample):
+        return "objects"
+    layout = detect_json_layout(sample)
+    return "plain" if layout == "lines" and detect_encoding(sample) == "utf-8" else layout
 
 
 def has_long_line(path: str, limit: int, line_ends: bytes = b"\r\n") -> bool:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import math
 import os
-import re
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -14,6 +13,7 @@ from urllib.parse import unquote
 from lakelog.ingest.files import archives, detection
 from lakelog.model.spark_functions import F
 from lakelog.storage.file_reader import create_reader
+from lakelog.storage.file_reader import escape_glob as escape_glob
 from lakelog.storage.filesystem import to_volume_path
 from lakelog.storage.location import resolve_local_path
 
@@ -44,11 +44,6 @@ class FileState(NamedTuple):
 
     size: int
     modified: int
-
-
-def escape_glob(path: str) -> str:
-    """Escape the special characters of Hadoop's glob patterns."""
-    return re.sub(r"([\[\]{}*?\\])", r"\\\1", path)
 
 
 def list_input_files(frame: DataFrame) -> list[str]:

@@ -58,7 +58,7 @@ from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
 from lakelog.storage import frames, tables
-from lakelog.storage.filesystem import is_file, open_filesystem
+from lakelog.storage.input_access import is_file, open_file
 from lakelog.storage.location import resolve_local_path
 
 if TYPE_CHECKING:
@@ -349,10 +349,9 @@ def _get_extension(path: str) -> str:
 
 
 def _find_zipped_extension(path: str) -> str:
-    """Return the extension of the file in a zip archive, or an empty string if only Spark can open the archive."""
+    """Return the extension of the file in a zip archive, or an empty string if the archive cannot be opened."""
     try:
-        system, inner_path = open_filesystem(path)
-        source = system.open_input_file(inner_path)
+        source = open_file(path)
     except (InvalidRequest, OSError):
         return ""
     try:

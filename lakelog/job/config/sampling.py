@@ -225,7 +225,7 @@ def _describe_bad_files(errors: Sequence[InvalidRequest]) -> list[str]:
 def _describe_skipped_folders(source: DirectorySource) -> list[str]:
     """Return a warning if a local directory has subdirectories that the source does not read."""
     local = to_local_path(source.directory)
-    if local is None or source.recursive:
+    if local is None or source.recursive or not os.access(local, os.R_OK):
         return []
     folders = sorted(name for name in next(os.walk(local))[1] if not source.is_unfinished(name))
     if not folders:

@@ -7,7 +7,7 @@ import contextvars
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
 from lakelog.api.base_lake import BaseLake
@@ -24,6 +24,7 @@ from lakelog.storage.deltars.table import Table
 from lakelog.storage.deltars.writing import find_unsupported_feature, supports_commits
 from lakelog.storage.local_tables import can_skip_spark
 from lakelog.storage.lock import is_locked, table_lock
+from lakelog.storage.offered_session import offer_session
 from lakelog.storage.reader import open_table
 from lakelog.storage.session import clone_session, count_cores, release_clone, set_active_session
 from lakelog.storage.session_conf import run_foreign_query
@@ -192,9 +193,12 @@ class Engines:
         """The lake without a session if possible, and otherwise on Spark."""
         return self.native or self.start_spark()
 
-    def apply_session_conf(self) -> contextlib.AbstractContextManager[None]:
-        """Make a block one operation of the session, if that has started."""
-        return session_conf.operation(None if self.started is None else lease.get_session(self.started))
+    @contextlib.contextmanager
+    def apply_session_conf(self) -> Iterator[None]:
+        """Make a block one operation of the session, if that has started. A source that needs it may start it."""
+        running = None if self.started is None else lease.get_session(self.started)
+        with offer_session(running, lambda: lease.get_session(self.start_spark())), session_conf.operation(running):
+            yield
 
     def list_running_elsewhere(self, topics: Collection[str]) -> list[str]:
         """List those of the topics whose lease another process holds."""

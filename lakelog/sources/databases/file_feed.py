@@ -21,7 +21,7 @@ from lakelog.sources.databases.readers import Lakes
 from lakelog.sources.files import bad_files, directory, loading
 from lakelog.sources.files.batches import BatchLimit, split_batch
 from lakelog.sources.files.directory import DirectorySource
-from lakelog.sources.files.listing import File, fingerprint_file, is_unchanged
+from lakelog.sources.files.listing import File, fingerprint_file, list_changed
 from lakelog.storage import tables
 
 if TYPE_CHECKING:
@@ -106,7 +106,7 @@ class FileFeed(Feed[FileDemand]):
             messages = open_files(self._lakes.start_spark().spark, [file.path for file in batch], options)
         assert isinstance(messages, KafkaRecords)
         chunk = Chunk(messages, known)
-        if changed := [file.path for file in batch if not is_unchanged(file)]:
+        if changed := [file.path for file in list_changed(batch)]:
             raise Refused(
                 f"{changed[0]} changed while it was being read. The file was not loaded.",
                 fix="Write files under a name that starts with _ or ends in .tmp, rename them when complete, and run"

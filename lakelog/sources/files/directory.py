@@ -15,7 +15,7 @@ from lakelog.model.names import resolve_folder, to_local_path
 from lakelog.model.results import Taken
 from lakelog.sources.files import loading, uploads
 from lakelog.sources.files.deliveries import take_inventory
-from lakelog.sources.files.listing import File, ends_line, list_files
+from lakelog.sources.files.listing import File, ends_line
 from lakelog.sources.files.plan import MTIME_TOLERANCE_MS
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.protocol import Backlog, ProgressCallback, ignore_progress
@@ -56,7 +56,7 @@ class DirectorySource(DirectorySettings):
 
     def list_finished(self) -> list[File]:
         """List the data files that match the pattern, and are neither empty nor still being written."""
-        inventory = take_inventory(self, list_files(self.directory, recursive=self.recursive), {})
+        inventory = take_inventory(self, self.list_files(), {})
         return [file for delivery in inventory.deliveries for file in delivery.files]
 
     def select_complete(self, files: Sequence[File]) -> list[File]:
@@ -70,7 +70,7 @@ class DirectorySource(DirectorySettings):
         loading.find_new_files(topic, self, find_copies=False)
 
     def find_backlog(self, topic: Topic) -> Backlog:
-        """Find the new files. Listing a directory never needs Spark."""
+        """Find the new files."""
         plan = loading.find_new_files(topic, self, find_copies=False).plan
         size_bytes = sum(file.size for file in plan.new)
         is_text = all(file.name.lower().endswith(TEXT_ENDS) for file in plan.new)
@@ -79,7 +79,7 @@ class DirectorySource(DirectorySettings):
 
     def read_digest(self, spark: SparkSession | None) -> str | None:
         """Hash the files' names, sizes and modification times. None if a file is too young to trust its time."""
-        listed = list_files(self.directory, recursive=self.recursive)
+        listed = self.list_files()
         files = [file for file in listed if self.takes(file.name) or self.is_marker(file.name)]
         settled_ns = time.time_ns() - MTIME_TOLERANCE_MS * 1_000_000
         if any(file.modified > settled_ns for file in files):

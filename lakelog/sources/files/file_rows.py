@@ -20,7 +20,7 @@ from lakelog.ingest.inputs.guessing import parse_fraction
 from lakelog.ingest.inputs.opening import FileOptions, build_csv_settings, detect_format, require_options_apply
 from lakelog.ingest.limits import MAX_RECORD_BYTES
 from lakelog.sources.files.listing import File
-from lakelog.storage.filesystem import open_filesystem
+from lakelog.storage.input_access import open_file
 
 # What a value of a Parquet file counts toward a limit on bytes.
 VALUE_BYTES = 8
@@ -86,8 +86,7 @@ class _Limit:
 
 def open_unpacked(file: File) -> Any:
     """Open a file as a byte stream, decompressing it according to its extension."""
-    system, path = open_filesystem(file.path)
-    return decompress(system.open_input_file(path), file.name)
+    return decompress(open_file(file.path), file.name)
 
 
 def read_rows(

@@ -8,7 +8,7 @@ import hashlib
 import os
 import stat
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -20,11 +20,13 @@ from lakelog.model.arguments import is_text
 from lakelog.model.hints import locate_source_option
 from lakelog.model.names import get_scheme, to_local_path
 from lakelog.model.warning import log_warning
+from lakelog.storage import input_access, spark_files
 from lakelog.storage.filesystem import open_filesystem
 from lakelog.storage.object_store import S3_SCHEMES
 
 if TYPE_CHECKING:
     from pyarrow import fs
+    from pyspark.sql import SparkSession
 
 # The number of bytes kept from the start of a file, in which to find its header.
 MAX_HEADER_BYTES = 1 << 16
@@ -53,11 +55,12 @@ class Fingerprint:
     head: bytes
 
 
-def list_files(directory: str, *, recursive: bool) -> list[File]:
+def list_files(directory: str, *, recursive: bool, marker: str = "") -> list[File]:
     """List a directory's files in name order.
 
     Symbolic links to files are included. Links to directories are not followed, so no file is listed twice. On S3
-    and Google Cloud Storage, a prefix without files is an empty directory.
+    and Google Cloud Storage, a prefix without files is an empty directory. If Spark has to list the directory, it
+    finds no hidden file other than those named ``marker``.
 
     Raises:
         NotFound: The directory or bucket does not exist.
@@ -65,15 +68,33 @@ def list_files(directory: str, *, recursive: bool) -> list[File]:
         NotReady: A directory or a file's size cannot be read.
     """
     path = to_local_path(directory)
-    try:
-        files = (
+
+    def list_directly() -> list[File]:
+        return (
             _list_remote_files(directory, recursive) if path is None else _list_local_files(directory, path, recursive)
+        )
+
+    try:
+        files = input_access.access(
+            directory, list_directly, lambda spark: _list_through_spark(spark, directory, recursive, marker)
         )
     except OSError as error:
         location = directory if error.filename in (None, path) else os.fsdecode(error.filename)
         printable = location if is_text(location) else ascii(location)
         raise NotReady(f"{printable} cannot be read: {error.strerror or error}.", effect=NOTHING_WRITTEN) from error
     return sorted(files, key=lambda file: file.name)
+
+
+def _list_through_spark(spark: SparkSession, directory: str, recursive: bool, marker: str) -> list[File]:
+    if spark_files.exists(spark, [_join_path(directory, DELTA_LOG)]):
+        raise _build_delta_table_error(directory)
+    try:
+        entries = spark_files.list_files(spark, directory, recursive=recursive, marker=marker)
+    except (FileNotFoundError, NotADirectoryError) as error:
+        if isinstance(error, FileNotFoundError) and get_scheme(directory) in FLAT_SCHEMES:
+            return []
+        raise _build_missing_error(directory) from None
+    return [File(entry.name, _join_path(directory, entry.name), entry.size, entry.modified) for entry in entries]
 
 
 def _list_remote_files(directory: str, recursive: bool) -> list[File]:
@@ -186,10 +207,14 @@ def _build_delta_table_error(directory: str) -> InvalidRequest:
 @contextlib.contextmanager
 def _open_file(file: File) -> Iterator[Any]:
     """Open a file's raw bytes for reading at any position."""
-    system, path = open_filesystem(file.path)
+    with _translate_read_errors(file), input_access.open_file(file.path) as stream:
+        yield stream
+
+
+@contextlib.contextmanager
+def _translate_read_errors(file: File) -> Iterator[None]:
     try:
-        with system.open_input_file(path) as stream:
-            yield stream
+        yield
     except FileNotFoundError as error:
         raise NotFound(
             f"{file.path} was removed after the directory was listed. The file was not appended. Run again."
@@ -208,10 +233,19 @@ def _read_blocks(stream: Any, limit: int) -> Iterator[bytes]:
 
 
 def fingerprint_file(file: File, limit: int = sys.maxsize) -> Fingerprint:
-    """Fingerprint a file, or its first ``limit`` bytes, in one streaming read."""
+    """Fingerprint a file, or its first ``limit`` bytes, in one read."""
+
+    def hash_in_spark(spark: SparkSession) -> Fingerprint:
+        return Fingerprint(*spark_files.hash_file(spark, file.path, limit=min(limit, file.size), head=MAX_HEADER_BYTES))
+
+    with _translate_read_errors(file):
+        return input_access.access(file.path, lambda: _fingerprint_directly(file, limit), hash_in_spark)
+
+
+def _fingerprint_directly(file: File, limit: int) -> Fingerprint:
     digest = hashlib.sha256()
     head = b""
-    with _open_file(file) as stream:
+    with input_access.open_directly(file.path) as stream:
         for block in _read_blocks(stream, limit):
             head = head or block[:MAX_HEADER_BYTES]
             digest.update(block)
@@ -239,12 +273,34 @@ def ends_line(file: File, size: int) -> bool:
     return b"\n" in around or b"\r" in around
 
 
+def list_changed(files: Sequence[File]) -> list[File]:
+    """Return those files of one listing whose size or modification time has changed since."""
+    if not files:
+        return []
+    directory = files[0].path.removesuffix(files[0].name)
+
+    def compare_in_spark(spark: SparkSession) -> list[File]:
+        try:
+            entries = spark_files.scan(spark, directory, recursive=any("/" in file.name for file in files))
+        except FileNotFoundError:
+            entries = []
+        states = {(entry.name, entry.size, entry.modified) for entry in entries}
+        return [file for file in files if states.isdisjoint((file.name, file.size, time) for time in _list_times(file))]
+
+    return input_access.access(directory, lambda: [file for file in files if not is_unchanged(file)], compare_in_spark)
+
+
+def _list_times(file: File) -> tuple[int, ...]:
+    """List a file's time in each precision in which another request may report it."""
+    # Hadoop has milliseconds. So has MinIO's listing, but the header of a single object has whole seconds.
+    return tuple(file.modified // unit * unit for unit in (1, 10**6, 10**9))
+
+
 def is_unchanged(file: File) -> bool:
-    """Return whether a file's size and modification time are unchanged since it was listed."""
+    """Return whether a file that this process can open still has its listed size and modification time."""
     from pyarrow import fs
 
     system, path = open_filesystem(file.path)
     info = system.get_file_info(path)
-    # MinIO lists times in milliseconds, but the header of a single object has whole seconds.
-    times = (file.modified,) if to_local_path(file.path) else (file.modified, file.modified // 10**9 * 10**9)
+    times = (file.modified,) if to_local_path(file.path) else _list_times(file)
     return info.type == fs.FileType.File and int(info.size) == file.size and int(info.mtime_ns or 0) in times

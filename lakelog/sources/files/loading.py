@@ -27,7 +27,7 @@ from lakelog.sources.append import try_append, try_record
 from lakelog.sources.files import advice, bad_files, batches, dumps, parts
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.file_rows import read_rows
-from lakelog.sources.files.listing import File, ends_line, is_unchanged, list_files
+from lakelog.sources.files.listing import File, ends_line, list_changed
 from lakelog.sources.files.plan import REVERTED, Load, Plan
 from lakelog.sources.files.planning.loads import plan_loads
 from lakelog.sources.files.settings import DirectorySettings
@@ -92,7 +92,7 @@ def find_new_files(
     end = read_log_end(topic.log)
     entries = ledger.read_entries(topic.log, *source.identities)
     contents = Contents()
-    files = list_files(source.directory, recursive=source.recursive) if files is None else files
+    files = source.list_files() if files is None else files
     has_set_aside = any(entry.settings for entry in entries.values())
     try:
         plan = plan_loads(
@@ -341,7 +341,7 @@ def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load],
     files = [file for load in batch for file in load.delivery.files]
 
     def require_unchanged() -> None:
-        for file in itertools.filterfalse(is_unchanged, files):
+        for file in list_changed(files):
             raise Refused(
                 f"{topic.name}: {file.path} changed while it was being read. The file was not appended.",
                 fix="Write files under a name that starts with _ or ends in .tmp, rename them when complete, and"

@@ -9,14 +9,14 @@ from lakelog.errors import LakelogError, extend_message
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.sources.files import advice, dumps
 from lakelog.sources.files.deliveries import Delivery, group_by_date, take_inventory
-from lakelog.sources.files.listing import File, list_files
+from lakelog.sources.files.listing import File
 from lakelog.sources.files.name_order import is_dated_by_folder
 from lakelog.sources.files.settings import DirectorySettings
 
 
 def find_parts(source: DirectorySettings, keys: Sequence[str]) -> str | None:
     """Say why the last date that has several dumps seems to have one dump in parts, or return None."""
-    inventory = take_inventory(source, list_files(source.directory, recursive=source.recursive), {})
+    inventory = take_inventory(source, source.list_files(), {})
     firsts = {delivery.name: delivery.files[0] for delivery in inventory.deliveries}
     dates = [date for date in group_by_date(firsts[name] for name in source.sort(firsts)) if len(date.files) > 1]
     if not dates:

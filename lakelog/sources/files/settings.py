@@ -16,7 +16,7 @@ from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.model.hints import spell_source_option
 from lakelog.model.mapping import RowMapping
 from lakelog.model.toml_tables import NonEmpty, SettingType
-from lakelog.sources.files.listing import File
+from lakelog.sources.files.listing import File, list_files
 from lakelog.sources.files.name_order import AUTO, FILE_ORDERS, NameOrder, strip_codec
 from lakelog.sources.protocol import Source, list_identities
 
@@ -128,6 +128,10 @@ class DirectorySettings(Source):
 
     def __str__(self) -> str:
         return self.directory
+
+    def list_files(self) -> list[File]:
+        """List the directory, including the files that the source does not take."""
+        return list_files(self.directory, recursive=self.recursive, marker=self.done_file if self.sync else "")
 
     def takes(self, name: str) -> bool:
         """Return whether a file's relative name matches the pattern."""

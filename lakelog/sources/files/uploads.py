@@ -6,7 +6,7 @@ import itertools
 import time
 from collections.abc import Sequence
 
-from lakelog.sources.files.listing import File, is_unchanged
+from lakelog.sources.files.listing import File, list_changed
 
 # A file counts as complete once it has not changed for this long. It must not exceed `MTIME_TOLERANCE_MS`, after which
 # an unchanged directory is not looked at again.
@@ -27,4 +27,5 @@ def wait_until_quiet(files: Sequence[File]) -> list[File]:
     """Wait for the recent files, and return all files before the first that changes meanwhile."""
     ages = {file: _measure_age(file) for file in files}
     time.sleep(QUIET_SECONDS - min([QUIET_SECONDS, *ages.values()]))
-    return list(itertools.takewhile(lambda file: ages[file] >= QUIET_SECONDS or is_unchanged(file), files))
+    changed = set(list_changed([file for file in files if ages[file] < QUIET_SECONDS]))
+    return list(itertools.takewhile(lambda file: file not in changed, files))

@@ -131,6 +131,18 @@ def connect(spark: SparkSession | None, location: str) -> Any:
     return _connect(spark, location).store if is_object_store(location) else None
 
 
+def shares_access(spark: SparkSession, location: str) -> bool:
+    """Return whether pyarrow has credentials for an object store, and as far as is known, those of the session."""
+    is_s3 = get_scheme(location) in S3_SCHEMES
+    if is_s3 and connect(spark, location) is not None:
+        return True
+    # For the other stores, pyarrow has only the environment.
+    own = _access[0].settings if is_s3 else {}
+    known = own if is_connect_session(spark) else _get_session_settings(spark)
+    is_same = build_storage_options(location, own) == build_storage_options(location, known)
+    return is_same and store_settings.has_credentials(location, own)
+
+
 def explain_unreachable(location: str) -> str:
     """Return why `connect` leaves a location in an object store to Spark, or "" if it does not."""
     return _connect(None, location).problem

@@ -1,0 +1,11 @@
+"""A directory that only Spark can read."""
+
+import uuid
+
+
+def mount(session, folder):
+    """Mount a local directory in a Hadoop file system that pyarrow does not know, and return its URI there."""
+    # Hadoop caches file systems by name.
+    cluster = f"c{uuid.uuid4().hex}"
+    session.conf.set(f"fs.viewfs.mounttable.{cluster}.link./mounted", folder.as_uri())
+    return f"viewfs://{cluster}/mounted"
