@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
 # White space, and the other characters that Delta does not allow in a name. Valid in Python and in Java.
 SEPARATORS = r"[ \t\r\n\xa0,;{}()=]+"
+# `fold_name` in SQL, for a variable called name.
+FOLDED_NAME_SQL = f"lower(replace(trim(regexp_replace(name, r'{SEPARATORS}', ' ')), ' ', '_'))"
 # How pandas names an unnamed index in Parquet, and after reading it back from CSV.
 INDEX = r"^(__index_level_\d+__|Unnamed: 0)$"
 # The fields that key/value records have, and flat input has only with an underscore.
@@ -100,8 +102,7 @@ def build_match_sql(fields: str, known: Collection[str]) -> str:
     spellings = {fold_name(name): name for name in known}
     exact = build_names_sql(known)
     lookup = f"map_from_arrays({build_names_sql(spellings)}, {build_names_sql(spellings.values())})"
-    folded = f"lower(replace(trim(regexp_replace(name, r'{SEPARATORS}', ' ')), ' ', '_'))"
-    target = f"coalesce({lookup}[{folded}], name)"
+    target = f"coalesce({lookup}[{FOLDED_NAME_SQL}], name)"
     keep = f"array_contains({exact}, name) OR {fields}[{target}] IS NOT NULL"
     renamed = f"transform(map_keys({fields}), name -> if({keep}, name, {target}))"
     rebuilt = f"if(array_distinct(names) = names, map_from_arrays(names, map_values({fields})), NULL)"

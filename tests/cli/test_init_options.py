@@ -36,7 +36,7 @@ def propose(cli, options=""):
 
 def read_published(lake):
     table = lake.spark.read.format("delta").load(f"{lake.root}/t/published")
-    return [row.asDict() for row in table.orderBy("id").collect()]
+    return [row.asDict(recursive=True) for row in table.orderBy("id").collect()]
 
 
 def follow_advice(lake, config):
@@ -116,6 +116,7 @@ def spell(number):
         (lambda n: {f"sku{n}": 3}, "map<string,bigint>"),
         (lambda n: {f"SKU {n}": {"qty": 3}}, "map<string,struct<qty:bigint>>"),
         (lambda n: {"depots": [{spell(n): "x"}]}, "struct<depots:array<map<string,string>>>"),
+        (lambda n: {"n": n, "metadata": {}}, "struct<n:bigint,metadata:map<string,string>>"),
         (lambda n: {f"q{index}": n for index in range(30)}, "struct<q0:"),
         (lambda n: {f"line{n % 5}": "x"}, "struct<line0:"),
         (lambda n: {spell(n): n % 2 or "x"}, "struct<a:"),
@@ -181,6 +182,20 @@ def test_map_takes_new_names(lake):
     deliver_json("day2.json", rows[50:])
     lake.run(config)
     assert read_published(lake) == rows
+
+
+@pytest.mark.long
+def test_empty_objects_load_and_get_values_later(lake):
+    deliver_json("day1.json", [{"id": 1, "Meta Data": {}, "card": {"n": 1, "tags": {}}}])
+    with pytest.warns(LakelogWarning, match="No row has a value for meta_data|no value yet in card"):
+        config = lake.init("t", "in", key_columns="id")
+    lake.run(config)
+    deliver_json("day2.json", [{"id": 2, "Meta Data": {"a": 5}, "card": {"n": 2, "tags": {"k": "v"}}}])
+    lake.run(config)
+    assert read_published(lake) == [
+        {"id": 1, "card": {"n": 1, "tags": {}}, "meta_data": None},
+        {"id": 2, "card": {"n": 2, "tags": {"k": "v"}}, "meta_data": {"a": 5}},
+    ]
 
 
 @pytest.mark.long

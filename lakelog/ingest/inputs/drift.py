@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.ingest.columns import clean_name, fold_name, is_struct, list_names
 from lakelog.ingest.inputs.inference import infer_text_types
-from lakelog.ingest.inputs.json_lines import generalize
+from lakelog.ingest.inputs.json_lines import JsonLines, generalize
 from lakelog.ingest.inputs.tabular import ASSIGNED_COLUMNS, TabularInput, flatten_type, flatten_types
 from lakelog.ingest.request import RecordSource, Request
 from lakelog.ingest.values.texts import is_number
@@ -46,6 +46,8 @@ def parse_with_drift(
         return source.request(types, raw=raw, ignore_unknown=policy == "ignore"), types
     if isinstance(source, TabularInput):
         seen = _infer_value(source.match_columns(types), types)
+    elif isinstance(source, JsonLines) and policy != "add":
+        seen = replace(source, wanted=awaited).infer_types(types).value
     else:
         seen = source.infer_types(types).value
     known = [*list_names("value", types.value), *awaited]

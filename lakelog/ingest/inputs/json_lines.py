@@ -6,7 +6,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, cast
 
-from lakelog.ingest.columns import fold_name, is_index, is_struct, list_names
+from lakelog.ingest.columns import FOLDED_NAME_SQL, build_names_sql, fold_name, is_index, is_struct, list_names
 from lakelog.ingest.files.json_layout import classify_objects
 from lakelog.ingest.files.json_shapes import convert_usual_lines
 from lakelog.ingest.files.ndjson import parse_lines
@@ -30,12 +30,14 @@ class JsonLines(RecordSource):
         mapped: The lines are the input of a mapping, so a row of flat columns is read as a value without a key.
         exact: Lower-case names of fields whose decimals are inferred exactly, because expressions compute with them.
         keep_text: The request also has each line, as ``text``.
+        wanted: The only value fields whose types `infer_types` has to find, if there are such.
     """
 
     origin: Request
     mapped: bool = False
     exact: Collection[str] = ()
     keep_text: bool = False
+    wanted: Collection[str] = ()
 
     def request(self, types: Types, *, raw: bool = False, ignore_unknown: bool = False) -> Request:
         """Parse the lines as ``types``. Runs no Spark job."""
@@ -63,9 +65,16 @@ class JsonLines(RecordSource):
         lines = classify_objects(lines, topic)
         key = F.expr("if(flat, NULL, fields['key'])")
         is_row = "flat" if topic is None or is_struct(topic.value) else "false"
-        value = F.expr(f"if({is_row}, json, fields['value'])")
+        value = f"if({is_row}, json, fields['value'])"
+        if self.wanted:
+            fields = f"if({is_row}, object, try_variant_get(fields['value'], '$', 'map<string,variant>'))"
+            is_wanted = f"array_contains({build_names_sql(map(fold_name, self.wanted))}, {FOLDED_NAME_SQL})"
+            lines = lines.selectExpr(
+                "*", f"to_variant_object(map_filter({fields}, (name, item) -> {is_wanted})) AS wanted"
+            )
+            value = "wanted"
         schemas = []
-        for side in (key, value):
+        for side in (key, F.expr(value)):
             # Prefer the objects, so that one invalid scalar does not hide their fields.
             objects = F.when(F.try_variant_get(side, "$", "map<string,variant>").isNotNull(), side)
             schemas += [F.schema_of_variant_agg(objects), F.schema_of_variant_agg(side)]

@@ -15,6 +15,7 @@ from lakelog.ingest.inputs.tabular import DELETE_FLAGS, flatten_type
 from lakelog.ingest.request import DOUBTFUL_DELETE, LEADING_ZEROS, Request
 from lakelog.ingest.values.texts import is_number
 from lakelog.model.config import INFERRED, TopicConfig
+from lakelog.model.hints import locate_source_option
 from lakelog.model.input_settings import EMPTY_ORDER
 from lakelog.model.records import UNUSED_FIELD
 from lakelog.model.text import choose_hint, format_count
@@ -171,7 +172,7 @@ def _describe_new_flags(new_columns: Sequence[str]) -> list[str]:
     return [
         Hazard(
             f"The new column {name} may mark deletes, but its rows stay live.",
-            fix=f"If it does, set delete_when on the source. Otherwise {_advise_declaration([name])}",
+            fix=f"If it does, set {locate_source_option('delete_when')}. Otherwise {_advise_declaration([name])}",
         )
         for name in new_columns
         if name.lower().strip("_") in DELETE_FLAGS

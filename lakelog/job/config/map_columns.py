@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from lakelog.ingest.inputs.drift import drop_untyped
-from lakelog.ingest.inputs.guessing import guess_type
+from lakelog.ingest.inputs.guessing import guess_type, to_columns
 from lakelog.job.config.sampling import Sample
 from lakelog.model.widening import build_struct
 
@@ -33,21 +32,21 @@ def propose_maps(sample: Sample, accept: Callable[[str, DataType], bool]) -> Str
 def _rewrite(
     path: str, data_type: DataType, values: Iterable[Any], accept: Callable[[str, DataType], bool]
 ) -> DataType:
-    from pyspark.sql.types import ArrayType, MapType, StringType, StructType
+    from pyspark.sql.types import ArrayType, MapType, NullType, StringType, StructType
 
     if isinstance(data_type, ArrayType):
         elements = (element for value in values if isinstance(value, list) for element in value)
         return ArrayType(_rewrite(path, data_type.elementType, elements, accept))
+    if isinstance(data_type, NullType) and {} in values:
+        # A nested field without a value becomes a STRING, which would reject the empty objects.
+        return MapType(StringType(), data_type)
     if not isinstance(data_type, StructType):
         return data_type
     objects = [value for value in values if isinstance(value, dict) and value]
-    fields: dict[str, list[Any]] = {}
-    for item in objects:
-        for name, value in item.items():
-            fields.setdefault(name, []).append(value)
+    fields = to_columns(objects)
     entries = [value for found in fields.values() for value in found]
-    if _are_data(fields, len(objects)) and (entry_type := drop_untyped(guess_type(path, entries))):
-        proposed = MapType(StringType(), _rewrite(f"{path}.*", entry_type, entries, accept))
+    if _are_data(fields, len(objects)):
+        proposed = MapType(StringType(), _rewrite(f"{path}.*", guess_type(path, entries), entries, accept))
         if accept(
             f"The {len(fields):,} field names in {path}, such as {next(iter(fields))}, look like data.", proposed
         ):
