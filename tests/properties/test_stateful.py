@@ -45,7 +45,7 @@ def test_administration_under_the_worst_settings(spark, tmp_path, seed):
 @pytest.mark.parametrize("seed", [1, 2])
 def test_reverts_among_dumps(spark, tmp_path, seed):
     episode = Episode(spark, tmp_path, seed, keys=24)
-    script = "overwrite_dump sync append_natively sync merge revert sync revert merge revert"
+    script = "overwrite_dump sync append_natively sync merge revert sync revert merge revert reload_file"
     for episode.step, name in enumerate(script.split(), 1):
         episode.clock.tick(STEP_MS)
         OPERATIONS[name].run(episode)

@@ -107,3 +107,19 @@ def test_dumps_are_reverted_and_reloaded_over_connect_in_a_catalog(spark, tmp_pa
             assert dict(topic.latest(fresh=True).select("id", "v").collect()) == {1: "good", 2: "same"}
     finally:
         spark.sql("DROP SCHEMA reloaded CASCADE")
+
+
+@pytest.mark.long
+def test_a_file_that_a_restore_removed_is_reloaded_before_a_later_one(lake, tmp_path):
+    topic = create(lake)
+    source = DirectorySource(str(tmp_path / "in"))
+    append(topic, "first", [1, 2])
+    good = topic.merge().version
+    write(tmp_path / "in" / "d2.csv", "id,v,rev", "1,second,1", "2,second,1")
+    write(tmp_path / "in" / "d3.csv", "id,v,rev", "2,third,1")
+    source.append(topic)
+    topic.restore(good)
+    topic.revert("d2.csv")
+    assert list(source.append(topic).skipped) == ["d2.csv"]
+    topic.revert("d2.csv", reload=True)
+    assert (source.append(topic).files, read_fresh(topic)) == (1, {1: "second", 2: "third"})

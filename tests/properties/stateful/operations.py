@@ -453,6 +453,32 @@ def correct_file(episode):
     assert actual == expected
 
 
+@operation(0.5, when=lambda episode: not episode.model.lossy)
+def reload_file(episode):
+    """Revert a source's file that another load has followed, and load it again. The rows must be as they were."""
+    model = episode.model
+    name = episode.create_name("reload")
+    file = episode.directory / name / f"{name}.ndjson"
+    drawn = [episode.draw_message(key) for key in episode.keys]
+    messages = {message.key: message for message in drawn if message.sequence is not None}
+    if not messages:
+        return
+    episode.note(f"{encode(list(messages.values()))}")
+    file.parent.mkdir(parents=True)
+    file.write_text("".join(f"{json.dumps(record)}\n" for record in encode(list(messages.values()))))
+    source = DirectorySource(str(file.parent), sync=False)
+    append_new_files(episode.topic, source)
+    records = [model.append(message, episode.clock()) for message in messages.values()]
+    _append(episode, episode.draw_batch(), None, native=not episode.widened)
+    expected = {key: record.value for key, record in model.find_live(model.timeline).items()}
+    episode.topic.revert(file, reload=True, publish=False)
+    model.revert(records)
+    assert append_new_files(episode.topic, source).files == 1
+    for row in read_new_records(episode):
+        model.append(messages[row["key"]["id"]], episode.clock())
+    assert {key: record.value for key, record in model.find_live(model.timeline).items()} == expected
+
+
 # ---- maintenance ----
 
 
