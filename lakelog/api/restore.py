@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from typing import Any
 
 from lakelog.api import recovery_advice
 from lakelog.api.consumers import read_active_offsets
@@ -45,7 +46,7 @@ def restore_topic(context: TopicContext, to: Point, *, log: str, dry_run: bool, 
         if log == plan.KEEP:
             report = plan.add_replay_counts(context.log, planned.target, planned.end, report)
         if not planned.is_undo:
-            notes = target_checks.list_target_warnings(context.log, to, planned.target)
+            notes = target_checks.list_target_warnings(context.log, to, planned.target, planned.newest)
             report = replace(report, warnings=[*notes, *report.warnings])
         result = _preview(context, planned, report) if dry_run else _carry_out(context, planned, report)
         if result is not None:
@@ -59,17 +60,22 @@ class _Planned:
     Attributes:
         damaged: The log has damage that the restore repairs.
         truncations: What it would do with the current log alone.
-        previous: The version of the latest table that it replaces, unless a table is damaged.
+        newest: The commit of the latest table that it replaces, unless a table is damaged.
     """
 
     target: plan.RestoreTarget
     end: LogEnd
     damaged: bool
     truncations: Mapping[int, Truncation]
-    previous: int | None
+    newest: Any
     is_undo: bool
     reinstatement: Reinstatement | None = None
     warnings: tuple[str, ...] = ()
+
+    @property
+    def previous(self) -> int | None:
+        """The version of the latest table that it replaces."""
+        return None if self.newest is None else int(self.newest["version"])
 
     @property
     def cuts(self) -> dict[int, Truncation]:
@@ -94,21 +100,21 @@ def _plan_restore(context: TopicContext, to: Point, mode: str, *, dry_run: bool)
             fix=f"Give the undo command as it was printed, or restore to {undo.version}.",
         )
     target = plan.resolve_target(log, to if undo is None else undo.version)
-    previous = None if damaged else _read_version(context)
+    newest = None if damaged else _read_newest(context)
     if mode == plan.KEEP:
         plan.require_replayable(log, target, end)
-        return _Planned(target, end, damaged, {}, previous, is_undo=False)
+        return _Planned(target, end, damaged, {}, newest, is_undo=False)
     cuts = plan.plan_truncations(log, target, end, damaged=damaged)
-    planned = _Planned(target, end, damaged, cuts, previous, is_undo=undo is not None)
+    planned = _Planned(target, end, damaged, cuts, newest, is_undo=undo is not None)
     if damaged or (undo is None and plan.is_on_history(target, end)):
         return planned
     found = find_reinstatement(log, target, cuts, end, None if undo is None else undo.log_version)
     return replace(planned, reinstatement=found, warnings=() if found else (LOG_NOT_RETURNED,))
 
 
-def _read_version(context: TopicContext) -> int | None:
+def _read_newest(context: TopicContext) -> Any:
     try:
-        return int(open_silver(context.log).history(1)[0]["version"])
+        return open_silver(context.log).history(1)[0]
     except (Damaged, NotFound):
         return None
 
@@ -153,9 +159,9 @@ def _preview(context: TopicContext, planned: _Planned, report: Restored) -> Rest
 def _carry_out(context: TopicContext, planned: _Planned, report: Restored) -> Restored | None:
     """Restore the topic. If its log has changed since the plan, write nothing and return None."""
     log = context.log
-    if retention.renew_quiet_state(log, restoring=True):
+    if retention.renew_quiet_state(log, newest=planned.newest, restoring=True):
         # The restore may expire the version that was planned for the undo.
-        planned = replace(planned, previous=planned.previous and _read_version(context))
+        planned = replace(planned, newest=planned.newest and _read_newest(context))
     intent = restore.begin(
         log,
         planned.target,

@@ -48,7 +48,7 @@ def find_source_version(log: TopicLog, published: int) -> int:
     Raises:
         NotFound: There is no such published version, or it has no state of this topic (SNAPSHOT_NOT_FOUND).
     """
-    cursor = _find_cursor(log, published)
+    cursor = find_cursor(log, published)
     if cursor["uuid"] != log.uuid:
         raise _build_error(log, published, "was published by another topic, or before this one was replaced")
     silver = open_silver(log)
@@ -67,7 +67,7 @@ def find_source_version(log: TopicLog, published: int) -> int:
     raise _build_error(log, published, "has a state that is no longer in the history of the latest table")
 
 
-def _find_cursor(log: TopicLog, published: int) -> Mapping[str, Any]:
+def find_cursor(log: TopicLog, published: int) -> Mapping[str, Any]:
     """Return the cursor of the last publish up to a version of the published table."""
     table = published_table.locate(log)
     if table is None:

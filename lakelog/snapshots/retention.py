@@ -8,6 +8,7 @@ reapplied after a RESTORE and checked before every VACUUM.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 from lakelog.errors import Conflict, Damaged, InvalidConfig, NotFound
 from lakelog.latest import silver
@@ -31,15 +32,17 @@ RENEWED = f"{table_properties.PREFIX}renewed.version"
 DEFAULT_CHECKPOINT_INTERVAL = 10
 
 
-def renew_quiet_state(log: TopicLog, *, restoring: bool = False) -> bool:
+def renew_quiet_state(log: TopicLog, *, newest: Any = None, restoring: bool = False) -> bool:
     """Repeat a quiet table's state in a new version if the next commit could expire it. Return whether it did.
 
     Delta deletes the commits before a checkpoint once the last of them is older than the retention, however recently
     its rows were replaced. Every tenth commit writes a checkpoint, and so does a RESTORE.
+
+    Pass the table's ``newest`` commit if it was just read.
     """
     try:
         table = open_table(log.spark, log.silver)
-        newest = table.history(1)[0]
+        newest = newest or table.history(1)[0]
         if compute_age_ms(newest) < QUIET_MS:
             return False
         interval = int(table.properties.get("delta.checkpointInterval", DEFAULT_CHECKPOINT_INTERVAL))

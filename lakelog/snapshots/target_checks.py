@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from typing import Any
 
 from lakelog.errors import Damaged, InvalidRequest, NotFound, NotReady
 from lakelog.metadata.progress import open_silver, parse_commit_progress
@@ -12,15 +13,15 @@ from lakelog.model.point_in_time import versions_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import time_travel
 from lakelog.snapshots.plan import RestoreTarget
-from lakelog.snapshots.published_versions import find_source_version
+from lakelog.snapshots.published_versions import find_cursor, find_source_version
 from lakelog.snapshots.states import find_state, read_states
 from lakelog.snapshots.time_travel import Point, StateLocation
 from lakelog.storage import tables
 from lakelog.storage.statement import small_statement
 
 
-def list_target_warnings(log: TopicLog, to: Point, target: RestoreTarget) -> list[str]:
-    """Say if a version number is ambiguous, or if no row would change. A damaged table can still be restored."""
+def list_target_warnings(log: TopicLog, to: Point, target: RestoreTarget, newest: Any) -> list[str]:
+    """Say if a version number is ambiguous, or if no row would change. ``newest`` is the last commit, if sound."""
     warnings = []
     unreadable = (Damaged, InvalidRequest, NotFound, NotReady)
     with contextlib.suppress(*unreadable):
@@ -31,7 +32,7 @@ def list_target_warnings(log: TopicLog, to: Point, target: RestoreTarget) -> lis
                 f" published:{to}."
             )
     with contextlib.suppress(*unreadable):
-        if _has_current_rows(log, target):
+        if newest is not None and _has_current_rows(log, target, newest):
             warnings.append(
                 f"This restore changes no row: the latest table already has the rows of version {target.version}. To"
                 f" undo a merge, choose the version before it from {versions_hint(log.name)}."
@@ -41,19 +42,18 @@ def list_target_warnings(log: TopicLog, to: Point, target: RestoreTarget) -> lis
 
 def _find_other_state(log: TopicLog, published: int, target: RestoreTarget) -> int | None:
     """Return the version of the state that a published version has, unless that is the target's state."""
-    source = find_source_version(log, published)
-    if source == target.version:
+    if find_cursor(log, published)["version"] == target.version:
         return None
+    source = find_source_version(log, published)
     state = find_state(read_states(log, since=min(source, target.version)), source)
     if state is None or target.version in state.versions:
         return None
     return int(state.commit["version"])
 
 
-def _has_current_rows(log: TopicLog, target: RestoreTarget) -> bool:
+def _has_current_rows(log: TopicLog, target: RestoreTarget, newest: Any) -> bool:
     """Return whether the target is known to have the current live rows. Only a small table's rows are compared."""
     silver = open_silver(log)
-    newest = silver.history(1)[0]
     if keeps_live_rows(newest):
         newest = next((commit for commit in iterate_commits(silver) if not keeps_live_rows(commit)), newest)
     if target.place.copy is None and target.version >= newest["version"]:

@@ -7,7 +7,7 @@ import datetime
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
@@ -44,12 +44,13 @@ Point = Snapshot | At
 class StateLocation:
     """The location of a silver state: a version (None for the current one) or a snapshot copy.
 
-    ``entry`` is set if the state was looked up as a registered snapshot.
+    ``entry`` is set if the state was looked up as a registered snapshot, and ``rows`` if the lookup has opened it.
     """
 
     version: int | None
     copy: TableRef | None = None
     entry: SnapshotEntry | None = None
+    rows: DataFrame | None = field(default=None, compare=False, repr=False)
 
 
 def resolve(log: TopicLog, point: Point) -> StateLocation:
@@ -69,7 +70,7 @@ def resolve(log: TopicLog, point: Point) -> StateLocation:
     version = resolve_version(log, point)
     if version is not None:
         try:
-            tables.read(log.spark, log.silver, version)
+            return StateLocation(version, rows=tables.read(log.spark, log.silver, version))
         except NotFound:
             version = find_retained_version(log.spark, log.silver, version) or version
     return StateLocation(version)
@@ -133,6 +134,8 @@ def read_stored(log: TopicLog, place: StateLocation) -> DataFrame:
     Raises:
         NotFound: the version has expired, or it is a snapshot that is lost (SNAPSHOT_NOT_FOUND).
     """
+    if place.rows is not None:
+        return place.rows
     if place.entry is None:
         return _open_stored(log, place)
     with translate_read_errors(lambda _: [log], [place.version], log.silver):
