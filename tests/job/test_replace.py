@@ -94,6 +94,24 @@ def test_narrower_key_and_deleted_topic_take_one_commit(spark, cli):
 
 
 @pytest.mark.long
+def test_empty_source_and_other_commands_leave_the_earlier_rows(spark, cli):
+    run(cli, INIT)
+    run(cli, "run --all")
+    run(cli, REPLACE)
+    Path("in").rename("archive")
+    Path("in").mkdir()
+    assert "keeps its earlier rows" in run(cli, "run --all").err
+    for command in ("maintain", "verify", "versions", "status"):
+        run(cli, f"{command} orders")
+    assert read_rows("orders") == [(1, 10), (2, 20)]
+
+    deliver("d3.csv", "3,30")
+    run(cli, "run --all")
+    run(cli, "restore orders --to published:1 --yes", 5)
+    assert read_rows("orders") == [(3, 30)]
+
+
+@pytest.mark.long
 def test_bad_file_holds_the_table_over_connect_in_a_catalog(spark):
     with create_schema(spark) as schema, connect_to(spark) as client:
         lake = Lake(client, schema)
