@@ -110,6 +110,11 @@ def test_empty_source_and_other_commands_leave_the_earlier_rows(spark, cli):
     run(cli, "restore orders --to published:1 --yes", 5)
     assert read_rows("orders") == [(3, 30)]
 
+    Path("in/d3.csv").unlink()
+    deliver("d4.csv", "4,40")
+    run(cli, "restore orders --to 0 --yes")
+    assert "cannot be loaded again: d3.csv" in run(cli, f"{REPLACE} --dry-run").err
+
 
 @pytest.mark.long
 def test_bad_file_holds_the_table_over_connect_in_a_catalog(spark):

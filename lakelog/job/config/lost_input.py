@@ -9,6 +9,7 @@ from lakelog.errors import NotFound
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry
 from lakelog.model.text import format_count
+from lakelog.snapshots.removed_inputs import find_lost_files
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.listing import File, list_files
@@ -37,6 +38,8 @@ def find_lost_input(topic: Topic, sources: Sequence[Source]) -> LostInput:
     identities = [name for name in ledger.list_sources(topic.log) if name.startswith(f"{DirectorySource.KIND} ")]
     entries = [entry for identity in identities for entry in ledger.read_entries(topic.log, identity).values()]
     missing = _list_missing(entries, present)
+    # After a restore, only the quarantine has these, and it is deleted with the topic.
+    missing += [lost.name for lost in find_lost_files(topic.log) if lost.name not in missing]
 
     direct = [load for load in topic.loads() if load.source is None and not load.reverted]
     appended = {path for load in direct for path in load.files if path not in load.reverted_files}
