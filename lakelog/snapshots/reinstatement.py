@@ -7,12 +7,13 @@ that version's epoch history in a new epoch.
 
 from __future__ import annotations
 
+import contextlib
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from lakelog.errors import Damaged, NotFound
+from lakelog.errors import Damaged, LogIncomplete, NotFound, OffsetOutOfRange
 from lakelog.latest import erased
 from lakelog.log.loads import Appends
 from lakelog.log.tokens import TOKEN_PARTITION
@@ -26,7 +27,7 @@ from lakelog.model.segments import Tail
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
-from lakelog.snapshots.plan import RestoreTarget, is_on_history, plan_truncations
+from lakelog.snapshots.plan import RestoreTarget, is_on_history, plan_truncations, require_replayable
 from lakelog.storage import history, tables
 
 if TYPE_CHECKING:
@@ -114,7 +115,7 @@ def find_reinstatement(
     for candidate in filter(commits.__contains__, removals) if version is None else [version]:
         try:
             earlier = scan_log_end(log, at=candidate)
-            if not _has_target(log, target, earlier):
+            if not _has_target(log, target, earlier, is_undo=version is not None):
                 continue
             stops = target.state.next if version is None else earlier.ends()
             needed = {
@@ -131,13 +132,18 @@ def find_reinstatement(
     return None
 
 
-def _has_target(log: TopicLog, target: RestoreTarget, earlier: LogEnd) -> bool:
+def _has_target(log: TopicLog, target: RestoreTarget, earlier: LogEnd, *, is_undo: bool) -> bool:
     """Return whether a version of the log belongs to this topic, and has all that the target needs."""
     if not is_on_history(target, earlier):
         return False
     query = f"SELECT min_by(control, `offset`) AS control FROM t WHERE `partition` = 0 AND segment = {STATE_SEGMENT}"  # noqa: S608
     if json.loads(open_log(log, earlier.version).select(query)[0]["control"]).get("topic") != log.uuid:
         return False
+    if is_undo:
+        # No record is cut off, so it does not matter which ones a compaction has replaced with later ones.
+        with contextlib.suppress(LogIncomplete, OffsetOutOfRange):
+            require_replayable(log, target, earlier)
+            return True
     return not any(cut.restarts_log for cut in plan_truncations(log, target, earlier, damaged=False).values())
 
 

@@ -13,6 +13,7 @@ from lakelog.errors import InvalidRequest, LakelogWarning
 from lakelog.job import entry
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource
+from tests.platforms.connect_server import connect_to
 from tests.publishing.tables import read_published
 from tests.snapshots.topics import append_records, create_topic, read_live
 
@@ -72,7 +73,21 @@ def read_log(topic):
     "kind", ["unordered", *(pytest.param(kind, marks=pytest.mark.long) for kind in ("ordered", "dumps"))]
 )
 def test_the_advice_keeps_the_bad_file_out_and_brings_an_archived_one_back(lake, tmp_path, kind):
-    shop = Shop(lake, tmp_path, kind)
+    recover(lake, tmp_path, kind)
+
+
+@pytest.mark.long
+def test_the_advice_works_over_connect_in_a_catalog(spark, tmp_path):
+    with connect_to(spark) as client:
+        client.sql("CREATE SCHEMA undone")
+        try:
+            recover(Lake(client, "spark_catalog.undone"), tmp_path, "dumps")
+        finally:
+            client.sql("DROP SCHEMA undone CASCADE")
+
+
+def recover(lake, folder, kind):
+    shop = Shop(lake, folder, kind)
     (shop.inbox / "d3.csv").unlink()
     restored = shop.topic.restore(shop.good, publish=True)
     shop.assert_publishes(1)
@@ -82,7 +97,8 @@ def test_the_advice_keeps_the_bad_file_out_and_brings_an_archived_one_back(lake,
     follow(lake, *restored.keep_out)
     shop.run()
     shop.assert_publishes(1)
-    assert names(Lake(lake.root).topic("orders").status().lost_files) == ["d3.csv"]
+    reader = Lake(lake.root) if "/" in lake.root else lake
+    assert names(reader.topic("orders").status().lost_files) == ["d3.csv"]
 
     follow(lake, *restored.bring_back)
     shop.run()
