@@ -70,6 +70,8 @@ def guess_text_type(name: str, values: Iterable[str | None], formats: ValueForma
 
     texts = set(filter(None, values))
     found = _read_texts(texts, formats)
+    if found == StringType() and not is_label(name, texts) and (trimmed := trim_numbers(name, texts)) != texts:
+        found = parse_numbers(pick_examples(trimmed), formats) or found
     if not isinstance(found, list):
         return found
     if is_label(name, texts) and found != parse_numbers(pick_examples(texts), NO_FORMATS):
@@ -77,10 +79,18 @@ def guess_text_type(name: str, values: Iterable[str | None], formats: ValueForma
     return _guess_number_type(name, found)
 
 
+def trim_numbers(name: str, texts: Collection[str]) -> set[str]:
+    """Drop the padding of numbers, and their plus signs if they are amounts. A phone number is never negative."""
+    trimmed = {text.strip(" ") for text in texts}
+    if is_money(name) or any(text.startswith(("-", "\u2212")) for text in trimmed):
+        return {text.removeprefix("+") if text[1:2].isdigit() else text for text in trimmed}
+    return trimmed
+
+
 def has_whole_floats(name: str, values: Iterable[Any]) -> bool:
-    """Return whether all numbers are like 12.0, as pandas writes the integers of a column with a missing value."""
+    """Return whether all numbers are like 12 or 12.0, as pandas writes integers in a column with a missing value."""
     texts = (str(value) for value in values if value not in (None, ""))
-    return not is_money(name) and all(len(text) < DOUBLE_DIGITS and text.endswith(".0") for text in texts)
+    return not is_money(name) and all(re.fullmatch(r"-?\d{1,15}(\.0)?", text) for text in texts)
 
 
 def find_narrowest_type(texts: Collection[str], formats: ValueFormats) -> DataType:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import fields, replace
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs import guessing, readings
@@ -15,10 +15,16 @@ from lakelog.model.hints import replace_hint, spell_options
 
 if TYPE_CHECKING:
     from lakelog.job.config.sampling import Sample
-    from lakelog.job.config.topic_setup import Dialog
 
 # The number of columns that a message names.
 MAX_NAMES = 5
+
+
+class Chooser(Protocol):
+    """The part of the dialog of ``init`` that asks for a format."""
+
+    def choose(self, text: str, choices: Sequence[str], *, default: int | None) -> int | None:
+        """Return the index of the user's choice, or None if nobody can answer."""
 
 
 class Settled(NamedTuple):
@@ -48,7 +54,7 @@ def select_formats(source: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def settle_formats(
-    sample: Sample, source: Mapping[str, Any], dialog: Dialog, *, keys: Collection[str], may_add: bool
+    sample: Sample, source: Mapping[str, Any], dialog: Chooser, *, keys: Collection[str], may_add: bool
 ) -> Settled:
     """Find the formats that a sample needs besides those of ``source``. What stays open becomes a warning.
 
@@ -98,7 +104,7 @@ def _find_formats(sample: Sample, given: ValueFormats, keys: Collection[str]) ->
 
     findings = [readings.find_time_formats(texts, given)]
     if sample.delimiters:
-        amounts = {name: texts[name] for name in texts if may_be_amount(name)}
+        amounts = {name: guessing.trim_numbers(name, texts[name]) for name in texts if may_be_amount(name)}
         findings.append(readings.find_number_formats(amounts, given, sample.delimiters))
     return [finding for finding in findings if finding]
 
