@@ -34,8 +34,8 @@ CASES = (
     Case(300, 2000, is_month_first=True),
     Case(300, 5000),
     Case(300, 10_000),
-    Case(300, 50_000),
     Case(1000, 5000),
+    Case(300, 50_000),
 )
 WARM_UP = Case(100, 1000)
 # The types of the columns after the key, in turn.
