@@ -11,6 +11,7 @@ from lakelog.api import recovery_advice
 from lakelog.api.consumers import read_active_offsets
 from lakelog.api.context import TopicContext
 from lakelog.errors import Damaged, InvalidRequest, NotFound
+from lakelog.log import ledger
 from lakelog.log.loads import Appends
 from lakelog.log.state import require_writable
 from lakelog.log.truncation import Truncation
@@ -29,8 +30,8 @@ from lakelog.snapshots.time_travel import Point
 
 LOGGER = logging.getLogger("lakelog")
 LOG_NOT_RETURNED = (
-    "Time travel no longer reaches the log of the restored state. Its rows return, but loads that had left the log"
-    " cannot be listed, explained or reverted."
+    "Time travel no longer reaches the log of the restored state. Its rows return, but the log restarts there, so"
+    " its loads cannot be listed, explained or reverted."
 )
 
 
@@ -106,10 +107,20 @@ def _plan_restore(context: TopicContext, to: Point, mode: str, *, dry_run: bool)
         return _Planned(target, end, damaged, {}, newest, is_undo=False)
     cuts = plan.plan_truncations(log, target, end, damaged=damaged)
     planned = _Planned(target, end, damaged, cuts, newest, is_undo=undo is not None)
-    if damaged or (undo is None and plan.is_on_history(target, end)):
+    if damaged or not (planned.is_undo or _needs_earlier_log(context, planned)):
         return planned
     found = find_reinstatement(log, target, cuts, end, None if undo is None else undo.log_version)
     return replace(planned, reinstatement=found, warnings=() if found else (LOG_NOT_RETURNED,))
+
+
+def _needs_earlier_log(context: TopicContext, planned: _Planned) -> bool:
+    """Return whether to take the target's missing records from an earlier version of the log.
+
+    After a compaction, a log restarts at the snapshot as in Kafka, unless a source's loads have to stay revertible.
+    """
+    if not plan.is_on_history(planned.target, planned.end):
+        return True
+    return any(cut.restarts_log for cut in planned.truncations.values()) and bool(ledger.list_sources(context.log))
 
 
 def _read_newest(context: TopicContext) -> Any:
@@ -210,7 +221,11 @@ def _add_advice(context: TopicContext, planned: _Planned, report: Restored, end:
     if planned.is_undo:
         return report
     # An undo would also take away what this restore brings back.
-    undo = None if planned.previous is None or report.returning else plan.UndoPoint(planned.previous, end.version)
+    undo = (
+        None
+        if planned.previous is None or not plan.is_on_history(planned.target, end)
+        else plan.UndoPoint(planned.previous, end.version)
+    )
     return recovery_advice.add_commands(report, removals, appends, undo)
 
 

@@ -1,4 +1,4 @@
-"""Bring back the log of a state whose records an earlier restore or revert removed.
+"""Bring back the log of a state whose records an earlier restore, revert or compaction removed.
 
 The version of the log from just before that removal still has them. One commit replaces the rows that differ with that
 version's, so records keep their offsets, epochs and loads, and the ledger returns with them. The log then continues
@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Damaged, LogIncomplete, NotFound, OffsetOutOfRange
 from lakelog.latest import erased
@@ -106,15 +106,18 @@ def find_reinstatement(
         version: The version that an undo names, which is then the only one to try.
     """
     commits = {int(row["version"]): get_metadata(row) for row in open_log(log).history(FULL_HISTORY_LIMIT)}
-    removals = [number - 1 for number, metadata in commits.items() if metadata.get("lakelog") in (RESTORE, REVERT)]
+    was_only_compacted = version is None and is_on_history(target, end)
     rewrites = [
         number
         for number, metadata in commits.items()
         if metadata.get("lakelog") in ("clean", ERASE) or "reinstated" in metadata
     ]
-    for candidate in filter(commits.__contains__, removals) if version is None else [version]:
+    for candidate in _list_candidates(commits, target) if version is None else [version]:
         try:
             earlier = scan_log_end(log, at=candidate)
+            # What retention or the user has cut from the start of this history stays deleted.
+            if was_only_compacted and earlier.starts() != end.starts():
+                return None
             if not _has_target(log, target, earlier, is_undo=version is not None):
                 continue
             stops = target.state.next if version is None else earlier.ends()
@@ -130,6 +133,20 @@ def find_reinstatement(
             continue
         return found
     return None
+
+
+def _list_candidates(commits: Mapping[int, Mapping[str, Any]], target: RestoreTarget) -> Iterator[int]:
+    """Yield the version before each restore, revert and clean, newest first, unless it ends before the target."""
+    for number, metadata in commits.items():
+        before = commits.get(number - 1)
+        operation = metadata.get("lakelog")
+        if before is None or operation not in (RESTORE, REVERT, "clean"):
+            continue
+        # A clean has several commits.
+        if operation == before.get("lakelog") == "clean":
+            continue
+        if all(stop >= target.state.next.get(int(index), 0) for index, stop in before.get("ends", {}).items()):
+            yield number - 1
 
 
 def _has_target(log: TopicLog, target: RestoreTarget, earlier: LogEnd, *, is_undo: bool) -> bool:

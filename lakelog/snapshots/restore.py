@@ -250,6 +250,10 @@ def _truncate_log(
             batch = plan.batches.get(index, intent.id)
             if tail := earlier.get(index):
                 states[index] = before.resume(identity, tail.state, cut.end, number=plan.epoch)
+                if not cut.drop and before.cleaned > before.start:
+                    # A consumer may have passed these offsets while compaction had emptied them.
+                    refilled = max(states[index].deletes_from, min(before.cleaned, cut.end))
+                    states[index] = replace(states[index], deletes_from=refilled)
                 if tail.end == cut.end and tail.batch is not None:
                     batch = tail.batch
             else:

@@ -55,6 +55,19 @@ def test_reverts_among_dumps(spark, tmp_path, seed):
         check(episode)
 
 
+@pytest.mark.long
+def test_undos_among_restores_and_reverts(spark, tmp_path):
+    episode = Episode(spark, tmp_path, 2, keys=12)
+    script = "load_files append_natively merge append_natively merge append_natively undo revert restore load_files"
+    for episode.step, name in enumerate(script.split(), 1):
+        episode.clock.tick(STEP_MS)
+        OPERATIONS[name].run(episode)
+        for check in (checks.status, checks.log, checks.latest):
+            check(episode)
+    for check, _ in checks.CHECKS:
+        check(episode)
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("worst", [False, True], ids=["default settings", "worst settings"])
 @pytest.mark.parametrize("seed", range(8))

@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
-from lakelog.errors import InvalidRequest, LakelogWarning
+from lakelog.errors import InvalidRequest, LakelogWarning, NotFound
 from lakelog.job import entry
 from lakelog.sources.append import append_from
+from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.table import TableSource
 from tests.platforms.connect_server import connect_to
 from tests.publishing.tables import read_published
@@ -219,3 +220,25 @@ def test_rows_return_with_a_warning_after_the_log_was_vacuumed(lake):
     undone = follow(lake, undo)
     assert (undone.anew, "no longer reaches the log" in undone.warnings[-1]) == ([0], True)
     assert (read_live(topic), topic.verify().problems) == ({"a": "1", "b": "1"}, [])
+
+
+@pytest.mark.long
+def test_a_file_stays_revertible_after_a_restore_to_before_a_compaction(lake, tmp_path):
+    topic = create_topic(lake)
+    inbox = tmp_path / "in"
+    inbox.mkdir()
+    versions = []
+    for day in (1, 2, 3):
+        (inbox / f"d{day}.csv").write_text(f"key,value\na,{day}\n")
+        append_from(topic, [DirectorySource(str(inbox))])
+        versions.append(topic.merge().version)
+    topic.roll()
+    assert topic.clean(force=True).records == 2
+    restored = topic.restore(versions[1])
+    assert (restored.anew, names(restored.reloading), len(topic.loads())) == ([], ["d3.csv"], 2)
+    topic.revert("d2.csv")
+    assert (read_live(topic), topic.verify().problems) == ({"a": "1"}, [])
+    topic.snapshot("end")
+    topic.truncate("end")
+    with pytest.raises(NotFound, match="Its source has read it"):
+        topic.revert("d1.csv")

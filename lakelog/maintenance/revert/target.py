@@ -98,7 +98,7 @@ def choose(topic: str, appends: Appends, names: Iterable[str]) -> dict[str, list
     choice: dict[str, list[str] | None] = {}
     for name in names:
         matches = _match_files(topic, appends, loads, name) or _match_dump(topic, appends, loads, name)
-        for load, file in matches or [(_match_id(topic, loads, name), None)]:
+        for load, file in matches or [(_match_id(topic, appends, loads, name), None)]:
             chosen = choice.get(load.id, [])
             whole = file is None or chosen is None or load.files == [file]
             choice[load.id] = None if whole else sorted({*(chosen or ()), str(file)})
@@ -142,7 +142,7 @@ def _require_one_load(topic: str, appends: Appends, loads: Sequence[Load], name:
         )
 
 
-def _match_id(topic: str, loads: Sequence[Load], name: str) -> Load:
+def _match_id(topic: str, appends: Appends, loads: Sequence[Load], name: str) -> Load:
     matches = [load for load in loads if len(name) >= MIN_PREFIX_LENGTH and load.id.startswith(name)]
     if len(matches) > 1:
         raise InvalidRequest(
@@ -152,8 +152,14 @@ def _match_id(topic: str, loads: Sequence[Load], name: str) -> Load:
         )
     if not matches:
         known = sorted({path.rpartition("/")[2] for load in loads for path in load.files})
+        entries = [content for rows in appends.tokens.values() for _, content in rows if "name" in content]
+        # The name of a file that was loaded is no misspelling, and a similar one is probably that of a good file.
+        was_loaded = any(is_named(entry["name"], name) or is_named(name, entry["name"]) for entry in entries)
+        hint = (
+            " Its source has read it, but the log has none of its records." if was_loaded else did_you_mean(name, known)
+        )
         raise NotFound(
-            f"{topic}: the log has no load or file {name!r}.{did_you_mean(name, known)}",
+            f"{topic}: the log has no load or file {name!r}.{hint}",
             effect="Nothing was changed.",
             fix=f"Give a file name or at least {MIN_PREFIX_LENGTH} characters of an id from"
             f" {choose_hint('loads()', f'`lakelog loads {topic}`')}. A load that retention or a restore removed from"

@@ -340,7 +340,7 @@ def restore(episode):
     result = episode.topic.restore(point)
     is_off_history = not starts_with(model.timeline, target)
     model.restore(target)
-    if is_off_history and LOG_NOT_RETURNED not in result.warnings:
+    if result.returning or (is_off_history and LOG_NOT_RETURNED not in result.warnings):
         _reinstate(episode, next(old for old in reversed(model.log_versions) if starts_with(old.timeline, target)))
     for partition in result.anew:
         assert model.lossy or model.may_have_expired, f"partition {partition} restarted although its log was complete"
