@@ -190,7 +190,7 @@ def _carry_out(context: TopicContext, planned: _Planned, report: Restored) -> Re
     has_new_appends = end.epoch == planned.end.epoch and end.version > planned.end.version + 1
     before = end if has_new_appends else planned.end
     appends = None if report.log == plan.KEEP else Appends(log, before.version)
-    restore.finish(log, end, intent, now=context.clock(), appends=appends)
+    restore.finish(log, end, intent, now=context.clock(), appends=appends, target=planned.target.state)
     # The snapshots that covered the start of a returning log may have expired.
     lacks_cover = report.anew or (report.returning and context.read_end().needs_snapshot)
     if lacks_cover and planned.target.place.entry is None:

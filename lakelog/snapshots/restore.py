@@ -31,7 +31,7 @@ from lakelog.log.truncation import Truncation, truncate_tail
 from lakelog.log.withdrawn import LedgerChanges
 from lakelog.metadata import inspection
 from lakelog.metadata.log_rows import build_control_frame
-from lakelog.metadata.progress import read_progress
+from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import LogEnd, read_log_end, scan_log_end
 from lakelog.model.log_state import RESTORE, Intent, PartitionState
 from lakelog.model.names import TableRef
@@ -177,8 +177,18 @@ def begin(
     return intent if written else None
 
 
-def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int, appends: Appends | None = None) -> None:
+def finish(
+    log: TopicLog,
+    end: LogEnd,
+    intent: Intent,
+    *,
+    now: int,
+    appends: Appends | None = None,
+    target: Progress | None = None,
+) -> None:
     """Finish a pending restore. Several processes can run this concurrently. ``appends`` are those at ``end``.
+
+    ``target`` is the merge progress of the state to restore, if the caller has read it.
 
     Raises:
         Damaged: the snapshot's files were removed.
@@ -193,7 +203,7 @@ def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int, appends: App
             _truncate_log(log, plan, intent, end, appends, now=now)
     if plan.reinstatement is not None and plan.reinstatement.cuts:
         _release_returned(log, plan.reinstatement, intent)
-    state.complete_intent(log, intent, now=now, known=_restore_silver(log, plan, intent, end, now=now))
+    state.complete_intent(log, intent, now=now, known=_restore_silver(log, plan, intent, end, now=now, target=target))
 
 
 @contextlib.contextmanager
@@ -299,7 +309,9 @@ def _release_returned(log: TopicLog, reinstatement: Reinstatement, intent: Inten
     quarantine.update_rows(log, returned, "WHEN MATCHED AND t.outcome IS NULL THEN DELETE")
 
 
-def _restore_silver(log: TopicLog, plan: RestorePlan, intent: Intent, known: LogEnd, *, now: int) -> LogEnd:
+def _restore_silver(
+    log: TopicLog, plan: RestorePlan, intent: Intent, known: LogEnd, *, now: int, target: Progress | None
+) -> LogEnd:
     """Restore and fence silver, keeping the current properties and columns. Return the last log end that was read."""
     copy = None if plan.copy is None else TableRef.of(log.root, log.name, plan.copy)
     attempts = Attempts(
@@ -316,7 +328,7 @@ def _restore_silver(log: TopicLog, plan: RestorePlan, intent: Intent, known: Log
         if _read_restore_id(log) == intent.id or end.intent is None or end.intent.id != intent.id:
             return end
         try:
-            target_progress = read_progress_from(log, StateLocation(plan.version, copy))
+            target_progress = target or read_progress_from(log, StateLocation(plan.version, copy))
             rewrite = plan.copy is None and not retention.is_delta_restore_safe(log, plan.version, now=now)
             # A rewrite keeps silver's current retention, which an interrupted RESTORE may have shortened.
             if rewrite and retention.extend_retention(log, now=now):
