@@ -11,7 +11,7 @@ from deltalake import DeltaTable
 
 from lakelog import InvalidConfig, Lake, Refused
 from lakelog.model import config
-from lakelog.publishing import publish, state
+from lakelog.publishing import state, writing
 from tests.interleaving import run_before_first_call
 from tests.publishing.tables import (
     create_customers,
@@ -240,7 +240,7 @@ def test_a_publish_that_is_overtaken_corrects_itself(lake, monkeypatch):
         put(customers, k1="newer")
         customers.publish()
 
-    run_before_first_call(monkeypatch, publish._Write, "_merge", overtake)
+    run_before_first_call(monkeypatch, writing, "_merge", overtake)
     customers.publish()
     assert read_published(customers)[0] == (1, "newer")
     assert not state.is_due(customers.log)

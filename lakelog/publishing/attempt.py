@@ -1,0 +1,122 @@
+"""What one attempt to publish knows about both tables. Each fact is read once, when a step first needs it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from lakelog.latest.erased import Erasure
+from lakelog.model import limits
+from lakelog.model.names import TableRef
+from lakelog.model.topic_log import TopicLog
+from lakelog.publishing import copies, ownership, rows, vectors
+from lakelog.publishing.conversion import Conversion, fold_name
+from lakelog.publishing.definition import Definition
+from lakelog.publishing.layout import Layout
+from lakelog.publishing.state import Cursor, Pending, TableState
+from lakelog.storage import tables
+from lakelog.storage.reader import open_table
+from lakelog.storage.statement import small_statement
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+
+@dataclass(frozen=True)
+class Attempt:
+    """One attempt to commit what is pending, planned at one state of the published table."""
+
+    log: TopicLog
+    table: TableRef
+    state: TableState
+    pending: Pending
+    erasures: Sequence[Erasure]
+
+    @cached_property
+    def definition(self) -> Definition:
+        """The table's columns, properties and constraints."""
+        return Definition.read(self.log.spark, self.table, self.state.version)
+
+    @property
+    def stored(self) -> DataFrame:
+        """The rows that the table has."""
+        return self.definition.rows
+
+    @cached_property
+    def stored_layout(self) -> Layout:
+        """The table's layout before the attempt."""
+        return Layout.read(self.definition, self.state.version)
+
+    @cached_property
+    def layout(self) -> Layout:
+        """The layout with the properties that the attempt sets."""
+        stored = self.stored_layout
+        return replace(stored, properties={**stored.properties, **vectors.plan_properties(self.log, stored)})
+
+    @cached_property
+    def conversion(self) -> Conversion:
+        """How the topic's columns map to the table's."""
+        return Conversion(self.log.types, self.definition.schema, self.layout.partitioned_by)
+
+    @cached_property
+    def last_time_column(self) -> str | None:
+        """The time column of the previous publish, if that is known."""
+        return ownership.find_time_column(self.log, self.table, self.state)
+
+    @property
+    def is_untimed(self) -> bool:
+        """Whether the time column is new, so that every row has to get a time."""
+        name = self.pending.cursor.time_column
+        is_stored = fold_name(name) in map(fold_name, self.definition.schema.names)
+        return bool(name) and (name != self.last_time_column or not is_stored)
+
+    @cached_property
+    def is_empty(self) -> bool:
+        """Whether the table has no rows."""
+        with tables.translate_errors(self.table), small_statement(self.log.spark):
+            return self.state.is_new or self.stored.isEmpty()
+
+    @cached_property
+    def live(self) -> DataFrame:
+        """The rows that the table should have."""
+        rows.require_unique_keys(self.log, self.pending.cursor.version)
+        return rows.read_live(self.log, self.pending.cursor.version, self.erasures)
+
+    @property
+    def cursor(self) -> Cursor:
+        """The position to commit."""
+        return replace(self.pending.cursor, origin=copies.describe_origin(self.log, self.table))
+
+    @property
+    def metadata(self) -> str:
+        """The commit metadata that carries the cursor."""
+        cursor = replace(
+            self.cursor, partitioned_by=self.layout.partitioned_by, advised=vectors.was_suggested(self.state)
+        )
+        return cursor.to_commit_metadata(self.state.version)
+
+    @cached_property
+    def records(self) -> int:
+        """An upper bound on the number of changes."""
+        return sum(self.pending.cursor.offsets) - sum(self.pending.since or ())
+
+    @cached_property
+    def table_bytes(self) -> int:
+        """The size of the published table, or before its first publish that of the latest table."""
+        return open_table(self.log.spark, self.log.silver).size() if self.state.is_new else self.layout.size
+
+    @cached_property
+    def is_small(self) -> bool:
+        """Whether few records change a small table. A comparison of all rows never counts as small."""
+        is_bounded = self.pending.since is not None or self.state.is_new
+        return (
+            is_bounded and self.records <= limits.SMALL_MERGE_RECORDS and self.table_bytes <= limits.SMALL_TABLE_BYTES
+        )
+
+    @property
+    def table_rows(self) -> int:
+        """A low estimate of the live rows, from the merge counts."""
+        totals = self.pending.merged.totals()
+        return max(1, totals["inserted"] - totals["deleted"])

@@ -1,0 +1,93 @@
+"""Choose the rows to publish from the history of the latest table, which saves comparing both tables."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from lakelog.errors import Damaged, NotFound
+from lakelog.metadata.progress import parse_commit_progress
+from lakelog.model import limits
+from lakelog.publishing import restored, rows
+from lakelog.publishing.attempt import Attempt
+from lakelog.publishing.changes import Changes
+from lakelog.storage import tables
+from lakelog.storage.local_tables import scan_files
+from lakelog.storage.statement import plan_once
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+
+def read_changes(attempt: Attempt) -> Changes | None:
+    """Read the changes from the latest table, or return None if all rows have to be compared."""
+    if attempt.is_untimed:
+        return None
+    try:
+        with tables.translate_errors(attempt.log.silver):
+            return (
+                _read_restored(attempt)
+                if attempt.pending.since is None
+                else _read_merged(attempt, attempt.pending.since)
+            )
+    except (Damaged, NotFound):
+        # That version has been vacuumed. The comparison reports any real damage.
+        return None
+
+
+def _read_merged(attempt: Attempt, since: Sequence[int]) -> Changes | None:
+    """Read the rows of the unpublished merges."""
+    log = attempt.log
+    version = attempt.pending.read_version
+    merged = rows.read_merged(log, version, since, attempt.erasures)
+    may_repeat = not attempt.layout.has_vectors and not _has_new_values(attempt)
+    if may_repeat and attempt.is_small and log.partitions == 1:
+        return _drop_applied_in_one_task(attempt, merged)
+    changes = Changes.compute(log, merged.coalesce(1) if attempt.is_small else merged, attempt.records)
+    if rows.has_shared_keys(log, version, since, changes):
+        return None
+    return _drop_repeated(attempt, changes) if may_repeat else changes
+
+
+def _read_restored(attempt: Attempt) -> Changes | None:
+    """Read the rows that restores and reverts changed. A small table is cheaper to compare."""
+    log = attempt.log
+    cursor = attempt.pending.cursor
+    has_columns = attempt.state.cursor is not None and attempt.state.cursor.has_columns_of(log)
+    if not has_columns or attempt.table_bytes <= limits.SMALL_TABLE_BYTES:
+        return None
+    if not restored.is_traceable(log, attempt.pending):
+        return None
+    if (changed := restored.read_changes(log, attempt.pending, attempt.erasures)) is None:
+        return None
+    changes = Changes.compute(log, changed)
+    if rows.has_shared_keys(log, cursor.version, cursor.offsets, changes):
+        return None
+    return changes if attempt.layout.has_vectors else _drop_repeated(attempt, changes)
+
+
+def _has_new_values(attempt: Attempt) -> bool:
+    """Whether the merge counts show a new key, or a new value in the ordering column."""
+    before = parse_commit_progress(attempt.pending.base)
+    if before is None:
+        return False
+    added = {name: count - before.totals()[name] for name, count in attempt.pending.merged.totals().items()}
+    return added["inserted"] > 0 or (attempt.log.rule.strategy == "column" and added["updated"] > added["duplicates"])
+
+
+def _drop_repeated(attempt: Attempt, changes: Changes) -> Changes:
+    """Drop a delivery that repeats the published rows. A MERGE would rewrite their files and change nothing."""
+    conversion = attempt.conversion
+    if not changes.count or (changes.can_broadcast and rows.replaces_any(conversion, changes, attempt.stored)):
+        return changes
+    candidates = changes.narrow(attempt.stored, conversion.list_key_sql())
+    return Changes.compute(attempt.log, rows.drop_applied(conversion, changes.rows, candidates), changes.count)
+
+
+def _drop_applied_in_one_task(attempt: Attempt, merged: DataFrame) -> Changes:
+    """Join the merged rows with all of a small table. Two single partitions need no shuffle or broadcast."""
+    stored = scan_files(attempt.log.spark, attempt.table, attempt.state.version)
+    stored = attempt.stored if stored is None else stored
+    differing = rows.drop_applied(attempt.conversion, merged.coalesce(1), stored.coalesce(1).hint("merge"))
+    with plan_once(attempt.log.spark):
+        return Changes.compute(attempt.log, differing, attempt.records)
