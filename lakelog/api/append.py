@@ -5,66 +5,53 @@ from __future__ import annotations
 import functools
 import logging
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api.configuration import require_publishable
 from lakelog.api.context import TopicContext
-from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidConfig, InvalidRecords, InvalidRequest, LakelogError
-from lakelog.ingest.columns import list_awaited, list_names
+from lakelog.api.parsing import Rewrite, parse_and_evolve
+from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidRecords, LakelogError
 from lakelog.ingest.inputs import fitting
-from lakelog.ingest.inputs.drift import parse_with_drift
-from lakelog.ingest.inputs.json_lines import JsonLines
-from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_errors
+from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, list_paths, mark_partial, open_input
 from lakelog.ingest.inputs.renames import advise_on_renames
 from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.limits import compute_record_limit
-from lakelog.ingest.messages.moved_keys import order_moved_keys
 from lakelog.ingest.request import RecordSource, Request
-from lakelog.ingest.sharing import MustSplit, find_widening_file
+from lakelog.ingest.sharing import MustSplit
 from lakelog.ingest.staging.spark import Batch
 from lakelog.latest import adopted_keys, redelivery
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.latest.key_updates import flag_unknown_keys
-from lakelog.latest.known_keys import find_unused_columns, read_known_keys
 from lakelog.latest.partial import NO_RULES, complete_records
 from lakelog.latest.skipped_rows import flag_skipped_rows
 from lakelog.log import append
 from lakelog.log.append import AppendOptions, CapturedEnd, Gate
 from lakelog.log.append_conditions import LOG_MOVED, AppendConditions, require_same_settings
-from lakelog.log.cdc import resolve_changes
 from lakelog.log.ledger import CORRECTION, DUMP, SourceToken
 from lakelog.log.tokens import Token
-from lakelog.maintenance import configure
 from lakelog.maintenance.revert import correction
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.changes import UNAVAILABLE
 from lakelog.model.config import INFERRED
-from lakelog.model.input_settings import ALIASES, ALL_COLUMNS, parse_aliases
+from lakelog.model.input_settings import ALIASES, parse_aliases
 from lakelog.model.mapping import RowMapping
-from lakelog.model.records import Types, format_ddl, list_flat_columns
 from lakelog.model.results import Appended
 from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import add_fields, plan_type_changes, widen_column
+from lakelog.model.widening import widen_column
 from lakelog.quality import quarantine, suite_loader
 from lakelog.quality.file_gate import FileGate
 from lakelog.quality.gate import AppendGate, OpenGate
-from lakelog.quality.input_columns import list_input_columns
-from lakelog.storage import frames, tables
+from lakelog.storage import tables
 from lakelog.storage.lost_executors import is_lost, repeat_if_lost
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
-    from pyspark.sql.types import DataType
 
 LOGGER = logging.getLogger("lakelog")
 NO_MAPPING = RowMapping()
-# Derives the records to append from the parsed ones and the topic's rows at a log end, given the current time. It
-# returns the same request if the records do not depend on those rows.
-Rewrite = Callable[[TopicLog, Request, LogEnd, int], Request]
 
 
 def append_records(
@@ -121,7 +108,7 @@ def append_prepared(
         # The commit is the last reader of the rows, and `bronze.append` looks for it before it raises any error.
         result = repeat_if_lost(
             context.name,
-            lambda _: _append_opened(context, opener(), mapping, options, captured, placed, is_plain=is_plain),
+            lambda _: _Append(context, opener(), mapping, options, captured, placed, is_plain=is_plain).run(),
             # The caller may still read what its own rewrite has computed.
             release=is_plain,
         )
@@ -137,61 +124,75 @@ def append_prepared(
     return replace(reported, warnings=result.warnings | reported.warnings)
 
 
-def _append_opened(
-    context: TopicContext,
-    opened: TabularInput | RecordSource,
-    mapping: RowMapping,
-    options: AppendOptions,
-    captured: CapturedEnd,
-    rewrite: Rewrite,
-    *,
-    is_plain: bool,
-) -> Appended:
-    """Parse an input and commit its records. ``is_plain`` means that the caller has no rewrite of its own."""
-    exhausted = Conflict(
-        f"{context.name}: other writers changed the log during each of {MAX_ATTEMPTS} attempts.",
-        effect=NOTHING_WRITTEN,
-        fix="Retry when the topic is less busy.",
-        name=LOG_MOVED,
-    )
+@dataclass
+class _Append:
+    """The steps from an opened input to its commit. Each method repeats the next one for a reason of its own.
 
-    def parse_and_commit(captured: CapturedEnd, now: int, *, fit: bool) -> Appended:
+    Attributes:
+        captured: The log end on which the current attempt builds.
+        is_plain: The caller has no rewrite of its own.
+    """
+
+    context: TopicContext
+    opened: TabularInput | RecordSource
+    mapping: RowMapping
+    options: AppendOptions
+    captured: CapturedEnd
+    rewrite: Rewrite
+    is_plain: bool
+
+    def run(self) -> Appended:
+        """Append. Start again if the records were derived from rows that another writer has changed since."""
+        context = self.context
+        exhausted = Conflict(
+            f"{context.name}: other writers changed the log during each of {MAX_ATTEMPTS} attempts.",
+            effect=NOTHING_WRITTEN,
+            fix="Retry when the topic is less busy.",
+            name=LOG_MOVED,
+        )
+        attempts = Attempts(context.name, error=exhausted)
+        while attempts.start_next():
+            if attempts.is_retry:
+                require_same_settings(context.log)
+                end = context.prepare_write()
+                same_epoch = replace(self.options, epoch=self.captured.end.epoch)
+                self.captured = append.capture_end(context.log, same_epoch, end)
+            try:
+                with advise_on_renames(context.log, self.opened, self.mapping):
+                    return self._fit_if_invalid(context.clock())
+            except Conflict as error:
+                if error.name != LOG_MOVED or self.options.as_of is not None:
+                    raise
+
+    def _fit_if_invalid(self, now: int) -> Appended:
+        """Fit the inferred types to the input only if it has invalid records, or if those would be quarantined."""
+        options = self.options
+        can_fit = bool(self.context.config.names(INFERRED)) and options.as_of is None
+        if can_fit and options.gate is not None and options.gate.rules.quarantine:
+            return self._parse_and_commit(now, fit=True)
+        try:
+            return self._parse_and_commit(now, fit=False)
+        except InvalidRecords:
+            if not can_fit or options.is_shared:
+                raise
+        return self._parse_and_commit(now, fit=True)
+
+    def _parse_and_commit(self, now: int, *, fit: bool) -> Appended:
+        context = self.context
+        mapping = self.mapping
+        options = self.options
         with translate_mapping_errors(mapping):
-            parsed, captured = parse_and_evolve(context, opened, mapping, options, captured, now, rewrite, fit=fit)
-            if is_plain:
+            parsed, captured = parse_and_evolve(
+                context, self.opened, mapping, options, self.captured, now, self.rewrite, fit=fit
+            )
+            if self.is_plain:
                 parsed = flag_undone_deletes(context, parsed, captured.end, is_shared=options.is_shared)
                 parsed = flag_unknown_keys(context.log, parsed, captured.end, mapping)
-                parsed = flag_skipped_rows(context.log, opened, mapping, parsed, captured.end, now)
-            request = rewrite(context.log, parsed, captured.end, now)
-            conditions = options if request is parsed else replace(options, as_of=captured.end)
-            return _stage_and_commit(context, request, conditions, captured, now)
-
-    attempts = Attempts(context.name, error=exhausted)
-    # Repeats only for records that were derived from the topic's rows, if another writer has changed those.
-    while attempts.start_next():
-        if attempts.is_retry:
-            require_same_settings(context.log)
-            end = context.prepare_write()
-            captured = append.capture_end(context.log, replace(options, epoch=captured.end.epoch), end)
-        now = context.clock()
-        try:
-            with advise_on_renames(context.log, opened, mapping):
-                return _fit_if_invalid(context, options, functools.partial(parse_and_commit, captured, now))
-        except Conflict as error:
-            if error.name != LOG_MOVED or options.as_of is not None:
-                raise
-
-
-def _fit_if_invalid(context: TopicContext, options: AppendOptions, attempt: Callable[..., Appended]) -> Appended:
-    """Make an attempt, and fit the inferred types only if it finds invalid records, or would quarantine them."""
-    can_fit = bool(context.config.names(INFERRED)) and options.as_of is None
-    is_eager = can_fit and options.gate is not None and options.gate.rules.quarantine
-    try:
-        return attempt(fit=is_eager)
-    except InvalidRecords:
-        if is_eager or not can_fit or options.is_shared:
-            raise
-    return attempt(fit=True)
+                parsed = flag_skipped_rows(context.log, self.opened, mapping, parsed, captured.end, now)
+            request = self.rewrite(context.log, parsed, captured.end, now)
+            if request is not parsed:
+                options = replace(options, as_of=captured.end)
+            return _stage_and_commit(context, request, options, captured, now)
 
 
 def open_source(
@@ -325,152 +326,3 @@ def create_append_gate(
     gate = FileGate(context.log, suite, now, whole=whole, named=named, deliveries=deliveries)
     gate.require_separable()
     return gate
-
-
-def parse_input(
-    log: TopicLog,
-    source: TabularInput | RecordSource,
-    mapping: RowMapping,
-    policy: str,
-    gate: Gate | None = None,
-    *,
-    fit: bool = False,
-) -> tuple[TopicLog, Request]:
-    """Map and parse the input under an ``unknown.columns`` policy. The returned log has the types that it needs.
-
-    With ``fit``, that includes wider types for the inferred columns.
-    """
-    raw = gate is not None and gate.rules.quarantine
-    inferred = log.config.names(INFERRED)
-    if (
-        policy == "add"
-        and ALL_COLUMNS in inferred
-        and isinstance(source, JsonLines)
-        and not (fit or mapping.transforms)
-    ):
-        # Looking for new fields takes a pass over the input. Leave it to the attempt that follows an invalid record.
-        policy = "fail"
-
-    def parse(value: DataType) -> tuple[Request, DataType]:
-        awaited = list_awaited(value, inferred)
-        types = Types(log.types.key, fitting.accept_zones(value, fitting.list_present(value, inferred)))
-        mapped = source
-        ignore_unknown = policy == "ignore" and not awaited
-        try:
-            if mapping.transforms:
-                mapped = apply_mapping(source, mapping, types, raw=raw, ignore_unknown=ignore_unknown)
-            request, found = parse_with_drift(mapped, types, policy, raw=raw, awaited=awaited)
-        except InvalidRequest as error:
-            widened = fitting.widen_rejected_date(value, inferred, error)
-            if widened == value:
-                raise
-            return parse(widened)
-        if isinstance(gate, AppendGate) and gate.needs_columns:
-            gate.columns = list_input_columns(source, mapped, mapping, found)
-        if types.value == value:
-            return request, found.value
-        stored = add_fields(value, found.value)
-        rows = request.rows.withColumn("value", widen_column(request.rows["value"], found.value, stored))
-        return replace(request, rows=rows), stored
-
-    with tables.translate_errors(log.name), tables.translate_input_errors():
-        if isinstance(gate, AppendGate):
-            source = gate.tap(source, mapping)
-        request, value = parse(log.types.value)
-        fitted = value
-        present = fitting.list_present(value, inferred)
-        if not isinstance(source, TabularInput) or source.text:
-            for name in list_awaited(log.types.value, present):
-                fitted = fitting.refine_new_column(fitted, name, request.rows)
-        if fit and present:
-            fitted = fitting.fit_types(fitted, present, lambda trial: parse(trial)[0].rows)
-        if fitted != value or (fit and present):
-            request, value = parse(fitted)
-        request = order_moved_keys(request, log.rule)
-        wider = replace(log, types=Types(log.types.key, value))
-        if gate is not None:
-            gate.log = wider
-        if isinstance(gate, AppendGate):
-            request = gate.bind(request)
-    expected = [*list_names("value", log.types.value), *list_awaited(log.types.value, inferred)]
-    return wider, replace(
-        resolve_changes(wider, request),
-        new_columns=tuple(name for name in list_names("value", value) if name not in expected),
-        read_known_keys=functools.partial(read_known_keys, log),
-        find_unused_columns=functools.partial(find_unused_columns, log),
-    )
-
-
-def parse_and_evolve(
-    context: TopicContext,
-    source: TabularInput | RecordSource,
-    mapping: RowMapping,
-    options: AppendOptions,
-    captured: CapturedEnd,
-    now: int,
-    rewrite: Rewrite = lambda log, request, end, now: request,
-    *,
-    fit: bool = True,
-) -> tuple[Request, CapturedEnd]:
-    """Map and parse the input. Add and widen the columns that it needs, once it is known to be valid."""
-    # Adding columns changes the log's state, which ``as_of`` forbids.
-    policy = context.config.text("unknown.columns") if options.as_of is None else "fail"
-    checks_columns = isinstance(options.gate, AppendGate) and options.gate.needs_columns
-    if options.is_shared and checks_columns and not isinstance(source, TabularInput):
-        raise MustSplit("the suite checks which fields a file has", options.deliveries)
-    # Repeats only if another writer has changed the topic's types in the meantime.
-    while True:
-        wider, request = parse_input(context.log, source, mapping, policy, options.gate, fit=fit)
-        if wider.types == context.types:
-            return request, captured
-        if options.is_shared:
-            # The file that changes a type chooses it alone, and the files after it are judged by the new one.
-            with tables.translate_errors(context.name), tables.translate_input_errors():
-                first = find_widening_file(request.rows, context.types.value, wider.types.value)
-            raise MustSplit("a file changes the topic's types", first)
-        is_drift = policy == "add" and all(
-            item.added for item in plan_type_changes(context.types.value, wider.types.value)
-        )
-        added = _add_columns(context, wider, rewrite(wider, request, captured.end, now), options, captured, now)
-        captured = append.capture_end(context.log, replace(options, epoch=captured.end.epoch), context.cached_end)
-        if context.types == wider.types:
-            notice = f"Added to the topic under unknown.columns=add: {added}."
-            if not is_drift:
-                notice = f"To fit the input, the topic now has {added}. See its setting {INFERRED}."
-            elif request.events:
-                notice += (
-                    " If the messages have no schemas, a decimal, binary, date or time column is stored undecoded:"
-                    " declare a column of that type and fill it with select."
-                )
-            return replace(request, warnings={**request.warnings, notice: 0}), captured
-
-
-def _add_columns(
-    context: TopicContext, wider: TopicLog, request: Request, options: AppendOptions, captured: CapturedEnd, now: int
-) -> str:
-    """Validate a request against wider types, then widen the topic. Return the changed columns as text."""
-    log = context.log
-    value = wider.types.value
-    added = ", ".join(
-        f"{'.'.join(change.path[1:])} {change.kind}" for change in plan_type_changes(log.types.value, value)
-    )
-    try:
-        list_flat_columns(log.types.key, frames.parse_type(context.spark, format_ddl(value), what="value"))
-    except InvalidConfig as error:
-        raise InvalidRequest(
-            f"Cannot add {added}: {error}", effect=NOTHING_WRITTEN, fix="Rename, cast or drop the column with select."
-        ) from error
-    require_publishable(log, log.config, value)
-    append.validate(wider, request, options, captured.end, now)
-    context.prepare_write()
-    try:
-        if context.types == log.types:
-            configure.widen(log, value, now=now)
-    except InvalidConfig:
-        context.prepare_write()
-        if context.types == log.types:
-            raise
-    context.cached_end = None
-    context.prepare_write()
-    require_same_settings(log)
-    return added

@@ -6,8 +6,9 @@ import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from lakelog.api.append import build_opener, create_append_gate, flag_undone_deletes, parse_and_evolve
+from lakelog.api.append import build_opener, create_append_gate, flag_undone_deletes
 from lakelog.api.context import TopicContext
+from lakelog.api.parsing import parse_and_evolve
 from lakelog.errors import NOTHING_WRITTEN, Refused
 from lakelog.ingest.files.file_order import BY_CHARACTER, sort_paths
 from lakelog.ingest.identity import InputIdentity

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api import append
 from lakelog.api.context import TopicContext
+from lakelog.api.parsing import parse_input
 from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidRequest, Refused
 from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
@@ -75,7 +76,7 @@ def sync_dump(
         opened = append.open_source(context, source, files, mapping)
         with translate_mapping_errors(mapping):
             policy = context.config.text("unknown.columns")
-            log, dump = append.parse_input(context.log, opened, mapping, policy, fit=True)
+            log, dump = parse_input(context.log, opened, mapping, policy, fit=True)
             warnings = comparer(log, dump, end, context.clock()).warnings
         return Synced(context.name, None, dry_run, dict(warnings), **comparer.counts)
     token = SyncToken(token) if isinstance(token, str) else token

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api import append, sync
+from lakelog.api.parsing import parse_input
 from lakelog.api.topic import Topic
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.columns import fold_name, list_names
@@ -107,7 +108,7 @@ class Comparison:
         policy = "add" if topic.config.text("unknown.columns") == "add" else "ignore"
         with translate_mapping_errors(mapping):
             opened = append.open_source(topic._context, rows, FileOptions(), mapping)
-            self._log, request = append.parse_input(replace(topic.log, types=self._log.types), opened, mapping, policy)
+            self._log, request = parse_input(replace(topic.log, types=self._log.types), opened, mapping, policy)
         self._rows = extent.rows
         return request.rows.filter("NOT tombstone").selectExpr("key", "value", "problem", "true AS in_source")
 
