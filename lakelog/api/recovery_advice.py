@@ -89,7 +89,8 @@ def _name_uniquely(removal: Removal, appends: Appends) -> str:
     loads = {load.id: load for load in appends.list_loads()}
     is_separable = len(loads[batch].files) == 1 or all(row.file_ranges for row in appends.batches[batch])
     paths = [path for load in loads.values() for path in load.files if path not in load.reverted_files]
-    for name in filter(None, (removal.input.name, removal.path)) if is_separable else ():
-        if not name.startswith("-") and sum(is_named(path, name) for path in paths) == 1:
-            return name
+    if is_separable:
+        for name in filter(None, (removal.input.name, removal.path)):
+            if not name.startswith("-") and sum(is_named(path, name) for path in paths) == 1:
+                return name
     return batch[:SHORT_ID_LENGTH]

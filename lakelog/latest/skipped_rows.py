@@ -60,13 +60,16 @@ def _mark_instead_of_skipping(mapping: RowMapping) -> RowMapping | None:
     nested = {lift[0][0].lower() for item in mapping.select if (lift := parse_lift(item))}
     choices: list[str] = []
     conditions: list[str] = []
-    for term in split_conjuncts(mapping.where) if mapping.where else ():
-        names = {path[0].lower() for path in find_references(term)}
-        # On its own, source is an ordinary column.
-        reads_origin = any(path[0].lower() in ORIGIN_COLUMNS and path != ("source",) for path in find_references(term))
-        is_choice = reads_origin or (bool(nested) and nested.isdisjoint(names))
-        # A term may end in a comment.
-        (choices if is_choice else conditions).append(f"({term}\n)")
+    if mapping.where:
+        for term in split_conjuncts(mapping.where):
+            names = {path[0].lower() for path in find_references(term)}
+            # On its own, source is an ordinary column.
+            reads_origin = any(
+                path[0].lower() in ORIGIN_COLUMNS and path != ("source",) for path in find_references(term)
+            )
+            is_choice = reads_origin or (bool(nested) and nested.isdisjoint(names))
+            # A term may end in a comment.
+            (choices if is_choice else conditions).append(f"({term}\n)")
     if not conditions:
         return None
     matches = " AND ".join(f"try_cast({term} AS BOOLEAN)" for term in conditions)

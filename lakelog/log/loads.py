@@ -139,18 +139,19 @@ def read_loads(log: TopicLog, limit: int | None) -> list[Load]:
     loads = {load.id: load for load in appends.list_loads()[:limit]}
     # For each load that the versions so far have all merged, the oldest of them.
     oldest: dict[str, int | None] = dict.fromkeys(loads)
-    for state in walk_back(log) if loads else ():
-        if state.progress is None:
-            break
-        for batch, version in list(oldest.items()):
-            if _has_merged(state.progress, appends.batches[batch]):
-                oldest[batch] = state.first
-                loads[batch] = replace(loads[batch], merged=True)
-            else:
-                loads[batch] = replace(loads[batch], version=version)
-                del oldest[batch]
-        if not oldest:
-            break
+    if loads:
+        for state in walk_back(log):
+            if state.progress is None:
+                break
+            for batch, version in list(oldest.items()):
+                if _has_merged(state.progress, appends.batches[batch]):
+                    oldest[batch] = state.first
+                    loads[batch] = replace(loads[batch], merged=True)
+                else:
+                    loads[batch] = replace(loads[batch], version=version)
+                    del oldest[batch]
+            if not oldest:
+                break
     return list(loads.values())
 
 

@@ -18,10 +18,11 @@ def find_superseded(states: Sequence[Mapping[str, Any] | None]) -> set[int]:
     highest: dict[Hashable, tuple[Any, int]] = {}
     positions = set()
     for index, state in enumerate(states):
-        for field, value in _list_fields(state).items() if state else ():
-            positions.add(index)
-            if field not in highest or value >= highest[field][0]:
-                highest[field] = value, index
+        if state:
+            for field, value in _list_fields(state).items():
+                positions.add(index)
+                if field not in highest or value >= highest[field][0]:
+                    highest[field] = value, index
     return positions - {index for _, index in highest.values()}
 
 

@@ -301,8 +301,9 @@ class AppendGate:
             return answer
         run = self.record_verdict(answer.version)
         warnings = self.verdict.warnings() | deletes.list_warnings(self.verdict.findings)
-        for name in sorted(self._skipped) if answer.records else ():
-            log_warning("%s: rule %s was not checked: it reads input that these records lack.", self.log.name, name)
+        if answer.records:
+            for name in sorted(self._skipped):
+                log_warning("%s: rule %s was not checked: it reads input that these records lack.", self.log.name, name)
         return replace(answer, quarantined=self.verdict.quarantined, warnings=warnings, run=run)
 
     def record_verdict(self, version: int | None) -> str | None:

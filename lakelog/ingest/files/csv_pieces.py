@@ -335,8 +335,9 @@ def _build_regular_batch(
 
     rows = len(columns[0])
     heights: Any = pyarrow.repeat(1, rows)
-    for column in columns if lines > rows else ():
-        heights = compute.add(heights, compute.count_substring(column, "\n").fill_null(0))
+    if lines > rows:
+        for column in columns:
+            heights = compute.add(heights, compute.count_substring(column, "\n").fill_null(0))
     no_text = pyarrow.nulls(rows, pyarrow.string())
     return pyarrow.RecordBatch.from_pydict(
         {

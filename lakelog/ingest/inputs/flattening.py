@@ -182,7 +182,8 @@ def expand_structs(table: TabularInput, sides: tuple[str, ...]) -> TabularInput:
     if "value" in structs:
         columns[NO_VALUE] = F.col("value").isNull() | get_column(table.rows, NO_VALUE, "boolean")
         columns |= {name: F.col("value")[name] for name in structs["value"].names}
-    for name in structs["key"].names if "key" in structs else ():
-        field = F.col("key")[name]
-        columns[name] = F.coalesce(field, columns[name]) if name in columns else field
+    if "key" in structs:
+        for name in structs["key"].names:
+            field = F.col("key")[name]
+            columns[name] = F.coalesce(field, columns[name]) if name in columns else field
     return table.with_rows(table.rows.select(*[column.alias(name) for name, column in columns.items()]))

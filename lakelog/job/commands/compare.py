@@ -85,9 +85,10 @@ class _Comparer:
             direct = [source for source in settings.sources.get(name, ()) if isinstance(source, JdbcSource)]
             if table := settings.compared.get(name) or (direct[0] if len(direct) == 1 else None):
                 tables[name] = table
-            for source in settings.sources.get(name, ()) if name not in tables and name not in own.topics else ():
-                with self._catch(name):
-                    source.check(self._lake.topic(name))
+            if name not in tables and name not in own.topics:
+                for source in settings.sources.get(name, ()):
+                    with self._catch(name):
+                        source.check(self._lake.topic(name))
         return settings, dict(sorted(tables.items()))
 
     @contextlib.contextmanager

@@ -145,8 +145,9 @@ def prepare_run(
     if settings.databases:
         settings, plans = _prepare_databases(settings, engines, options.topic, caller, warn)
         sources |= {name: listed for name, listed in settings.sources.items() if name not in settings.topics}
-    for warning in settings.check_configured_topics(engines.cheapest) if options.topic else ():
-        warn(warning)
+    if options.topic:
+        for warning in settings.check_configured_topics(engines.cheapest):
+            warn(warning)
 
     def check_applied(topic: Topic) -> None:
         _require_table_in_project(settings, topic)

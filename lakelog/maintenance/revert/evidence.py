@@ -179,20 +179,21 @@ def complete(log: TopicLog, state: TopicState, target: Target, evidence: Evidenc
 def recover(log: TopicLog, end: LogEnd, evidence: Evidence, needed: Sequence[OffsetRange]) -> tuple[Evidence, int]:
     """Add older versions of the log until they supply these ranges. Also return the number of records still missing."""
     missing = _count_missing(log, end, evidence, needed) if needed else 0
-    for version in _list_versions_before_removals(log, needed) if missing else ():
-        if version in evidence.older:
-            continue
-        wider = replace(evidence, older=[*evidence.older, version])
-        try:
-            remaining = _count_missing(log, end, wider, needed)
-        except (Damaged, NotFound):
-            # VACUUM has removed the files of this version.
-            continue
-        if remaining < missing:
-            evidence = wider
-            missing = remaining
-        if not missing:
-            break
+    if missing:
+        for version in _list_versions_before_removals(log, needed):
+            if version in evidence.older:
+                continue
+            wider = replace(evidence, older=[*evidence.older, version])
+            try:
+                remaining = _count_missing(log, end, wider, needed)
+            except (Damaged, NotFound):
+                # VACUUM has removed the files of this version.
+                continue
+            if remaining < missing:
+                evidence = wider
+                missing = remaining
+            if not missing:
+                break
     return evidence, missing
 
 

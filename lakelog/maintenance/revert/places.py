@@ -64,11 +64,12 @@ class LoadOrder:
     def _find_place(self, part: Part, earlier: Sequence[Part]) -> Place:
         """Return a part's own place, unless its ledger entry names a file that it went before."""
         for _, content in self.appends.tokens.get(part.load.id, ())[:1]:
-            for other in earlier if "before" in content else ():
-                if self._has_entry(other, [content["source"]], {content["before"]}):
-                    load, file = other.place
-                    ahead = [item.place.file for item in earlier if Place(load, -1) < item.place < other.place]
-                    return Place(load, (max(ahead, default=-1) + file) / 2)
+            if "before" in content:
+                for other in earlier:
+                    if self._has_entry(other, [content["source"]], {content["before"]}):
+                        load, file = other.place
+                        ahead = [item.place.file for item in earlier if Place(load, -1) < item.place < other.place]
+                        return Place(load, (max(ahead, default=-1) + file) / 2)
         return part.place
 
     def find_parts(self, sources: Collection[str], keys: Collection[str]) -> list[Part]:

@@ -65,8 +65,9 @@ def summarize_step(result: Step) -> str:
             "publish": lambda: Published(**report).summarize(),
             "check": lambda: f"{report['outcome']}, version {report['version']}",
         }[result.step]()
-    for source in report.get("sources", ()) if result.step == "append" else ():
-        summary = "; ".join([summary, *describe_unloaded_files(source)])
+    if result.step == "append":
+        for source in report.get("sources", ()):
+            summary = "; ".join([summary, *describe_unloaded_files(source)])
     return summary
 
 

@@ -210,9 +210,12 @@ def _choose_kind(section: Any, where: str) -> str:
 
 def _validate(section: Any, types: Mapping[str, SettingType], kind: str, where: str) -> None:
     others = {name for pair in KIND_TYPES.values() for names in pair for name in names}
-    for name in section if isinstance(section, Mapping) else ():
-        if name in others and name not in types:
-            raise InvalidConfig(f"{where}.{name} does not apply here to a {kind} source.", setting=f"{where}.{name}")
+    if isinstance(section, Mapping):
+        for name in section:
+            if name in others and name not in types:
+                raise InvalidConfig(
+                    f"{where}.{name} does not apply here to a {kind} source.", setting=f"{where}.{name}"
+                )
     validate_table(section, types, where)
     for name in ("include", "exclude", "key_columns"):
         if not all(type(item) is str and item for item in section.get(name, ())):

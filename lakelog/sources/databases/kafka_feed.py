@@ -154,18 +154,19 @@ class KafkaFeed(Feed[KafkaDemand]):
             for name, index, offset in (entry.more or {})["offsets"]:
                 loaded[name, index] = max(offset, loaded.get((name, index), 0))
         for name, partitions in self._index.items():
-            for index, state in partitions.items() if fnmatch.fnmatchcase(name, self._source.topic) else ():
-                partition = (name, int(index))
-                ranges = state["tables"].get(origin, [])
-                start = loaded.get(partition, 0)
-                pending = [(max(first, start), end) for first, end in ranges if end > start]
-                floor = self._floors.get(partition, 0) if partition in self._ends else state["end"]
-                if pending and pending[0][0] < floor:
-                    self._report_loss(topic.name, partition, pending[0][0], floor)
-                    state["tables"][origin] = [[max(first, floor), end] for first, end in ranges if end > floor]
-                    pending = [(max(first, floor), end) for first, end in pending if end > floor]
-                if pending:
-                    spans[partition] = pending[0][0], pending[-1][1]
+            if fnmatch.fnmatchcase(name, self._source.topic):
+                for index, state in partitions.items():
+                    partition = (name, int(index))
+                    ranges = state["tables"].get(origin, [])
+                    start = loaded.get(partition, 0)
+                    pending = [(max(first, start), end) for first, end in ranges if end > start]
+                    floor = self._floors.get(partition, 0) if partition in self._ends else state["end"]
+                    if pending and pending[0][0] < floor:
+                        self._report_loss(topic.name, partition, pending[0][0], floor)
+                        state["tables"][origin] = [[max(first, floor), end] for first, end in ranges if end > floor]
+                        pending = [(max(first, floor), end) for first, end in pending if end > floor]
+                    if pending:
+                        spans[partition] = pending[0][0], pending[-1][1]
         number = max((int(name.removeprefix("range ")) for name in entries), default=0)
         return KafkaDemand(identity, origin, epoch, number, spans) if spans else None
 

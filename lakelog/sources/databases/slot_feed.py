@@ -198,9 +198,10 @@ class SlotReader(PostgreSQLReader):
         """All topics, including those that this command leaves out."""
         lake = self.lakes.start_spark()
         topics = {}
-        for name in lake.topics() if lake.is_lake() else ():
-            with contextlib.suppress(LakelogError):
-                topics[name] = lake.topic(name)
+        if lake.is_lake():
+            for name in lake.topics():
+                with contextlib.suppress(LakelogError):
+                    topics[name] = lake.topic(name)
         return topics
 
     def _plan_loads(

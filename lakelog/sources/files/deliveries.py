@@ -166,14 +166,15 @@ def _find_companions(source: DirectorySettings, names: Iterable[str], entries: M
     extensions = set(map(_get_extension, data))
     stems = set(map(get_stem, data))
     series = set(map(get_series, data)) if unknown - companions else set()
-    for name in doubtful if data else ():
-        if name in unknown:
-            is_companion = get_stem(name) in stems or get_series(name) not in series
-        else:
-            last_word = re.split("[/.]", get_stem(name))[-1]
-            is_companion = new[name] not in extensions or bool(COMPANION_NAME.fullmatch(last_word))
-        if is_companion:
-            companions.add(name)
+    if data:
+        for name in doubtful:
+            if name in unknown:
+                is_companion = get_stem(name) in stems or get_series(name) not in series
+            else:
+                last_word = re.split("[/.]", get_stem(name))[-1]
+                is_companion = new[name] not in extensions or bool(COMPANION_NAME.fullmatch(last_word))
+            if is_companion:
+                companions.add(name)
     return companions - _find_like_loaded(companions, entries) if companions else companions
 
 

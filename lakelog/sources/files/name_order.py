@@ -240,8 +240,9 @@ class NameOrder:
         self.positions: dict[str, Position] = {}
         for name, parsed in self._parsed.items():
             self._members.setdefault(parsed.series, []).append(name)
-        for series in self._members if file_order != MODIFIED else ():
-            self._read_series(series)
+        if file_order != MODIFIED:
+            for series in self._members:
+                self._read_series(series)
         others = [name for name in times if name not in self.positions]
         words = [self._parsed[name].random_word for name in others]
         # A word that the names share, such as s3export, is not random.
@@ -375,12 +376,13 @@ class NameOrder:
         for name in new:
             parsed = self._parsed[name]
             readings = self._readings.get(parsed.series, [])
-            for other in self._members[parsed.series] if len(readings) > 1 else ():
-                days = self._parsed[other].days
-                answers = {parsed.days[way] < days[way] for way in readings if way in days and way in parsed.days}
-                first, second = (name, other) if self.precedes(name, other) else (other, name)
-                if len(answers) > 1 and self._times[first] >= self._times[second]:
-                    return Ambiguity(first, second, readings)
+            if len(readings) > 1:
+                for other in self._members[parsed.series]:
+                    days = self._parsed[other].days
+                    answers = {parsed.days[way] < days[way] for way in readings if way in days and way in parsed.days}
+                    first, second = (name, other) if self.precedes(name, other) else (other, name)
+                    if len(answers) > 1 and self._times[first] >= self._times[second]:
+                        return Ambiguity(first, second, readings)
         return None
 
 

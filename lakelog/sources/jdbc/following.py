@@ -167,14 +167,15 @@ def plan_changes(
             changes.retyped[name] = common or wanted
         if column.type.misfit:
             doubtful[column.name] = name
-    for found in doubtful.keys() & reader.find_misfits() if doubtful else ():
-        if (name := doubtful[found]) is None:
-            changes.widened[found] = string
-        else:
-            changes.widened.pop(name, None)
-            changes.retyped.pop(name, None)
-            if types[name] != string:
-                changes.retyped[name] = string
+    if doubtful:
+        for found in doubtful.keys() & reader.find_misfits():
+            if (name := doubtful[found]) is None:
+                changes.widened[found] = string
+            else:
+                changes.widened.pop(name, None)
+                changes.retyped.pop(name, None)
+                if types[name] != string:
+                    changes.retyped[name] = string
     return changes
 
 
