@@ -46,6 +46,7 @@ nav:
       - guides/change-feed.md
       - guides/consumers.md
   - Operate:
+      - guides/recovery.md
       - guides/revert.md
       - guides/snapshots.md
       - guides/change-schema.md
