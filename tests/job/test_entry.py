@@ -317,3 +317,15 @@ def test_launcher_session_is_reused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DATABRICKS_RUNTIME_VERSION", "client.5.0")
     monkeypatch.setattr("lakelog.job.config.settings.local_session", lambda **_: pytest.fail("a session was built"))
     assert Settings(root="main.lakelog", spark={"spark.x": "1"}).open_session() == "the session"
+
+
+@pytest.mark.parametrize("verb", ["merge", "run"])
+def test_debug_prints_the_traceback(verb, tmp_path, capsys) -> None:
+    arguments = ["--topic", "orders", "--config", str(tmp_path / "missing.toml")]
+    code = run(verb, arguments)
+    assert "Traceback" not in capsys.readouterr().err
+
+    assert run(verb, [*arguments, "--debug"]) == code != 0
+    printed = capsys.readouterr()
+    assert "Traceback" in printed.err
+    assert json.loads(printed.out)["error"]

@@ -124,3 +124,15 @@ def test_advice_names_keywords_and_leaves_the_path_alone(lake, tmp_path):
 
     assert str(folder) in caught.value.problem
     assert "recursive=True" in caught.value.fix
+
+
+def test_run_takes_the_options_of_the_command(lake):
+    config = lake.init("orders", "in", **CHOICES)
+    with pytest.raises(InvalidRequest, match="keep requires snapshot='NAME'"):
+        lake.run(config, keep="1 day")
+
+    (run,) = lake.run(config, wait="1 minute", snapshot="nightly", report="run.json", metrics_file="run.prom")
+
+    assert [snapshot.name for snapshot in lake.snapshots()] == ["nightly"]
+    assert run.run in Path("run.json").read_text()
+    assert 'topic="orders"' in Path("run.prom").read_text()

@@ -18,6 +18,7 @@ from lakelog.job.leases import runs_table
 from lakelog.job.reporting import report_files
 from lakelog.model.results import Finding, Run, Verdict
 from lakelog.model.retry import Attempts
+from lakelog.model.warning import log_warning
 from lakelog.quality import findings
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage import tables
@@ -185,20 +186,18 @@ def test_recording_failure_keeps_outcome(lake: Lake, monkeypatch: pytest.MonkeyP
     assert re.match("The metrics file .* cannot be written", refused.error["message"])
 
 
-@pytest.mark.long
-def test_unexpected_error_and_retries_are_reported(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unexpected_error_and_retries_are_reported(lake: Lake, monkeypatch: pytest.MonkeyPatch, caplog) -> None:
     from lakelog.job.running import steps
 
+    caplog.set_level("ERROR", logger="lakelog")
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "x"}])
 
     def merge(*args: object) -> None:
-        import logging
-
         attempts = Attempts("orders", limit=2)
         attempts.start_next()
         attempts.start_next()
-        logging.getLogger("lakelog").warning("not a retry; attempt 2 of 10")
+        log_warning("not a retry; attempt 2 of 10")
         raise ZeroDivisionError("of ours")
 
     monkeypatch.setitem(steps.STEPS, "merge", merge)
@@ -206,6 +205,7 @@ def test_unexpected_error_and_retries_are_reported(lake: Lake, monkeypatch: pyte
     assert (report.outcome, report.exit_code, report.error["error"]) == ("failed", 1, "UNEXPECTED")  # type: ignore[index]
     assert outcomes(report) == {"append": "skipped", "merge": "failed"}
     assert report.retries == [{"step": "merge", "reason": "orders: commit conflict; attempt 2 of 2"}]
+    assert report.warnings == ["not a retry; attempt 2 of 10"]
     assert rows(lake)[0]["error"] == "UNEXPECTED"
 
 
