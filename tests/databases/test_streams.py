@@ -130,6 +130,19 @@ def test_a_widened_log_is_read_with_spark(cli, spark, here):
     assert source.append(engines.start_spark().topic("vans")).records == 1
 
 
+def test_a_bad_file_holds_back_no_earlier_one(cli, here):
+    folder = here / "in"
+    folder.mkdir()
+    configure(here, 'directory = "./in"\ndecode = "debezium"')
+    for key in (1, 2):
+        write_lines(folder, change("vans", "c", key, "first", key))
+    assert list_appended(run_json(cli, "run --all")) == {"vans": 2}
+    write_lines(folder, change("vans", "c", 3, "good", 30))
+    bad = write_lines(folder, change("vans", "c", "x", "bad", 40))
+    assert f"{bad}, line 1" in run(cli, "run --all", 2).err
+    assert read_rows("vans") == [(1, "first"), (2, "first"), (3, "good")]
+
+
 def test_dms_folders(cli, here):
     def write(name, /, **columns):
         (here / "in" / name).parent.mkdir(parents=True, exist_ok=True)

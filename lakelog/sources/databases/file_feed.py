@@ -142,9 +142,10 @@ class FileFeed(Feed[FileDemand]):
         return self._build_share(demand, files) if files else None
 
     def split_share(self, demand: FileDemand, share: Share, error: LakelogError) -> list[Share]:
-        """Split the files as a directory source does, so that each is judged alone."""
+        """Split the files as a directory source does, so that each is judged alone. A final error gets its file."""
         files = [file for file in demand.files if file.name in share.names]
         if len(files) < 2 or not bad_files.may_load_apart(error):
+            bad_files.note_file(error, files[0].name)
             return []
         parts = split_batch(share.token.paths, bad_files.list_culprits(error))
         return [self._build_share(demand, files[part]) for part in parts]

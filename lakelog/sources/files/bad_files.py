@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import (
     ExpectedOffsetMismatch,
+    GateFailed,
     InvalidRecords,
     InvalidRequest,
     LakelogError,
@@ -59,6 +60,12 @@ def may_load_apart(error: LakelogError) -> bool:
     return (
         isinstance(error, (MustSplit, ExpectedOffsetMismatch)) or error.name == "NEEDS_SPARK" or is_input_error(error)
     )
+
+
+def note_file(error: LakelogError, name: str) -> None:
+    """Add the file to an error that its records may have caused, so that a run publishes the files before it."""
+    if is_input_error(error) or isinstance(error, (GateFailed, ExpectedOffsetMismatch)):
+        error.details = {**error.details, "file": name}
 
 
 def list_culprits(error: LakelogError) -> list[str]:

@@ -217,6 +217,7 @@ class _Loader:
                 groups = batches.split_batch([file.path for file in files], bad_files.list_culprits(error))
                 return all(self._load(batch[group]) for group in groups)
             if not bad_files.is_input_error(error):
+                bad_files.note_file(error, batch[0].delivery.name)
                 raise
             if bad_files.can_set_aside(self.topic, self.source, batch[0].delivery, self.listing.contents, error):
                 return self._set_aside(batch[0], error)

@@ -74,7 +74,8 @@ class Inbox:
     def publish(self) -> dict[int, int]:
         """Merge and publish, and return the published rows."""
         self.topic.merge()
-        return dict(self.topic.spark.read.format("delta").load(self.topic.publish().table).collect())
+        table = self.topic.publish().table
+        return dict(self.topic.spark.table(f"delta.`{table}`" if "/" in table else table).collect())
 
     def list_verdicts(self) -> list[tuple[str, str, int | None]]:
         """Return the file, the outcome and the number of records of each verdict."""

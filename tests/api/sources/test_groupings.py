@@ -1,11 +1,15 @@
-"""One seeded history gives the same rows, verdicts and rejected files in any grouping and format."""
+"""One seeded history gives the same rows, verdicts and rejected files in any grouping, format and place."""
 
 import random
 from typing import NamedTuple
 
 import pytest
 
+from lakelog import Lake
 from tests.api.sources.backlogs import QUARANTINE, SMALL, UNIQUE, Inbox
+from tests.job.catalogs import create_schema
+from tests.platforms.connect_server import connect_to
+from tests.platforms.folders import mount
 from tests.quality.folders import make_metric_rule, rows
 
 FORMATS = ("csv", "csv.gz", "parquet", "json", "json.gz")
@@ -68,6 +72,17 @@ def play(inbox, history, formats, runs_after):
 def test_a_backlog_is_judged_file_by_file(lake, tmp_path):
     history = build_history(0, ["short", "large"])
     outcome = play(Inbox(lake, tmp_path / "orders", SUITE, QUARANTINE), history, ["parquet"] * len(history), [])
+    assert outcome == predict(history, has_quarantine=True, is_unique=False)
+
+
+@pytest.mark.long
+def test_over_spark_connect_in_a_catalog_from_a_folder_that_only_spark_reads(spark, tmp_path):
+    history = build_history(0, ["short", "large"])
+    with create_schema(spark) as schema, connect_to(spark) as client:
+        inbox = Inbox(Lake(client, schema), tmp_path / "orders", SUITE, QUARANTINE)
+        inbox.source["directory"] = mount(client, inbox.folder)
+        outcome = play(inbox, history, ["csv.gz"] * len(history), [])
+        assert max(len(load.files) for load in inbox.topic.loads()) > 1
     assert outcome == predict(history, has_quarantine=True, is_unique=False)
 
 

@@ -79,8 +79,9 @@ def test_a_rule_that_raises_holds_back_no_earlier_file(create):
     inbox = create([rows("fragile", "assert_true(qty > 0) IS NULL")])
     inbox.deliver("1.parquet", (1, 1))
     inbox.deliver("2.parquet", (2, 0))
-    with pytest.raises(GateFailed, match="could not be evaluated"):
+    with pytest.raises(GateFailed, match="could not be evaluated") as raised:
         inbox.load()
+    assert raised.value.details["file"] == "2.parquet"
     assert inbox.list_verdicts() == [("1.parquet", "passed", 1), ("2.parquet", "broken", None)]
 
 
