@@ -2,6 +2,9 @@
 
 import uuid
 
+from lakelog.publishing import target
+from lakelog.storage import tables
+
 
 def mount(session, folder):
     """Mount a local directory in a Hadoop file system that pyarrow does not know, and return its URI there."""
@@ -9,3 +12,8 @@ def mount(session, folder):
     cluster = f"c{uuid.uuid4().hex}"
     session.conf.set(f"fs.viewfs.mounttable.{cluster}.link./mounted", folder.as_uri())
     return f"viewfs://{cluster}/mounted"
+
+
+def read_published(lake):
+    """Return the published names of the topic ``people`` by id."""
+    return {row.id: row.name for row in tables.read(lake.spark, target.locate(lake.topic("people").log)).collect()}
