@@ -11,6 +11,7 @@ import pytest
 from pyarrow import parquet
 
 from lakelog import InvalidRequest, Lake, NotFound, NotReady
+from lakelog.cli.main import main
 from lakelog.ingest.files import lines
 from lakelog.sources.files.listing import ends_line, fingerprint_file, hash_unpacked, list_changed, list_files
 from lakelog.storage import input_access, spark_files
@@ -159,4 +160,13 @@ def test_run_names_both_python_versions(lake, folder, monkeypatch):
         patch.setattr(lake.spark.sparkContext, "pythonVer", "3.2")
         lake.run(config)
     lake.run(config)
+    assert read_published(lake) == {1: "Bo"}
+
+
+@pytest.mark.long
+def test_command_line_follows_a_folder(lake, folder, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (folder / "1.csv").write_text("id,name\n1,Bo\n")
+    assert main(["init", "people", mount(lake.spark, folder), "--key-columns", "id"]) == 0
+    assert main(["run", "--all"]) == 0
     assert read_published(lake) == {1: "Bo"}
