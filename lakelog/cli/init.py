@@ -151,7 +151,7 @@ def init(
 
     existing = draft.content.get("topics", {}).get(topic)
     if existing is not None and not start_over:
-        request = topic_setup.recall_formats(request, existing)
+        request = topic_setup.recall_section(request, existing)
     dialog = TerminalDialog(call)
     # Only a replacement needs Spark in a dry run.
     earlier = functools.cache(lambda: replacement.Replacement(open_lake(), request, dialog, existing or {}))
@@ -169,7 +169,7 @@ def init(
         earlier().require_allowed()
         section = earlier().complete_section(derived)
     if not is_repeated or section != existing:
-        draft.put("topics", topic, section, setup.COMMENTS)
+        draft.update("topics", topic, section, setup.COMMENTS)
     with offer():
         missing_files = earlier().review(draft.settings) if is_created else []
     published = None

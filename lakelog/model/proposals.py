@@ -22,7 +22,10 @@ DELETED_NAME = re.compile(r"(.*_)?(deleted|removed)(_at|_on|_date|_time|_flag)?"
 MONEY_NAME = re.compile(
     r"(^|_)(amount|amt|balance|cost|discount|eur|fee|gbp|payment|price|rate|revenue|salary|tax|total|usd)s?(_|$)"
 )
-LABEL_NAME = re.compile(r"(.*_)?(ids|codes|tags|list|phone|mobile|tel|fax|zip|postcode|ip|ip_address|account|ref)")
+LABEL_NAME = re.compile(
+    r"(.*_)?(ids|codes|tags|categories|groups|roles|sizes|list|(tele)?phone|telefono?|mobile?|tel|fax|zip|postcode|ip"
+    r"|ip_address|account|ref)"
+)
 TIME_NAME = re.compile(r"(^|_)(date|datum|day|time|timestamp|created|updated|modified|changed)(_|$)|_(at|on)$")
 DELETE_WORDS = ("d", "del", "delete", "deleted", "remove", "removed")
 TRUE_WORDS = ("1", "t", "true", "y", "yes")

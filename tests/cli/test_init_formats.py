@@ -61,6 +61,8 @@ def read_published(spark):
         (["5/21/2026, 1:05:09 PM"], "TIMESTAMP", {"timestamp_format": "M/d/yyyy, h:mm:ss a"}),
         (["March 3, 2026 1:05pm"], "TIMESTAMP", {"timestamp_format": "MMMM d, yyyy h:mma"}),
         (["21/5/2026 10:00:00.5 +02:00"], "TIMESTAMP", {"timestamp_format": "d/M/yyyy H:mm:ss.SSSSSS XXX"}),
+        (["May 3, 2026 1:05pm"], "TIMESTAMP", {"timestamp_format": ["MMM d, yyyy h:mma", "MMMM d, yyyy h:mma"]}),
+        (["2026/05/21 1:05:09 PM GMT+2"], "TIMESTAMP", {"timestamp_format": "yyyy/M/d h:mm:ss a VV"}),
         (["1219,90", "5"], MONEY, COMMA),
         (["1,219.90", "5"], MONEY, {"thousands_separator": ","}),
         (["1,219,000", "5"], "BIGINT", {"thousands_separator": ","}),
@@ -110,6 +112,30 @@ def test_one_column_decides_for_the_others(cli):
     )
 
 
+def test_a_column_that_starts_with_the_month_overrides_the_usual_reading_of_periods(cli):
+    write(day=["5.21.2026"], updated_at=["6.2.2026"])
+    assert propose(cli)[:2] == ("day DATE, updated_at DATE", {"date_format": "M.d.yyyy"})
+
+
+def test_a_doubtful_century_does_not_affect_other_patterns(cli):
+    write(updated_at=["5/21/2026"], hired=["3/4/85"])
+    assert propose(cli)[:2] == ("updated_at DATE, hired STRING", {"date_format": "M/d/yyyy"})
+    write(day=["5/21/26"], hired=["3/4/85"])
+    assert "'3/4/85' is 2085-03-04" in propose(cli)[2]
+
+
+@pytest.mark.parametrize("keys", [["1,1", "1,10"], ["1.100", "1100"], ["  1", " 10"]])
+def test_the_formats_of_amounts_leave_the_key_as_it_is(cli, keys):
+    write(";", item=keys, price=["1.219,90", "5"])
+    assert 'key = "item STRING"' in cli("init t ./in --dry-run --key-columns item").out
+
+
+def test_a_label_that_the_given_format_reads_is_reported(cli):
+    write(";", categories=["4,5", "12,10"])
+    assert propose(cli)[:2] == ("categories STRING", {})
+    assert "categories, whose values may be identifiers or lists" in propose(cli, "--decimal-comma")[2]
+
+
 def test_three_decimal_places_are_no_doubt_by_themselves(cli):
     write(kg=["1.250", "2.500"], qty=["(5)", "1"])
     assert propose(cli)[:2] == ("kg DECIMAL(18,3), qty BIGINT", SIGNS)
@@ -128,6 +154,12 @@ def test_formats_apply_to_nested_json_but_not_beside_parquet(cli):
         ({"x": ["6/2/2026", "1/1/2026"]}, ["x DATE", "x DATE"]),
         ({"x": ["21/05/26"]}, ["x DATE", "x DATE"]),
         ({"x": ["5/21/85"]}, ["x DATE"]),
+        ({"born": ["5/21/45"]}, ["born DATE"]),
+        (
+            {"price": ["12,50"], "lat": ["52.520"]},
+            [f"price {MONEY}, lat BIGINT", "price STRING, lat DECIMAL(18,3)", f"price {MONEY}, lat STRING"],
+        ),
+        ({"x": ["12.345.678"], "kg": ["1.500"]}, ["x BIGINT, kg BIGINT", "x STRING, kg DECIMAL(18,3)"]),
         ({"x": ["1,200", "950"]}, ["x BIGINT", "x DECIMAL(18,3)"]),
         ({"x": ["1.200", "950"]}, ["x DECIMAL(18,3)", "x BIGINT"]),
         ({"x": ["4,5", "6"]}, [f"x {MONEY}"]),
@@ -166,6 +198,10 @@ def test_an_ambiguous_ordering_column_is_asked_about(cli, monkeypatch):
         (["5/21/2026", "21/5/2026"], "would be compared as text"),
         (["Thu, 21 May 2026 10:00:00"], "would be compared as text"),
         (["2026-05-21", "2026-05-22", "soon"], "has the text 'soon'"),
+        (["2026-05-21 10:05 AM EST", "2026-05-21 01:05 PM EST"], "would be compared as text"),
+        (["2026-05-21 9:05 EST"], "would be compared as text"),
+        (["1", "2", "10", "draft", "beta"], "9 would win over 10"),
+        (["21.05.2026", "22.05.2026", "00.00.0000"], "--null 00.00.0000"),
         (["5/21/2026", "NULL"], "--null NULL"),
         (["46163.5", "46175.25"], "--order-by updated_at"),
         (["46163", "46175"], "format the cells as dates"),
@@ -204,6 +240,32 @@ def test_an_existing_section_keeps_its_formats(cli):
     assert "has [topics.t] already" in cli("init t ./in --dry-run").out
     Path("lakelog.toml").unlink()
     assert propose(cli)[1] == SIGNS
+
+
+@pytest.mark.parametrize("key", ["BIGINT", "STRING", MONEY])
+def test_the_command_that_made_a_section_in_an_earlier_release_can_be_repeated(cli, key):
+    write(updated_at=["6/2/2026", "5/21/2026"])
+    Path("lakelog.toml").write_text(
+        f'root = "./lake"\n[topics.t]\nkey = "id {key}"\nvalue = "updated_at STRING"\n'
+        'sources = [{directory = "./in"}]\n'
+    )
+    answer = cli("init t ./in --yes --dry-run")
+    assert "has [topics.t] already" in answer.out
+    assert "--replace and --order-by updated_at" in answer.err
+
+
+@pytest.mark.long
+def test_a_command_that_makes_every_choice_is_not_stopped_by_a_format(spark, cli):
+    write(day=["5/21/2026"])
+    answer = cli("init t ./in --key-columns id")
+    assert 'value = "day STRING"' in answer.out
+    config = Path("lakelog.toml")
+    config.write_text(config.read_text().replace("sources =", "# From the shop\nsources ="))
+    (advice,) = list_advice(answer.err)
+    assert cli(f"init t ./in --key-columns id --replace --yes {advice}").code == 0
+    assert cli("run --all").code == 0
+    assert read_published(spark) == [(1, datetime.date(2026, 5, 21))]
+    assert "# From the shop\nsources =" in config.read_text()
 
 
 @pytest.mark.parametrize("name", ["1.csv", "1.csv.gz", "1.json", "1.parquet"])
@@ -262,7 +324,7 @@ def test_conditions_are_checked_against_the_start_of_a_large_file(spark, cli, mo
     monkeypatch.setattr("lakelog.ingest.files.csv_files._split_files", lambda *_: pytest.fail("The file was read"))
     Path("in", name).write_text("id,status\n" + "1,a\n" * 9 if name == "1.csv" else '{"id": 1, "status": "a"}\n' * 9)
     assert propose(cli, "--where 'length(status) > 0 AND id BETWEEN 1 AND 5'")[0] == "status STRING"
-    assert "Invalid where" in cli("init t ./in --dry-run --where 'lenght(status) > 0'").err
+    assert "Invalid where" in cli("init t ./in --yes --where 'lenght(status) > 0'").err
 
 
 @pytest.mark.long

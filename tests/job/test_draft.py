@@ -55,3 +55,15 @@ def test_order_by_must_agree_with_the_settings(file):
     file.write_text('[topics.a]\norder_by = "day"\nsettings = {"compaction.strategy" = "offset"}\n')
     with pytest.raises(InvalidConfig, match="topics.a: Ordering by day contradicts compaction.strategy=offset"):
         load(config=str(file))
+
+
+def test_updating_keeps_the_place_and_the_comments_of_a_section(file):
+    start = "root = './lake'\n\n# From the shop\n[topics.a]  # Ann's\n# Never reused\nkey = 'id INT'  # see the wiki\n"
+    end = "\n# Prices\n[topics.b]\nkey = 'INT'\n# The end\n"
+    sources = "sources = [\n  # nightly\n  './in#1',  # by SFTP\n]\n"
+    file.write_text(f"{start}{sources}\n[topics.a.settings]\n# For now\ninput.hazards = 'warn'\n{end}")
+    draft = ConfigDraft(root=None, config=str(file))
+    draft.update("topics", "a", {"key": "id INT", "sources": ["./in"], "settings": {"input.hazards": "fail"}}, {})
+    draft.write()
+    changed = '# nightly\n# by SFTP\nsources = ["./in"]\n# For now\nsettings = {"input.hazards" = "fail"}\n'
+    assert file.read_text() == start + changed + end

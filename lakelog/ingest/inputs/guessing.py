@@ -64,17 +64,20 @@ def to_columns(rows: Iterable[Any]) -> dict[str, list[Any]]:
     return columns
 
 
-def guess_text_type(name: str, values: Iterable[str | None], formats: ValueFormats) -> DataType:
+def guess_text_type(
+    name: str, values: Iterable[str | None], formats: ValueFormats, *, is_key: bool = False
+) -> DataType:
     """Return the type for the sampled fields of a CSV column, which later input can widen."""
     from pyspark.sql.types import StringType
 
     texts = set(filter(None, values))
     found = _read_texts(texts, formats)
-    if found == StringType() and not is_label(name, texts) and (trimmed := trim_numbers(name, texts)) != texts:
+    keeps_spelling = is_key or is_label(name, texts)
+    if found == StringType() and not keeps_spelling and (trimmed := trim_numbers(name, texts)) != texts:
         found = parse_numbers(pick_examples(trimmed), formats) or found
     if not isinstance(found, list):
         return found
-    if is_label(name, texts) and found != parse_numbers(pick_examples(texts), NO_FORMATS):
+    if keeps_spelling and found != parse_numbers(pick_examples(texts), NO_FORMATS):
         return StringType()
     return _guess_number_type(name, found)
 

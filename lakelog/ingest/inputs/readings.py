@@ -31,14 +31,15 @@ PAIR = re.compile(r"\d+,(?!\d{3}\Z)\d+")
 TIME_SHAPE = re.compile(
     r"(?P<first>0{1,4}|[A-Za-z]{3,9})(?P<gap>[-/. ])(?P<second>00?|[A-Za-z]{3,9})(?P<last_gap>(?P=gap)|, )"
     r"(?P<third>0{1,4})"
-    r"(?P<clock>(?:T|,? +)00?:00(?::00(?:[.,]0{1,9})?)?(?:\s?[AaPp][Mm])?(?: ?(?:Z|[+-]00:?00)| UTC)?)?"
+    r"(?P<clock>(?:T|,? +)00?:00(?::00(?:[.,]0{1,9})?)?(?:\s?[AaPp][Mm])?"
+    r"(?: ?(?:Z|[+-]00:?00)| (?:UTC|GMT)(?:[+-]00?)?)?)?"
 )
 # The pattern for each part of a time's shape. The replacements apply in this order.
 CLOCK_PATTERNS = {
     r"[AaPp][Mm]": "a",
     r"[+-]0000": "XX",
     r"Z|[+-]00:00": "XXX",
-    r"UTC": "VV",
+    r"(UTC|GMT)([+-]00?)?": "VV",
     r"T": "'T'",
     r"00?:00(?=.*a)": "h:mm",
     r"00?:00": "H:mm",
@@ -50,6 +51,9 @@ CLOCK_PATTERNS = {
 PLAIN_CLOCKS = ("", " H:mm", " H:mm:ss", " H:mm:ss.SSSSSS")
 # Spark reads a year of two digits as 2000 to 2099, but these are more likely in the century before.
 LATE_YEAR = re.compile(r"\w{1,3}[-/. ]\w+[-/. ][5-9]\d\b")
+# So may any year of birth be.
+SHORT_YEAR = re.compile(r"\w{1,3}[-/. ]\w+[-/. ]\d\d\b")
+BIRTH_NAME = re.compile(r"(?i)birth|born|geburt|(^|_)dob$")
 
 
 class Reading(NamedTuple):
@@ -86,14 +90,33 @@ def _keep_best(readings: Iterable[Reading]) -> list[Reading]:
 def find_time_formats(columns: Columns, given: ValueFormats) -> Finding | None:
     """Find the patterns for the dates and times that ``given`` does not read, or return None if there are none."""
     dated = {name: texts for name, texts in columns.items() if _may_be_times(name, texts)}
+    old = [name for name in dated if any(_may_be_last_century(name, text) for text in dated[name])]
+    finding = _compare_time_formats({name: dated[name] for name in dated if name not in old}, given)
+    # Dates of a doubtful century stay text, unless the patterns of the others would read them too.
+    if finding and not any(
+        guessing.find_time_type(dated[name], ValueFormats(**one.options)) for one in finding.readings for name in old
+    ):
+        return finding
+    return _compare_time_formats({name: dated[name] for name in (*old, *dated)}, given) if old else None
+
+
+def _may_be_last_century(name: str, text: str) -> bool:
+    return bool(SHORT_YEAR.match(text) and (LATE_YEAR.match(text) or BIRTH_NAME.search(name)))
+
+
+def _compare_time_formats(dated: Columns, given: ValueFormats) -> Finding | None:
     unread = [name for name in dated if not guessing.find_time_type(dated[name], given)]
     if not unread:
         return None
     examples = {name: _pick_time(texts) for name, texts in dated.items()}
     readings: list[Reading] = []
+    # A stated pattern replaces spellings such as 02.04.2026, so those need one too. They keep their usual meaning,
+    # unless a column like 5.21.2026 disproves it.
+    usual = [name for name in dated if guessing.find_time_type(dated[name], NO_FORMATS)]
+    month_first = ValueFormats(date_format="M.d.yyyy")
+    is_disproved = any(guessing.find_time_type(dated[name], month_first) for name in dated if name not in usual)
     for order in ("dMy", "Mdy", "yMd"):
-        # A stated pattern replaces spellings such as 02.04.2026, so those need one too, with their usual meaning.
-        orders = {name: "dMy" if guessing.find_time_type(dated[name], NO_FORMATS) else order for name in dated}
+        orders = {name: "dMy" if name in usual and not is_disproved else order for name in dated}
         reading = _try_orders(dated, orders, examples)
         if reading not in readings and not reading.values.keys().isdisjoint(unread):
             readings.append(reading)
@@ -101,7 +124,7 @@ def find_time_formats(columns: Columns, given: ValueFormats) -> Finding | None:
         return None
     gained = {name: examples[name] for name in unread if any(name in reading.values for reading in best)}
     is_contradicted = given.date_format or given.timestamp_format or dated.keys() - best[0].values.keys() - set(unread)
-    is_proven = len(best) == 1 and not is_contradicted and not any(map(LATE_YEAR.match, gained.values()))
+    is_proven = len(best) == 1 and not is_contradicted and not any(map(_may_be_last_century, gained, gained.values()))
     return Finding(best, gained, is_proven)
 
 
@@ -152,6 +175,9 @@ def _derive_patterns(texts: Collection[str], order: str) -> set[_TimePattern]:
                 clock = re.sub(part, letters, clock)
             if date != "yyyy-M-d" or "a" in clock or "," in clock:
                 patterns.add(_TimePattern(date, clock))
+            if "may " in shape.lower():
+                # The next file may have Jun or June.
+                patterns.add(_TimePattern(date.replace("MMM", "MMMM"), clock))
     return patterns
 
 
@@ -224,13 +250,27 @@ def _compare_number_formats(
         usual = [reading.values.keys() for reading in best if current.items() <= reading.values.items()]
         if len(usual) == 1 and all("," not in examples[name] for name in usual[0]):
             best = [one for one in best if current.items() <= one.values.items() or one.values.keys() != usual[0]]
-    changed = [name for name in columns if any(one.values.get(name) != current.get(name) for one in best)]
+    doubted = _list_regrouped(columns, best)
+    if doubted:
+        best += _keep_best(one for one in readings if one.options.get("thousands_separator") != ".")
+    changed = [name for name in (*doubted, *columns) if any(one.values.get(name) != current.get(name) for one in best)]
     if not changed:
         return None
     # The current reading needs an option too, so that it can be chosen.
     confirmation = {} if numbers.has_separators(given) else {"thousands_separator": ","}
     stated_readings = [one._replace(options=one.options or confirmation) for one in best if one.options or confirmation]
     return Finding(stated_readings, {name: examples[name] for name in changed}, is_proven=len(best) == 1)
+
+
+def _list_regrouped(columns: Mapping[str, Sequence[str]], best: Sequence[Reading]) -> list[str]:
+    """List the columns of plain fractions that all readings turn into thousands without proof.
+
+    12,50 in another column does not prove that of a latitude of 52.520, but 1.219,90 does.
+    """
+    is_proven = any(re.search(r"\.\d{3},", text) for text in itertools.chain(*columns.values()))
+    if is_proven or any(one.options.get("thousands_separator") != "." for one in best):
+        return []
+    return [name for name in best[0].values if all(re.fullmatch(r"-?\d+\.\d{3}", text) for text in columns[name])]
 
 
 def _rank_number(text: str) -> tuple[bool, int]:

@@ -12,6 +12,7 @@ from typing import Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, NotReady
 from lakelog.job.config.settings import CONFIG_FILE, Settings, find_config_file, get_root_override, load
+from lakelog.model.toml_editing import edit_section
 from lakelog.model.toml_text import format_key, format_value
 
 if sys.version_info >= (3, 11):
@@ -60,6 +61,16 @@ class ConfigDraft:
         rest = self._remove_section(kind, name) if name in self.content.get(kind, {}) else self._text
         self._text = f"{rest.rstrip()}\n\n{self.addition}"
         self.settings = load(root=self._root, config=str(self.file), text=self._text)
+
+    def update(self, kind: str, name: str, section: Mapping[str, Any], comments: Mapping[str, str]) -> None:
+        """Do what `put` does, but leave an existing section in its place and keep the user's comments."""
+        before = self._text
+        self.put(kind, name, section, comments)
+        edited = edit_section(before, (kind, name), section)
+        # A section that has no header yet is added at the end.
+        if _parse(edited) == _parse(self._text):
+            self._text = edited
+            self.settings = load(root=self._root, config=str(self.file), text=self._text)
 
     def _remove_section(self, kind: str, name: str) -> str:
         """Return the text without a section and its subsections. Comments above the next section stay."""

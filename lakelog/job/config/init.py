@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -317,7 +318,11 @@ def _describe_messages(sample: Sample, keys: Sequence[str], source: Mapping[str,
 
 def is_same_topic(existing: Mapping[str, Any], section: Mapping[str, Any], *, compare_value: bool) -> bool:
     """Return whether two sections make the same choices. Value types that were only inferred need not be compared."""
-    names = ["key", "order_by", *(["value"] if compare_value else [])]
+    names = ["order_by", *(["key", "value"] if compare_value else [])]
+    # A sample may lack the keys that made the topic's type wider than BIGINT.
+    key = re.escape(section["key"]).replace("BIGINT", r"(BIGINT|STRING|DECIMAL\(\d+,\d+\))")
+    if not re.fullmatch(key, existing.get("key", "")):
+        return False
     has_same_sources = _list_sources(existing) == _list_sources(section)
     return has_same_sources and all(existing.get(name) == section.get(name) for name in names)
 

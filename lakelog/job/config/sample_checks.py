@@ -26,10 +26,12 @@ if TYPE_CHECKING:
 NULL_WORDS = ("NULL", "null", "\\N", "NA", "NaN", "N/A", "n/a", "#N/A")
 # A date that starts with its day or month, and so does not sort as text.
 YEAR_LAST = re.compile(r"\d{1,2}[-/. ]\w+[-/. ]\d|([A-Za-z]+,? ){1,2}\d")
+# Nor does one with a field of one digit, or with a 12-hour clock.
+UNSORTED_TIME = re.compile(r"(?i)\d{4}[-/.](\d\d[-/.](\d\d[ T])?)?\d\b|.*\d\s?[AP]M\b")
 WEEKDAY_FIRST = re.compile(r"(Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]*,? \w+ .*\d{4}")
 # Text that stands in for a value: only punctuation, a spreadsheet's error, or a word or date that means none.
 PLACEHOLDER = re.compile(
-    r"(?i)[-\u2013\u2014?.*_/ ]+|#\S+[!?]|none|nan|nat|nil|n\.a\.|unknown|missing|0000-00-00[ 0:]*"
+    r"(?i)[-\u2013\u2014?.*_/ ]+|#\S+[!?]|none|nan|nat|nil|n\.a\.|unknown|missing|(0000-00-00|00[./]00[./]0000)[ 0:]*"
 )
 # The days of the years 1990 to 2049, as spreadsheets number them.
 DAY_NUMBERS = range(32874, 54789)
@@ -59,6 +61,10 @@ def find_apparent_types(sample: Sample) -> dict[str, str]:
 
 def _has_unsortable_numbers(texts: Sequence[str]) -> bool:
     return 2 * sum(map(str.isdigit, texts)) > len(texts) and len(set(map(len, texts))) > 1
+
+
+def _is_unsortable_date(text: str) -> bool:
+    return bool(YEAR_LAST.match(text) or (_is_date_like(text) and UNSORTED_TIME.match(text)))
 
 
 def describe_empty_keys(sample: Sample) -> str:
@@ -97,7 +103,7 @@ def check_order(sample: Sample, name: str) -> list[str]:
             effect=NOTHING_WRITTEN,
             fix=f"Add {spell_option('null', word)}.",
         )
-    date = next(filter(YEAR_LAST.match, texts), None)
+    date = next(filter(_is_unsortable_date, texts), None)
     stray = _find_stray_text(texts)
     as_text = f"To compare them as text, add {_format_type_option(name, 'STRING')}."
     if stray and (date or stray > "9" or not _is_date_like(max(texts))):
@@ -122,6 +128,12 @@ def check_order(sample: Sample, name: str) -> list[str]:
             f"The ordering column {name} has numbers as text, where 9 would win over 10.",
             effect=NOTHING_WRITTEN,
             fix=f"Add {_format_type_option(name, 'BIGINT')}.",
+        )
+    if _has_unsortable_numbers(texts):
+        raise InvalidRequest(
+            f"The ordering column {name} has numbers and other text, so 9 would win over 10.",
+            effect=NOTHING_WRITTEN,
+            fix=f"{as_text} To let the last row win, add {spell_option('order_by', 'none')}.",
         )
     return [
         f"{name} was not recognized as a time or a number, so it is ordered as text. If it is a time,"

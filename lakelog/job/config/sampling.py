@@ -171,7 +171,7 @@ def sample_directory(
     def sample_group(group: Mapping[File, FileRows], formats: ValueFormats) -> Sample:
         file, first = next(iter(group.items()))
         rows = [row for found in group.values() for row in found.rows]
-        schema = _guess_columns(first.form, first.layout, rows, formats)
+        schema = _guess_columns(first.form, first.layout, rows, formats, keys)
         notes = tuple(dict.fromkeys(note for found in group.values() for note in found.notes))
         return Sample(schema, rows, {file.name: partial(open_group, group)}, notes, has_gaps=first.form == "ndjson")
 
@@ -199,17 +199,21 @@ def _find_unrelated_files(files: Mapping[File, FileRows]) -> list[File]:
     return [file for file, names in columns.items() if usual and names and usual.isdisjoint(names)]
 
 
-def _guess_columns(form: str, layout: Any, rows: Sequence[Mapping[str, Any]], formats: ValueFormats) -> StructType:
+def _guess_columns(
+    form: str, layout: Any, rows: Sequence[Mapping[str, Any]], formats: ValueFormats, keys: Sequence[str]
+) -> StructType:
     """Return the columns of files that share a layout: their own, and then those of their folders."""
     from pyspark.sql.pandas.types import from_arrow_schema
     from pyspark.sql.types import LongType, NullType
 
     own = flatten_type("value", from_arrow_schema(layout)) if form == "parquet" else {}
     types = flatten_type("value", clean_names(build_struct(own or dict.fromkeys(layout or (), NullType()))))
-    guess = guess_text_type if form == "csv" else guess_type
     for name, values in to_columns(rows).items():
         if not (own and name in types):
-            types[name] = guess(name, values, formats)
+            if form == "csv":
+                types[name] = guess_text_type(name, values, formats, is_key=fold_name(name) in map(fold_name, keys))
+            else:
+                types[name] = guess_type(name, values, formats)
             if types[name].typeName() == "decimal" and has_whole_floats(name, values):
                 types[name] = LongType()
     return clean_names(build_struct(types))
@@ -298,7 +302,7 @@ def sample_kafka(spark: SparkSession, source: KafkaSource, keys: Sequence[str]) 
     else:
         key_columns = ()
     opened = JsonLines(Request(serialize_records(spark, rows, Types(BinaryType(), BinaryType())), held=True))
-    schema = _guess_columns("ndjson", None, rows, ValueFormats())
+    schema = _guess_columns("ndjson", None, rows, ValueFormats(), keys)
     if key_objects and not has_object_keys and key_columns[0] not in schema.names:
         schema = build_struct({key_columns[0]: StringType(), **{column.name: column.dataType for column in schema}})
     return Sample(schema, rows, {str(source): lambda: opened}, key_columns=key_columns, decode=decode, has_gaps=True)

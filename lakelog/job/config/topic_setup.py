@@ -51,6 +51,7 @@ class SetupRequest:
         deletion_vectors: Use deletion vectors in the latest and the published table.
         settings: Topic settings, which replace those that ``init`` would choose.
         keeps_formats: The topic exists, so no date or number format is added to its source.
+        keeps_arrival: It exists without an ordering column, so none is proposed.
     """
 
     topic: str
@@ -64,6 +65,7 @@ class SetupRequest:
     deletion_vectors: bool
     settings: Mapping[str, Any] = field(default_factory=dict)
     keeps_formats: bool = False
+    keeps_arrival: bool = False
 
     @property
     def source(self) -> Source:
@@ -132,6 +134,10 @@ def derive_section(
     needs_spark = not request.dry_run
     if isinstance(sample, Sample) and isinstance(unmapped, Sample):
         formats = settle_formats(sample, request.source_table, dialog, keys=keys, may_add=not request.keeps_formats)
+        is_unaccepted = formats.proposed and not (request.accept or request.dry_run)
+        if is_unaccepted and not _list_proposals(request, sample, unmapped):
+            # A command that has made every other choice is not stopped.
+            formats = settle_formats(sample, request.source_table, dialog, keys=keys, may_add=False)
         unmapped = formats.apply(unmapped, request.source_table)
         request = replace(request, source_table=formats.source)
         sample = _settle_maps(dialog, cast(Sample, shape(unmapped)))
@@ -157,12 +163,16 @@ def derive_section(
     return section
 
 
-def recall_formats(request: SetupRequest, existing: Mapping[str, Any]) -> SetupRequest:
-    """Give a repeated ``init`` the date and number formats in the topic's section, whatever the files show by now."""
+def recall_section(request: SetupRequest, existing: Mapping[str, Any]) -> SetupRequest:
+    """Give a repeated ``init`` the formats, parts and ordering of the topic's section, whatever the files show."""
     source = next(iter(existing.get("sources", ())), None)
-    is_directory = isinstance(source, Mapping) and "directory" in request.source_table
-    formats = select_formats(source or {}) if is_directory else {}
-    return replace(request, source_table={**formats, **request.source_table}, keeps_formats=True)
+    settled = {}
+    if isinstance(source, Mapping) and "directory" in request.source_table:
+        settled = select_formats(source)
+        if request.choices.sync and init.PARTS_BY_DATE in source:
+            settled[init.PARTS_BY_DATE] = source[init.PARTS_BY_DATE]
+    source_table = {**settled, **request.source_table}
+    return replace(request, source_table=source_table, keeps_formats=True, keeps_arrival="order_by" not in existing)
 
 
 def adjust_section(existing: Mapping[str, Any], derived: Mapping[str, Any], request: SetupRequest) -> dict[str, Any]:
@@ -277,6 +287,13 @@ def _propose_option(
     return replace(request, source_table={**request.source_table, name: value})
 
 
+def _list_proposals(request: SetupRequest, sample: Sample, unmapped: Sample) -> dict[str, Any]:
+    proposed = init.propose(request.topic, sample, request.choices)
+    if request.source.mapping.select and not request.source.mapping.preset:
+        proposed = replace(proposed, delete_when=init.propose(request.topic, unmapped, request.choices).delete_when)
+    return {name: text for name, text in vars(proposed).items() if text is not None}
+
+
 def _settle_choices(
     request: SetupRequest, dialog: Dialog, sample: Sample, unmapped: Sample, formats: Mapping[str, Any]
 ) -> Choices:
@@ -286,13 +303,15 @@ def _settle_choices(
     accepted together with the choices.
     """
     given = request.choices
-    proposed = init.propose(request.topic, sample, given)
-    if request.source.mapping.select and not request.source.mapping.preset:
-        proposed = replace(proposed, delete_when=init.propose(request.topic, unmapped, given).delete_when)
-    proposals = {name: text for name, text in vars(proposed).items() if text is not None}
+    proposals = _list_proposals(request, sample, unmapped)
+    if request.keeps_arrival and (order := proposals.pop("order_by", None)):
+        dialog.warn(
+            f"{request.topic} has no ordering column, so an older change can replace a newer one. To order its rows,"
+            f" {replace_hint()} and {spell_option('order_by', order)}."
+        )
     if answered := dialog.ask(request, sample, proposals):
         return answered
-    if not (given.key_columns or sample.key_columns or proposed.key_columns):
+    if not (given.key_columns or sample.key_columns or "key_columns" in proposals):
         raise InvalidRequest(
             f"Name the columns that identify a row with {name_option('key_columns')}.{describe_empty_keys(sample)}",
             effect=NOTHING_WRITTEN,

@@ -10,8 +10,9 @@ from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs import guessing, readings
 from lakelog.ingest.inputs.readings import Finding, Reading
 from lakelog.ingest.options import ValueFormats
+from lakelog.ingest.values.numbers import has_separators
 from lakelog.ingest.values.texts import is_number
-from lakelog.model.hints import replace_hint, spell_options
+from lakelog.model.hints import name_option, replace_hint, spell_options
 
 if TYPE_CHECKING:
     from lakelog.job.config.sampling import Sample
@@ -60,7 +61,7 @@ def settle_formats(
 
     Args:
         keys: The key columns, if they are known.
-        may_add: The topic is new. An existing one keeps reading its files as it did.
+        may_add: Formats may be proposed or asked for. Otherwise all findings stay open.
     """
     if sample.infer_schema is None:
         return Settled(source, {}, {}, ())
@@ -68,7 +69,7 @@ def settle_formats(
     chosen: dict[str, Any] = {}
     proposed: dict[str, Any] = {}
     open_formats: dict[str, str] = {}
-    warnings = []
+    warnings = _describe_labels(sample, given)
     for finding in _find_formats(sample, given, keys):
         choices = [_describe_reading(reading, finding) for reading in finding.readings]
         names = _join_names(list(finding.examples))
@@ -85,6 +86,24 @@ def settle_formats(
             open_formats |= dict.fromkeys(finding.examples, advice)
             warnings.append(f"{_describe_current(sample, finding)} To choose, {replace_hint()} and {advice}.")
     return Settled({**source, **chosen, **proposed}, proposed, open_formats, warnings)
+
+
+def _describe_labels(sample: Sample, given: ValueFormats) -> list[str]:
+    """Return a warning for the columns that stay text although the user's own formats read them as numbers."""
+    if not (sample.delimiters and has_separators(given)):
+        return []
+    labels = []
+    for column in sample.schema:
+        if column.dataType.typeName() == "string" and column.name not in sample.declared:
+            texts = [str(row[column.name]) for row in sample.rows if row.get(column.name)]
+            if guessing.parse_numbers(texts, given):
+                labels.append(column.name)
+    if not labels:
+        return []
+    return [
+        f"STRING was chosen for {_join_names(labels)}, whose values may be identifiers or lists. To load them as"
+        f" numbers, {replace_hint()} and {name_option('types')}."
+    ]
 
 
 def _find_formats(sample: Sample, given: ValueFormats, keys: Collection[str]) -> list[Finding]:

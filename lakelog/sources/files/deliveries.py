@@ -93,6 +93,8 @@ def take_inventory(source: DirectorySettings, files: Sequence[File], entries: Ma
     for file in finished:
         if file.name not in companions:
             name = _name_dump(source, file.name, markers, folders) if source.sync else file.name
+            if source.parts_by_date and _is_excluded_on_any_date(source, file.name):
+                name = file.name
             groups.setdefault(name, []).append(file)
     # Earlier releases loaded each part on its own. A sender who then wrote no marker is not expected to now.
     needs_marker = (
@@ -139,6 +141,12 @@ def _name_date(name: str) -> str:
     """Return the pattern for all files of a name's date, or the name itself if it has none."""
     date = get_date_text(name)
     return f"*{date}*" if date else name
+
+
+def _is_excluded_on_any_date(source: DirectorySettings, name: str) -> bool:
+    """Return whether ``exclude`` names a kind of file, such as each day's summary, which is then part of no dump."""
+    date = get_date_text(name)
+    return source.excludes(name) and bool(date) and source.excludes(name.replace(date, re.sub(r"\w", "0", date)))
 
 
 def _get_extension(name: str) -> str:

@@ -78,3 +78,9 @@ def test_parts_share_a_date_and_no_keys(tmp_path, name, keys, settings, are_part
     (tmp_path / name).write_bytes(encode([(key, 1) for key in keys]))
     source = parse_source({"directory": str(tmp_path), "sync": True, **settings}, "source", "/")
     assert bool(find_parts(source, ["id"])) == are_parts
+
+
+def test_an_excluded_kind_of_file_is_no_part_but_an_excluded_part_takes_its_dump_along():
+    topic = PlannedTopic(Folder(), sync=True, parts_by_date=True, exclude=["summary_*", "b_20260102.csv"])
+    assert deliver(topic, {"a_20260101.csv": [1], "b_20260101.csv": [2], "summary_20260101.csv": [9]}) == [1, 2]
+    assert deliver(topic, {"a_20260102.csv": [1, 3, 4, 5, 6], "b_20260102.csv": [2]}) == [1, 2]
