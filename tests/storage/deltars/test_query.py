@@ -11,6 +11,7 @@ import pytest
 
 from lakelog import InvalidRequest, NotFound
 from lakelog.api.duckdb_query import query_topics
+from lakelog.api.sql_time_travel import PinnedQuery
 from lakelog.storage.deltars.rows import Rows
 
 COPY = "COPY (SELECT 1 AS a) TO '{file}'"
@@ -52,11 +53,15 @@ QUERIES = [
 ]
 
 
+def run_query(topics, opened, query, at) -> Rows:
+    return query_topics(topics, opened, PinnedQuery(query, {}, query), at)
+
+
 def execute_query(query: str) -> Rows:
     def opened(name: str) -> Any:
         raise AssertionError(name)
 
-    return query_topics([], opened, query, None)
+    return run_query([], opened, query, None)
 
 
 @pytest.mark.parametrize("text", [*WRITES, *UNREADABLE])
@@ -92,15 +97,15 @@ def test_topics_may_share_duckdb_view_names(query: str) -> None:
     listed = sorted(
         name + suffix for name in (*OF_DUCKDB, "orders") for suffix in ("", "_deleted", "_log", "_fresh", "_history")
     )
-    actual = query_topics((*OF_DUCKDB, "orders"), opened, query, None).collect()
+    actual = run_query((*OF_DUCKDB, "orders"), opened, query, None).collect()
     if "TABLES" in query or query == "DESCRIBE":
         assert sorted(row["name"] for row in actual) == listed
     for name in (*OF_DUCKDB, "orders"):
         assert (
-            query_topics((*OF_DUCKDB, "orders"), opened, f"DESCRIBE {name}", None).collect()[0]["column_name"]
+            run_query((*OF_DUCKDB, "orders"), opened, f"DESCRIBE {name}", None).collect()[0]["column_name"]
             == f"of_{name}"
         )
-        assert query_topics((*OF_DUCKDB, "orders"), opened, f"SELECT * FROM {name}", None).columns == [f"of_{name}"]
+        assert run_query((*OF_DUCKDB, "orders"), opened, f"SELECT * FROM {name}", None).columns == [f"of_{name}"]
 
 
 def test_show_lists_topic_named_in_statement() -> None:
@@ -108,7 +113,7 @@ def test_show_lists_topic_named_in_statement() -> None:
         return SimpleNamespace(read_views=lambda names, at: {view: execute_query("SELECT 1 AS n") for view in names})
 
     for query in ("SHOW TABLES", "SHOW ALL TABLES", "SHOW TABLES -- orders", "/* tables_log */ SHOW TABLES"):
-        actual = query_topics(("orders", "tables"), opened, query, None).collect()
+        actual = run_query(("orders", "tables"), opened, query, None).collect()
         assert sorted(row["name"] for row in actual) == [
             f"{name}{kind}" for name in ("orders", "tables") for kind in ("", "_deleted", "_fresh", "_history", "_log")
         ], query
@@ -123,7 +128,7 @@ def test_computed_view_names_resolve() -> None:
         "query_table('ord' || 'ers_log')",
         "query('FROM orders' || '_log')",
     ):
-        frame = query_topics(
+        frame = run_query(
             ("orders",),
             lambda _: topic,
             f"SELECT o.name, p.name AS other FROM {table} o, query_table('Or' || 'ders') p",
@@ -131,7 +136,7 @@ def test_computed_view_names_resolve() -> None:
         )
         assert [row.asDict() for row in frame.collect()] == [{"name": "orders_log", "other": "orders"}], table
     with pytest.raises(NotFound, match="Did you mean orders_log"):
-        query_topics(("orders",), lambda _: topic, "SELECT * FROM query_table('orders' || '_lok')", None)
+        run_query(("orders",), lambda _: topic, "SELECT * FROM query_table('orders' || '_lok')", None)
 
 
 @pytest.mark.parametrize("text", QUERIES)
