@@ -27,7 +27,7 @@ from lakelog.snapshots import time_travel
 from lakelog.snapshots.plan import TRUNCATE
 from lakelog.storage.deltars.stores import require_native
 from lakelog.storage.query_errors import hide_own_query_errors
-from lakelog.storage.versions import require_supported_spark
+from lakelog.storage.versions import require_supported_client, require_supported_spark
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -70,6 +70,7 @@ class BaseLake:
             require_native(location)
         else:
             require_supported_spark(str(getattr(session, "version", "")))
+            require_supported_client()
             hide_own_query_errors()
         self._context = LakeContext(session, location, clock)
 

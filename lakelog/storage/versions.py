@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import functools
 import re
+import sys
 
 from lakelog.errors import NotReady
 
 # The (Spark, Delta) pairs on which `nox -s versions` runs the self-test.
 TESTED_VERSIONS = (("4.0.2", "4.0.0"), ("4.1.1", "4.2.0"), ("4.1.3", "4.4.0"), ("4.2.0", "4.4.1"))
+MIN_DELTA_RS = (1, 6)
 
 
 def parse_series(version: str) -> tuple[int, int] | None:
@@ -25,6 +28,30 @@ def require_supported_spark(version: str) -> None:
             " Databricks 17.3, EMR 8, Glue 6, Dataproc 3 or Fabric 2. For local Spark, run `pip install '.[local]'` in"
             " a lakelog checkout."
         )
+
+
+def require_supported_client() -> None:
+    """Raise `NotReady` if the imported PySpark is older than 4.0. A Spark Connect server may be newer than that."""
+    version = getattr(sys.modules.get("pyspark"), "__version__", "")
+    series = parse_series(version)
+    if series is not None and series < (4, 0):
+        raise NotReady(
+            f"lakelog needs PySpark 4.0 or newer, but this client has PySpark {version}.",
+            fix="Upgrade the client. On Databricks serverless compute, choose environment version 4 or later.",
+        )
+
+
+@functools.cache
+def find_outdated_delta_rs() -> str | None:
+    """Return the installed version of delta-rs if it is too old, as a platform's own may be."""
+    from importlib import metadata
+
+    try:
+        version = metadata.version("deltalake")
+    except metadata.PackageNotFoundError:
+        return None
+    series = parse_series(version)
+    return version if series is not None and series < MIN_DELTA_RS else None
 
 
 def build_delta_coordinates(spark_version: str, delta_version: str) -> str:

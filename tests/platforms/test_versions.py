@@ -11,8 +11,16 @@ import pytest
 
 from lakelog import Lake, NotReady, local_session
 from lakelog.cli import doctor
+from lakelog.cli.console.root import choose_engine
+from lakelog.job.config.settings import Settings
 from lakelog.storage.session import get_launcher_session
-from lakelog.storage.versions import TESTED_VERSIONS, build_delta_coordinates
+from lakelog.storage.versions import (
+    MIN_DELTA_RS,
+    TESTED_VERSIONS,
+    build_delta_coordinates,
+    find_outdated_delta_rs,
+    parse_series,
+)
 from tests.job.recipes import PROJECT, pin
 
 
@@ -28,6 +36,23 @@ def test_old_spark_is_rejected_before_a_failing_import(monkeypatch):
         with pytest.raises(NotReady, match=r"needs Spark 4\.0 or newer, but this is Spark 3\.5\.6"):
             start()
     assert next(doctor.check_packages()).state == "fail"
+
+
+def test_old_client_of_a_new_server_is_rejected(monkeypatch):
+    monkeypatch.setattr(pyspark, "__version__", "3.5.2")
+    with pytest.raises(NotReady, match=r"this client has PySpark 3\.5\.2"):
+        Lake(SimpleNamespace(version="4.1.0"), "main.sales")
+
+
+def test_old_delta_rs_of_a_platform_is_not_used(monkeypatch, request):
+    assert parse_series(pin("deltalake", "native")) == MIN_DELTA_RS
+    monkeypatch.setattr(metadata, "version", lambda name: "1.1.4")
+    find_outdated_delta_rs.cache_clear()
+    request.addfinalizer(find_outdated_delta_rs.cache_clear)
+
+    assert choose_engine(Settings(root="/data/lake"), "auto") == "spark"
+    with pytest.raises(NotReady, match=r"deltalake 1\.1\.4 is too old"):
+        choose_engine(Settings(root="/data/lake"), "native")
 
 
 @pytest.mark.parametrize("version", ["4.0.0", "4.1.1-amzn-0", "4.1.1.5.5.20260101.1", "10.0.0"])

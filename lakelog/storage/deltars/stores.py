@@ -18,6 +18,7 @@ from lakelog.storage.location import is_connect_session
 from lakelog.storage.object_store import LOG_STORE_PREFIXES, explain_foreign_commits, explain_unconditional_spark
 from lakelog.storage.session import read_store_settings
 from lakelog.storage.store_settings import S3_SCHEMES, build_storage_options, get_bucket
+from lakelog.storage.versions import find_outdated_delta_rs
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -80,13 +81,12 @@ def explain_unreadable(root: str) -> str:
     path = to_local_path(root)
     if path is not None and (problem := find_path_problem(path)):
         return problem
-    missing = [name for name in PACKAGES if importlib.util.find_spec(name) is None]
-    return (
-        f"{' and '.join(missing)} {'is' if len(missing) == 1 else 'are'} not installed"
-        " (run `pip install '.[native]'` in a lakelog checkout)"
-        if missing
-        else ""
-    )
+    install = "run `pip install '.[native]'` in a lakelog checkout"
+    if missing := [name for name in PACKAGES if importlib.util.find_spec(name) is None]:
+        return f"{' and '.join(missing)} {'is' if len(missing) == 1 else 'are'} not installed ({install})"
+    if version := find_outdated_delta_rs():
+        return f"deltalake {version} is too old ({install})"
+    return ""
 
 
 def find_path_problem(path: str) -> str:
