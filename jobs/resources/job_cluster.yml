@@ -61,6 +61,18 @@ targets:
             - task_key: doctor
               job_cluster_key: lakelog
               libraries: *libraries
+        pause:
+          job_clusters: *clusters
+          tasks:
+            - task_key: pause
+              job_cluster_key: lakelog
+              libraries: *libraries
+        resume:
+          job_clusters: *clusters
+          tasks:
+            - task_key: resume
+              job_cluster_key: lakelog
+              libraries: *libraries
         restore:
           job_clusters: *clusters
           tasks:

@@ -1,4 +1,4 @@
-# Run manually. The job is a dry run unless confirm=yes:
+# Run manually, after the pause job. This job is a dry run unless confirm=yes:
 #   databricks bundle run restore --params to=before-migration
 #   databricks bundle run restore --params to=before-migration,confirm=yes
 resources:
@@ -26,7 +26,7 @@ resources:
         - name: topic
           default: ${var.topic}
         - name: to
-          # Required: a snapshot name or id, a table version or a time.
+          # Required: a snapshot name or id, a version, published:N or a time.
           default: ""
         - name: log
           # truncate moves later records to the quarantine; keep lets the next merge replay them.

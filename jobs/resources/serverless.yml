@@ -46,6 +46,16 @@ targets:
           tasks:
             - task_key: doctor
               environment_key: lakelog
+        pause:
+          environments: *environments
+          tasks:
+            - task_key: pause
+              environment_key: lakelog
+        resume:
+          environments: *environments
+          tasks:
+            - task_key: resume
+              environment_key: lakelog
         restore:
           environments: *environments
           tasks:

@@ -25,7 +25,7 @@ def referred(text: str, given: dict[str, str]) -> str:
 @pytest.mark.parametrize("target", TARGETS)
 def test_bundle_parameters_parse(target: str) -> None:
     jobs = bundle(target)
-    assert RECIPES <= set(jobs)
+    assert RECIPES | {"pause", "resume"} <= set(jobs)
     for name, job in jobs.items():
         values = {parameter["name"]: parameter["default"] for parameter in job["parameters"]} | (
             {"to": "friday", "load": "bad.csv"} if name in ("restore", "revert") else {}
@@ -64,7 +64,7 @@ def test_bundle_concurrency_timeouts_and_alerts(target: str) -> None:
             assert "--dry-run" in job["tasks"][0]["python_wheel_task"]["parameters"]
             assert job["tasks"][2]["depends_on"] == [{"task_key": "confirmed", "outcome": "true"}]
             assert job["email_notifications"]["on_start"] == [ALERT]
-        elif name in ("apply", "doctor"):
+        elif name in ("apply", "doctor", "pause", "resume"):
             assert not {"schedule", "trigger", "continuous"} & set(job)
         else:
             assert job["schedule"].get("pause_status") == ("PAUSED" if name == "run" else None)
@@ -136,9 +136,15 @@ def test_tasks_run_in_a_catalog(spark, tmp_path, monkeypatch, capsys) -> None:
         assert run_job("run") == {1: "new"}
         (tmp_path / "in" / "2.csv").write_text("id,status\n1,wrong\n")
         assert run_job("run") == {1: "wrong"}
+        run_job("pause", reason="wrong statuses")
+        (tmp_path / "in" / "3.csv").write_text("id,status\n3,new\n")
+        assert run_job("run") == {1: "wrong"}
         assert run_job("revert", load="2.csv") == {1: "new"}
         orders = Lake(spark, root).topic("orders")
+        assert orders.status().pause.reason == "wrong statuses"
         orders.append([{"id": 2, "status": "new"}])
         orders.merge()
         assert run_job("restore", to=f"daily-{DAY}") == {1: "new"}
         assert run_job("maintain") == {1: "new"}
+        run_job("resume")
+        assert run_job("run") == {1: "new", 3: "new"}
