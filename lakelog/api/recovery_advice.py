@@ -30,6 +30,13 @@ def _spell_revert(topic: str, name: str) -> str:
     return choose_hint(spell_command("revert", topic, name, publish=True), spell_command("revert", topic, name))
 
 
+def _spell_undo_and_revert(topic: str, undo: UndoPoint, revert: str, *, is_paused: bool) -> list[str]:
+    """Spell both inside a pause, because a run between them would publish the bad rows."""
+    if is_paused:
+        return [spell_restore(topic, undo, publish=False), revert]
+    return [spell_restore(topic, undo, publish=False, pause=True), revert, spell_command("resume", topic)]
+
+
 def add_inputs(result: Restored, removals: Sequence[Removal]) -> Restored:
     """Add the inputs that will load again, and those that cannot."""
     return replace(
@@ -39,7 +46,9 @@ def add_inputs(result: Restored, removals: Sequence[Removal]) -> Restored:
     )
 
 
-def add_commands(result: Restored, removals: Sequence[Removal], appends: Appends, undo: UndoPoint | None) -> Restored:
+def add_commands(
+    result: Restored, removals: Sequence[Removal], appends: Appends, undo: UndoPoint | None, *, is_paused: bool
+) -> Restored:
     """Add the commands for the usual case, in which the first input after the restore point is the bad one.
 
     A requeue would give the good records new offsets, and a dump's records are only its differences from the bad one.
@@ -49,7 +58,7 @@ def add_commands(result: Restored, removals: Sequence[Removal], appends: Appends
     if suspect is None or _is_database_read(suspect):
         return result
     revert = _spell_revert(result.topic, _name_uniquely(suspect, appends))
-    instead = [] if undo is None else [spell_restore(result.topic, undo, publish=False), revert]
+    instead = [] if undo is None else _spell_undo_and_revert(result.topic, undo, revert, is_paused=is_paused)
     keep_out = []
     if suspect.is_source_file:
         keep_out = [revert]

@@ -226,7 +226,7 @@ def _add_advice(context: TopicContext, planned: _Planned, report: Restored, end:
         if planned.previous is None or not plan.is_on_history(planned.target, end)
         else plan.UndoPoint(planned.previous, end.version)
     )
-    return recovery_advice.add_commands(report, removals, appends, undo)
+    return recovery_advice.add_commands(report, removals, appends, undo, is_paused=context.pause is not None)
 
 
 def _snapshot_restored_state(context: TopicContext) -> None:

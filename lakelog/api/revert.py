@@ -38,7 +38,7 @@ def revert_loads(context: TopicContext, names: Sequence[str], *, dry_run: bool, 
         require_writable(log, known)
         state = read_topic_state(log, known)
         appends = Appends(log, state.end.version)
-        choice = choice or choose(log.name, appends, names)
+        choice = choice or choose(log.name, appends, names, reload=reload)
         target = Target.of(appends, choice)
         result = _describe(context, state, target)
         if reload:

@@ -101,7 +101,11 @@ def recover(lake, folder, kind):
     reader = Lake(lake.root) if "/" in lake.root else lake
     assert names(reader.topic("orders").status().lost_files) == ["d3.csv"]
 
-    follow(lake, *restored.bring_back)
+    follow(lake, restored.bring_back[0])
+    shop.run()
+    shop.assert_publishes(1)
+    follow(lake, *restored.bring_back[1:])
+    assert shop.topic.resume().repeated
     shop.run()
     shop.assert_publishes(1, 3)
     assert shop.topic.status().lost_files == []

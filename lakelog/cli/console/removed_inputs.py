@@ -25,6 +25,9 @@ def describe_removed(result: Restored) -> Iterator[str]:
     if result.bring_back:
         yield f"to {then}bring back {f'all but {result.suspect}' if result.suspect else 'those records'}:"
         yield from (f"  {command}" for command in result.bring_back)
+    if result.suspect and any(item.source for item in result.lost) and len(result.lost) + len(result.reloading) > 1:
+        first = "do not restore" if result.dry_run else "undo this restore"
+        yield f"if another one is bad, {first}, and revert that one, which keeps the rows of all others"
 
 
 def describe_lost_files(topic: str, files: Sequence[RemovedInput]) -> Iterator[str]:

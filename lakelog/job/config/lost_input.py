@@ -38,6 +38,9 @@ def find_lost_input(topic: Topic, sources: Sequence[Source]) -> LostInput:
     identities = [name for name in ledger.list_sources(topic.log) if name.startswith(f"{DirectorySource.KIND} ")]
     entries = [entry for identity in identities for entry in ledger.read_entries(topic.log, identity).values()]
     missing = _list_missing(entries, present)
+    # A dump replaces the one that it overwrites.
+    has_only_dumps = all(source.sync for source, _ in listings)
+    overwritten = [] if has_only_dumps else _list_overwritten(entries, present)
     # After a restore, only the quarantine has these, and it is deleted with the topic.
     missing += [lost.name for lost in find_lost_files(topic.log) if lost.name not in missing]
 
@@ -50,6 +53,11 @@ def find_lost_input(topic: Topic, sources: Sequence[Source]) -> LostInput:
             f"{format_count(len(missing), 'loaded file')} cannot be loaded again: {_format_names(missing)}. Rows that"
             " no other file has will leave the table. To keep them, put that into the source before the next run."
         )
+    if overwritten:
+        warnings.append(
+            f"Only the newest delivery of {_format_names(overwritten)} can be loaded again. Rows that only its earlier"
+            " deliveries had will leave the table. To keep them, put those into the source before the next run."
+        )
     if records := sum(load.records for load in direct if not load.files):
         warnings.append(f"No source has what was appended directly or requeued: {format_count(records, 'record')}.")
     for source, files in listings:
@@ -58,7 +66,7 @@ def find_lost_input(topic: Topic, sources: Sequence[Source]) -> LostInput:
             warnings.append(
                 f"The next run would load what you reverted: {', '.join(reverted)}. Move that out of {source} first."
             )
-    return LostInput(missing, warnings)
+    return LostInput(list(dict.fromkeys([*missing, *overwritten])), warnings)
 
 
 def _list_loadable(source: DirectorySource) -> list[File]:
@@ -83,9 +91,25 @@ def _list_missing(entries: Sequence[LedgerEntry], present: Sequence[File]) -> li
     return sorted(entry.name for entry in absent if entry.content not in digests)
 
 
+def _list_overwritten(entries: Sequence[LedgerEntry], present: Sequence[File]) -> list[str]:
+    """List the names with an earlier delivery that is neither in another file nor the start of the current one."""
+    contents = Contents()
+
+    def has_content(file: File, earlier: LedgerEntry) -> bool:
+        if file.name == earlier.name and file.size > earlier.size:
+            return contents.hash_start(file, earlier.size) == earlier.content
+        return file.size == earlier.size and contents.hash(file) == earlier.content
+
+    def is_lost(earlier: LedgerEntry) -> bool:
+        has_rows = not (earlier.reverted or earlier.skipped or earlier.is_empty)
+        return has_rows and not any(has_content(file, earlier) for file in present)
+
+    return sorted(entry.name for entry in entries if any(map(is_lost, entry.earlier)))
+
+
 def _is_reverted(entry: LedgerEntry | None, file: File) -> bool:
-    """Return whether a file was reverted, and has not been corrected since."""
-    return entry is not None and entry.reverted and Contents().hash(file) == entry.content
+    """Return whether a file was reverted, and has been neither corrected nor marked to load again."""
+    return entry is not None and entry.reverted and not entry.reload and Contents().hash(file) == entry.content
 
 
 def _format_names(names: Sequence[str]) -> str:

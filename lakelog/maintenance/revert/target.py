@@ -86,8 +86,8 @@ class Target:
         return offset.between(min(self.firsts.values()), max(part.end for part in self.ranges) - 1) & exact
 
 
-def choose(topic: str, appends: Appends, names: Iterable[str]) -> dict[str, list[str] | None]:
-    """Resolve ids, prefixes of ids and file names.
+def choose(topic: str, appends: Appends, names: Iterable[str], *, reload: bool = False) -> dict[str, list[str] | None]:
+    """Resolve ids, prefixes of ids and file names. With ``reload``, a reused name means the file that is skipped.
 
     Raises:
         NotFound: A name matches nothing (LOAD_NOT_FOUND).
@@ -97,7 +97,8 @@ def choose(topic: str, appends: Appends, names: Iterable[str]) -> dict[str, list
     loads = [load for load in list_revertible(appends) if load.id not in repeats]
     choice: dict[str, list[str] | None] = {}
     for name in names:
-        matches = _match_files(topic, appends, loads, name) or _match_dump(topic, appends, loads, name)
+        candidates = _prefer_skipped(loads, name) if reload else loads
+        matches = _match_files(topic, appends, candidates, name) or _match_dump(topic, appends, loads, name)
         for load, file in matches or [(_match_id(topic, appends, loads, name), None)]:
             chosen = choice.get(load.id, [])
             whole = file is None or chosen is None or load.files == [file]
@@ -118,6 +119,16 @@ def list_revertible(appends: Appends) -> list[Load]:
         load = Load(batch, time, source=None, files=files, position=None, token=None, records=0, offsets={})
         others.append(replace(load, reverted=True, reverted_files=files) if reverted else load)
     return sorted([*others, *appends.list_loads()], key=lambda load: load.time, reverse=True)
+
+
+def _prefer_skipped(loads: Sequence[Load], name: str) -> Sequence[Load]:
+    """Return only the newest load of a name if that file is reverted, so that earlier deliveries under it stay."""
+    matches = [(load, path) for load in loads for path in load.files if is_named(path, name)]
+    for newest, file in matches[:1]:
+        # A load that only the ledger has knows the file's name, but not its path.
+        if file in newest.reverted_files and all(is_named(path, file) or is_named(file, path) for _, path in matches):
+            return [newest]
+    return loads
 
 
 def _match_dump(topic: str, appends: Appends, loads: Sequence[Load], name: str) -> list[tuple[Load, str | None]]:

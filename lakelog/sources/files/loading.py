@@ -13,7 +13,7 @@ from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.files.partitions import FileInDirectory
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.staging.hazards import Hazard, apply_policy
-from lakelog.log import ledger
+from lakelog.log import ledger, withdrawn
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.loads import Appends
 from lakelog.maintenance.revert.places import LoadOrder
@@ -103,6 +103,7 @@ def find_new_files(
             has_versions=topic.rule.versioned,
             settings=bad_files.hash_settings(topic, source) if has_set_aside else "",
             find_copies=find_copies,
+            read_withdrawn=lambda: _read_withdrawn(topic, source) if end.epoch else {},
         )
     except LakelogError as error:
         extend_message(error, before=f"{topic.name}:")
@@ -117,6 +118,13 @@ def find_new_files(
             has_entry=lambda entry: _is_file_of(entry, by_name.get(entry.name), contents),
         )
     return Listing(plan, entries, contents, end.epoch)
+
+
+def _read_withdrawn(topic: Topic, source: DirectorySettings) -> dict[str, int]:
+    """Return when each file that a restore removed was first loaded."""
+    entries = [entry for name in source.identities for entry in withdrawn.read_withdrawn_entries(topic.log, name)]
+    times = [(entry["name"], entry.get("taken", 0)) for entry in entries if not entry.get("skipped")]
+    return dict(sorted(times, reverse=True))
 
 
 def _is_file_of(entry: LedgerEntry, file: File | None, contents: Contents) -> bool:

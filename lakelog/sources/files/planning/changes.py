@@ -60,9 +60,11 @@ class ChangePlanner(Planner):
         return self._place_new(delivery)
 
     def _place_new(self, delivery: Delivery) -> Load:
+        name = delivery.files[0].name
+        if successors := self._list_successors(name):
+            return self._insert_before(delivery, successors, is_certain=True)
         if not self.policy.needs_order:
             return Load(delivery)
-        name = delivery.files[0].name
         later = self._list_newer(name)
         match = None if later else self.matches.get(name)
         if self.policy is Policy.LENIENT:
@@ -74,10 +76,25 @@ class ChangePlanner(Planner):
             return Load(delivery, placement=Placement(keys, doubt, is_certain=False) if keys else None)
         return self._put_before(delivery, later, is_certain=False)
 
+    def _list_successors(self, name: str) -> list[LedgerEntry]:
+        """If a restore removed a file of this name, list the newer files that were loaded after it."""
+        if self.policy is Policy.VERSIONS or self.source.is_change_stream:
+            return []
+        newer = self._list_newer(name)
+        if not newer or (taken_ms := self.read_withdrawn().get(name)) is None:
+            return []
+        if self.policy is Policy.STRICT:
+            return newer
+        return [entry for entry in newer if entry.taken_ms >= taken_ms]
+
     def _place_correction(self, delivery: Delivery, reverted: LedgerEntry) -> Load:
         is_correction = self._is_ordered(reverted.name) or reverted.reload or not self._is_reused(reverted)
         if is_correction and reverted.unplaced:
-            return self._put_before(delivery, self._list_later(reverted), is_certain=True)
+            later = self._list_later(reverted)
+            if not self._is_ordered(reverted.name):
+                # After a restore, older files have been loaded again too.
+                later = [entry for entry in later if not is_clearly_before(entry.modified, reverted.modified)]
+            return self._insert_before(delivery, later, is_certain=True)
         return Load(delivery, is_correction=is_correction)
 
     def _place_rewritten(self, delivery: Delivery, previous: LedgerEntry) -> Load:
@@ -106,7 +123,13 @@ class ChangePlanner(Planner):
         return self._list_loaded_after(entry)
 
     def _put_before(self, delivery: Delivery, later: Sequence[LedgerEntry], *, is_certain: bool) -> Load:
-        if not later or self.policy is Policy.ARRIVAL:
+        """Place a late file, unless the last file to arrive is the newest."""
+        if self.policy is Policy.ARRIVAL:
+            return Load(delivery)
+        return self._insert_before(delivery, later, is_certain=is_certain)
+
+    def _insert_before(self, delivery: Delivery, later: Sequence[LedgerEntry], *, is_certain: bool) -> Load:
+        if not later:
             return Load(delivery)
         is_certain = is_certain or self.source.stated_order is not None
         later = sorted(later, key=lambda entry: self.rank[entry.delivery])

@@ -6,13 +6,13 @@ the name, the size and the modification time leave doubt.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from lakelog.log.ledger import LedgerEntry
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.deliveries import take_inventory
 from lakelog.sources.files.listing import File
-from lakelog.sources.files.plan import MTIME_TOLERANCE_MS, REVERTED, Plan
+from lakelog.sources.files.plan import MTIME_TOLERANCE_MS, OUTDATED, REVERTED, Plan
 from lakelog.sources.files.planning.changes import ChangePlanner
 from lakelog.sources.files.planning.dumps import DumpPlanner
 from lakelog.sources.files.planning.policy import resolve_policy
@@ -28,6 +28,7 @@ def plan_loads(
     has_versions: bool = False,
     settings: str = "",
     find_copies: bool = True,
+    read_withdrawn: Callable[[], Mapping[str, int]] = dict,
 ) -> Plan:
     """Compare a listing with the ledger.
 
@@ -35,6 +36,7 @@ def plan_loads(
         has_versions: The topic's rows say which change is the newest, so a late file does no harm.
         settings: A digest of how files are read. A file that was set aside under another one is tried again.
         find_copies: Read new files to recognize their content. Otherwise a copy counts as a load.
+        read_withdrawn: Returns when each file that a restore removed was first loaded. Called only for a late file.
 
     Raises:
         Refused: A loaded file was rewritten, and is not the next delivery under its name (SOURCE_FILE_CHANGED).
@@ -43,11 +45,13 @@ def plan_loads(
     inventory = take_inventory(source, files, entries)
     plan = Plan(passed_over=inventory.unfinished, skipped=inventory.skipped)
     unchanged = set()
+    void_reasons = _list_void_reasons(entries)
     for file in (file for delivery in inventory.deliveries for file in delivery.files):
         entry = entries.get(file.name)
         if (
             entry is not None
             and not entry.reload
+            and entry.skipped not in void_reasons
             and entry.settings in ("", settings)
             and _is_appended(file, entry, contents)
         ):
@@ -62,9 +66,18 @@ def plan_loads(
     if new:
         policy = resolve_policy(source, has_versions=has_versions)
         create_planner = DumpPlanner if source.sync else ChangePlanner
-        planner = create_planner(source, entries, contents, plan, new=new, unchanged=unchanged, policy=policy)
+        planner = create_planner(
+            source, entries, contents, plan, new=new, unchanged=unchanged, policy=policy, read_withdrawn=read_withdrawn
+        )
         planner.add_loads(inventory, find_copies=find_copies and not source.is_change_stream)
     return plan
+
+
+def _list_void_reasons(entries: Mapping[str, LedgerEntry]) -> set[str]:
+    """List the reasons to skip a dump that no longer hold, because the newer dump was reverted."""
+    loaded = [item for entry in entries.values() for item in (*entry.earlier, entry) if not item.skipped]
+    standing = {entry.delivery for entry in loaded if not entry.reverted}
+    return {f"{OUTDATED} {entry.delivery}" for entry in loaded if entry.delivery not in standing}
 
 
 def _is_appended(file: File, entry: LedgerEntry, contents: Contents) -> bool:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
 import posixpath
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from lakelog.ingest.files.file_order import sort_paths
@@ -39,6 +40,7 @@ class Planner(ABC):
         new: Sequence[Delivery],
         unchanged: set[str],
         policy: Policy,
+        read_withdrawn: Callable[[], Mapping[str, int]],
     ) -> None:
         self.source = source
         self.entries = entries
@@ -47,6 +49,7 @@ class Planner(ABC):
         self.new = new
         self.unchanged = unchanged
         self.policy = policy
+        self.read_withdrawn = functools.cache(read_withdrawn)
         history = [revision for entry in entries.values() for revision in (*entry.earlier, entry)]
         # The ledger's times outlast a copy of the folder.
         times = {entry.delivery: entry.modified for entry in history} | {item.name: item.modified for item in new}
@@ -126,9 +129,12 @@ class Planner(ABC):
 
     def _drop_copies(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
         """Mark the deliveries that only repeat another, and return the others."""
+        names = {delivery.name for delivery in deliveries}
+        outdated = [entry for entry in (*self.history, *self.plan.obsolete) if entry.skipped.startswith(OUTDATED)]
         originals = copies.Originals(
             [
-                *(entry for entry in (*self.history, *self.plan.obsolete) if entry.skipped.startswith(OUTDATED)),
+                # A dump that is no longer outdated is no copy of itself.
+                *(entry for entry in outdated if entry.delivery not in names),
                 *(entry for entry in self.history if not entry.skipped),
             ],
             [file for delivery in deliveries for file in delivery.files],

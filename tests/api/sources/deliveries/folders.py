@@ -65,6 +65,7 @@ class PlannedTopic:
         self.settings = {"directory": "/in", "recursive": True, "file_order": "auto", **settings}
         self.rows = {}
         self.ledger = []
+        self.withdrawn = {}
         self._appended = {}
 
     @property
@@ -72,7 +73,14 @@ class PlannedTopic:
         return parse_source(self.settings, "source", "/")
 
     def plan(self):
-        return plan_loads(self.source, self.folder.list_files(), index_entries(self.ledger), self.folder, settings="s")
+        return plan_loads(
+            self.source,
+            self.folder.list_files(),
+            index_entries(self.ledger),
+            self.folder,
+            settings="s",
+            read_withdrawn=self.withdrawn.copy,
+        )
 
     def run(self):
         """Return the message of the error that stopped the run, or None."""

@@ -1,0 +1,73 @@
+"""Files that return after a restore or revert take their places in the published table."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.job.incidents import INIT, deliver, open_published
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def enter(spark, cli, tmp_path, monkeypatch):
+    """Run a command that must succeed, and return what it says."""
+    monkeypatch.chdir(tmp_path)
+
+    def run(command):
+        result = cli(f"{command} --yes")
+        assert result.code == 0, result
+        return result.out + result.err
+
+    return run
+
+
+def read_amounts():
+    return {row["id"]: row["amount"] for row in open_published().to_pyarrow_table().to_pylist()}
+
+
+def test_an_archived_and_a_corrected_file_return_after_a_later_one(enter):
+    deliver("d1.csv", "1,1")
+    enter(INIT)
+    enter("run --all")
+    deliver("d2.csv", "2,2", "3,2", "4,2")
+    deliver("d3.csv", "3,0", "4,0")
+    deliver("d4.csv", "4,4")
+    enter("run --all")
+    Path("in/d2.csv").rename("d2.csv")
+    assert "if another one is bad, undo this restore" in enter("restore orders --to published:1")
+    enter("revert orders d3.csv")
+    enter("run --all")
+
+    deliver("d3.csv", "3,3", "4,3")
+    enter("run --all")
+    assert read_amounts() == {1: 1, 3: 3, 4: 4}
+    Path("d2.csv").rename("in/d2.csv")
+    enter("run --all")
+    assert read_amounts() == {1: 1, 2: 2, 3: 3, 4: 4}
+
+
+def test_earlier_deliveries_under_a_name_survive_a_reload_and_are_named_before_a_replacement(enter):
+    deliver("orders.csv", "1,1")
+    enter(INIT)
+    enter("run --all")
+    deliver("orders.csv", "2,2")
+    enter("run --all")
+    enter(re.search("lakelog (revert .*)", enter("restore orders --to published:1"))[1])
+    enter(re.search("`lakelog (revert .* --reload)`", enter("run --all"))[1])
+    enter("run --all")
+    assert read_amounts() == {1: 1, 2: 2}
+    assert "Only the newest delivery of orders.csv" in enter(f"{INIT} --replace --dry-run")
+
+
+def test_a_late_dump_loads_after_the_newer_one_is_reverted(enter):
+    deliver("2024-01-03.csv", "1,0")
+    enter("init orders ./in --key-columns id --sync")
+    enter("run --all")
+    deliver("2024-01-02.csv", "1,2")
+    enter("run --all")
+    assert read_amounts() == {1: 0}
+    enter("revert orders 2024-01-03.csv")
+    enter("run --all")
+    assert read_amounts() == {1: 2}
