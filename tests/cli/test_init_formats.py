@@ -62,7 +62,7 @@ def read_published(spark):
         (["March 3, 2026 1:05pm"], "TIMESTAMP", {"timestamp_format": "MMMM d, yyyy h:mma"}),
         (["21/5/2026 10:00:00.5 +02:00"], "TIMESTAMP", {"timestamp_format": "d/M/yyyy H:mm:ss.SSSSSS XXX"}),
         (["May 3, 2026 1:05pm"], "TIMESTAMP", {"timestamp_format": ["MMM d, yyyy h:mma", "MMMM d, yyyy h:mma"]}),
-        (["2026/05/21 1:05:09 PM GMT+2"], "TIMESTAMP", {"timestamp_format": "yyyy/M/d h:mm:ss a VV"}),
+        (["2026/05/21 1:05:09 PM GMT+2"], "TIMESTAMP", {"timestamp_format": "yyyy/M/d h:mm:ss a O"}),
         (["1219,90", "5"], MONEY, COMMA),
         (["1,219.90", "5"], MONEY, {"thousands_separator": ","}),
         (["1,219,000", "5"], "BIGINT", {"thousands_separator": ","}),

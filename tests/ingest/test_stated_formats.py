@@ -16,7 +16,7 @@ DATES = (
 CLOCKS = (
     *("", " ", " 0:00", " 9:05", " 24:00", " 9:5", " 23:59:60", " 09:05:01.5", " 9:05:01.1234567", " 9:05:01.1234560"),
     *(" 12:05 AM", " 12:05 pm", " 13:05 PM", " 0:05 AM", " 1:05pm", "T9:05Z", "T9:05+02:00", "T9:05-0230", " 9:05 UTC"),
-    *(" 9:05 GMT", " 9:05 GMT+2", " 9:05 GMT-11"),
+    *(" 9:05 GMT", " 9:05 GMT+2", " 9:05 GMT-11", " 9:05 GMT+5:30", " 9:05 GMT+02:00", " 9:05 Europe/Oslo"),
 )
 
 
@@ -24,7 +24,7 @@ CLOCKS = (
     "options",
     [
         {"date_format": ["M/d/yyyy", "d-MMM-yy"]},
-        {"timestamp_format": ["M/d/yyyy h:mm a", "M/d/yyyy'T'H:mmXXX", "MMMM d, yyyy h:mma"]},
+        {"timestamp_format": ["M/d/yyyy h:mm a", "M/d/yyyy'T'H:mmXXX", "MMMM d, yyyy h:mma", "M/d/yyyy H:mm O"]},
         pytest.param({"date_format": ["M/d/yyyy", "d/M/yyyy", "MM/dd/yy", "M/d/yy"]}, marks=pytest.mark.long),
         pytest.param({"date_format": ["yyyyMMdd", "yyyyDDD", "yyyy-dd-MM"]}, marks=pytest.mark.long),
         pytest.param(

@@ -32,14 +32,15 @@ TIME_SHAPE = re.compile(
     r"(?P<first>0{1,4}|[A-Za-z]{3,9})(?P<gap>[-/. ])(?P<second>00?|[A-Za-z]{3,9})(?P<last_gap>(?P=gap)|, )"
     r"(?P<third>0{1,4})"
     r"(?P<clock>(?:T|,? +)00?:00(?::00(?:[.,]0{1,9})?)?(?:\s?[AaPp][Mm])?"
-    r"(?: ?(?:Z|[+-]00:?00)| (?:UTC|GMT)(?:[+-]00?)?)?)?"
+    r"(?: ?(?:Z|[+-]00:?00)| UTC| GMT(?:[+-]00?(?::00)?)?)?)?"
 )
 # The pattern for each part of a time's shape. The replacements apply in this order.
 CLOCK_PATTERNS = {
     r"[AaPp][Mm]": "a",
+    r"GMT.*": "O",
     r"[+-]0000": "XX",
     r"Z|[+-]00:00": "XXX",
-    r"(UTC|GMT)([+-]00?)?": "VV",
+    r"UTC": "VV",
     r"T": "'T'",
     r"00?:00(?=.*a)": "h:mm",
     r"00?:00": "H:mm",

@@ -30,7 +30,8 @@ FIELDS = {
     "MMMM": "|".join(times.MONTHS.split()),
     "DDD": r"\d{3}",
     "a": "[AP]M",
-    "VV": r"[\w/+:-]+",
+    "VV": r"[A-Z]*[+-]\d\d:\d\d|\w+(?:/[\w/+-]+)?",
+    "O": r"GMT(?:[+-]\d\d?(?::\d\d)?)?",
 }
 # The values of fields that are valid in every combination.
 VALID_FIELDS = {
@@ -112,7 +113,7 @@ def _translate(pattern: str, fields: Mapping[str, str]) -> str:
 
 def _compile_pattern(pattern: str, type_name: str) -> TimeParser:
     pattern = times.allow_midnight(pattern, type_name)
-    letters = ["V" if field[0] in "XxZ" else field[0] for field in _list_fields(pattern)]
+    letters = ["V" if field[0] in "OXxZ" else field[0] for field in _list_fields(pattern)]
     expression = re.compile(_translate(pattern, FIELDS), re.ASCII | re.IGNORECASE)
 
     def parse(text: str) -> int | None:

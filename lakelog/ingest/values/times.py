@@ -46,7 +46,7 @@ EPOCH_SCALES = {"epoch_seconds": 6, "epoch_millis": 3, "epoch_micros": 0}
 # microseconds within four months of 1970-01-01.
 EVIDENT_MILLIS = (MAX_TIMESTAMP_MS // 1000 + 1, 10**13)
 OPTIONAL_CLOCK = "[ H:mm[:ss[.SSSSSS]]]"
-PATTERN_FIELD = re.compile(r"yy|yyyy|M{1,4}|dd?|DDD|HH?|hh?|mm?|ss?|S{1,9}|a|VV|X{1,5}|x{1,5}|Z{1,3}")
+PATTERN_FIELD = re.compile(r"yy|yyyy|M{1,4}|dd?|DDD|HH?|hh?|mm?|ss?|S{1,9}|a|VV|O|X{1,5}|x{1,5}|Z{1,3}")
 
 
 def parse_time(text: Column, type_name: str, formats: ValueFormats) -> Column:
@@ -111,7 +111,7 @@ def _strip_literals(pattern: str) -> str:
 
 
 def _has_zone(pattern: str) -> bool:
-    return re.search("[VXxZ]", _strip_literals(pattern)) is not None
+    return re.search("[VOXxZ]", _strip_literals(pattern)) is not None
 
 
 def _find_pattern_problem(pattern: str) -> str | None:
@@ -122,7 +122,7 @@ def _find_pattern_problem(pattern: str) -> str | None:
         depth += (token == "[") - (token == "]")
         if depth < 0 or not (token in "[]" or PATTERN_FIELD.fullmatch(token)):
             return f"{token} is not supported"
-        if depth and token[0] in "yMdDVXxZ":
+        if depth and token[0] in "yMdDVOXxZ":
             return f"{token} cannot be optional"
     if not ({"y", "M", "d"} <= set(fields) or {"y", "D"} <= set(fields)):
         return "it needs a year (yyyy), a month (MM) and a day (dd)"
