@@ -10,7 +10,7 @@ import uuid
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, OffsetOutOfRange, Refused
+from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, OffsetOutOfRange, Refused, extend_message
 from lakelog.log import state, truncation
 from lakelog.metadata.commit_metadata import build_metadata
 from lakelog.metadata.positions import Registration
@@ -131,7 +131,7 @@ def truncate(
         planned = _add_counts(log, end, _plan(log, end, snapshot, holders()))
         if dry_run or planned.from_offsets == planned.to_offsets:
             return planned if dry_run else replace(planned, dry_run=False)
-        _raise_if_blocked(log, planned)
+        _raise_if_blocked(snapshot, planned)
         starts = planned.to_offsets
         merged = read_progress(log, from_rows=True).next
         if any(merged[index] < start for index, start in starts.items()):
@@ -149,30 +149,30 @@ def truncate(
 
 def require_truncatable(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, dependents: LogDependents) -> None:
     """Run the checks of `truncate` without any I/O."""
-    _raise_if_blocked(log, _plan(log, end, snapshot, dependents))
+    _raise_if_blocked(snapshot, _plan(log, end, snapshot, dependents))
 
 
-def _format_blocked_message(topic: str, snapshot: SnapshotPosition, blocking: Sequence[str]) -> str | None:
-    """Return the error message for a blocked truncation, or None if nothing blocks it."""
-    if not blocking:
-        return None
-    forget = choose_hint("forget()", f"`lakelog commit {topic} GROUP --forget`")
-    delete = choose_hint("delete_snapshot()", f"`lakelog snapshot delete {topic} NAME`")
-    return (
-        f"the log is still needed below {snapshot}: {'; '.join(blocking)}. Nothing was changed. Wait for the groups to"
-        f" catch up, unregister them with {forget}, delete the snapshots with {delete}, or truncate to an older one."
+def _build_blocked_error(snapshot: SnapshotPosition, planned: Truncated) -> Refused:
+    """Build the error for a blocked truncation, without the topic's name before it."""
+    forget = choose_hint("forget()", f"`lakelog commit {planned.topic} GROUP --forget`")
+    delete = choose_hint("delete_snapshot()", f"`lakelog snapshot delete {planned.topic} NAME`")
+    return Refused(
+        f"the log is still needed below {snapshot}: {'; '.join(planned.blockers)}.",
+        effect="Nothing was changed.",
+        fix=f"Wait for the groups to catch up, unregister them with {forget}, delete the snapshots with {delete}, or"
+        " truncate to an older one.",
+        name="LOG_HELD",
+        expected=planned.from_offsets,
+        actual=planned.to_offsets,
+        blockers=planned.blockers,
     )
 
 
-def _raise_if_blocked(log: TopicLog, planned: Truncated) -> None:
-    if planned.refusal is not None:
-        raise Refused(
-            f"{log.name}: {planned.refusal}",
-            name="LOG_HELD",
-            expected=planned.from_offsets,
-            actual=planned.to_offsets,
-            blockers=planned.blockers,
-        )
+def _raise_if_blocked(snapshot: SnapshotPosition, planned: Truncated) -> None:
+    if planned.blockers:
+        error = _build_blocked_error(snapshot, planned)
+        extend_message(error, before=f"{planned.topic}:")
+        raise error
 
 
 def _plan(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, dependents: LogDependents) -> Truncated:
@@ -189,8 +189,10 @@ def _plan(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, dependents: Lo
         )
     starts = compute_new_starts(end.states(), snapshot)
     blocking = find_blockers(end.states(), end.ends(), starts, dependents, versioned=log.rule.versioned)
-    refusal = _format_blocked_message(log.name, snapshot, blocking)
-    return Truncated(log.name, str(snapshot.point), end.starts(), starts, 0, 0, 0, blocking, True, refusal)
+    planned = Truncated(log.name, str(snapshot.point), end.starts(), starts, 0, 0, 0, blocking, True)
+    if not blocking:
+        return planned
+    return replace(planned, refusal=str(_build_blocked_error(snapshot, planned)))
 
 
 def _add_counts(log: TopicLog, end: LogEnd, planned: Truncated) -> Truncated:

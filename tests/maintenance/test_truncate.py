@@ -130,6 +130,8 @@ def test_consumer_group_blocks_truncation(lake: Lake, clock: Clock) -> None:
         topic.truncate("s")
     assert raised.value.name == "LOG_HELD" and "the group slow" in str(raised.value)
     assert str(raised.value) == f"{topic.name}: {planned.refusal}"
+    assert raised.value.effect == "Nothing was changed."
+    assert raised.value.fix.startswith("Wait for the groups")
     assert read_versions(lake.root, topic.name) == before
 
     assert [(group.group, group.records, group.offsets, group.expired) for group in topic.lag().groups] == [
