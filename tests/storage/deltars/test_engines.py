@@ -188,7 +188,13 @@ def test_engines_agree_on_views(cli: Callable[..., CliResult], many_topics: Path
                 cli(f"--root {root} {command} --engine {engine}") for engine in ("duckdb", "spark")
             )
             rows[view, point] = sorted(through_spark.out.splitlines())
-            assert (native.code, sorted(native.out.splitlines()), native.err) == (0, rows[view, point], ""), command
+            assert (native.code, sorted(native.out.splitlines())) == (0, rows[view, point]), command
+            if point and view == f"{topic}_log":
+                (warning,) = native.err.splitlines()
+                assert warning.startswith(f"Warning: --at does not apply to {view}:"), command
+                assert warning in through_spark.err, command
+            else:
+                assert native.err == "", command
         for point in ("--at 999", "--at 2001-01-01", "--at nope"):
             native, through_spark = (
                 cli(f'--root {root} sql "SELECT * FROM {view}" --json {point} --engine {engine}')
