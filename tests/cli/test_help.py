@@ -99,6 +99,7 @@ def test_help_examples_work(cli: Cli, spark: SparkSession, tmp_path: Path, monke
     command_names = [command for command in commands(cli) if command not in WITH_DATABASE]
     assert set(FIRST + LAST) < set(command_names)
     notices = {
+        "restore": r"Warning: This restore changes no row: .*\n",
         "topic delete": r"The published table .* stays, with its rows.*\n",
         "demo": r"Error \(GATE_FAILED\): .*day5\.csv.*\nError \(GATE_FAILED\): 1 of 1 topics failed: orders\.\n",
     }
