@@ -34,6 +34,7 @@ from lakelog.storage.errors import summarize_error
 from lakelog.storage.filesystem import open_filesystem
 from lakelog.storage.location import resolve_local_path
 from lakelog.storage.session import get_conf
+from lakelog.storage.versions import find_outdated_delta_rs
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -262,7 +263,7 @@ class SelfTest:
         """Read the latest table without Spark."""
         if "/" not in self.lake.root or resolve_local_path(self.spark, self.lake.root) is None:
             raise Skipped("the lake is not on a local or mounted disk")
-        if not all(importlib.util.find_spec(name) for name in (*NATIVE_PACKAGES, "duckdb")):
+        if find_outdated_delta_rs() or not all(importlib.util.find_spec(name) for name in (*NATIVE_PACKAGES, "duckdb")):
             raise Skipped("the native extra is not installed")
         try:
             rows = BaseLake(self.lake.root).topic(self.name).to_arrow().to_pylist()
