@@ -220,6 +220,21 @@ def test_advice_does_not_discard_a_value(cli, text):
     assert not re.search("--null|--where", messages)
 
 
+@pytest.mark.long
+def test_a_file_that_is_corrected_as_advised_gets_its_types(spark, cli):
+    write(amount=["\uff11\uff12", "1.50", "2"], updated_at=["46175", "46163", "46164"])
+    warnings = cli("init t ./in --yes").err
+    assert "format the cells as dates, save the file again, and repeat the command with --replace" in warnings
+    assert "have it corrected, and repeat the command with --replace" in warnings
+    assert cli("run --all").code == 0
+    assert read_published(spark) == [(1, "\uff11\uff12", 46175)]
+
+    write(amount=["12", "1.50", "2"], updated_at=["6/2/2026", "5/21/2026", "5/22/2026"])
+    assert cli("init t ./in --yes --replace").code == 0
+    assert cli("run --all").code == 0
+    assert read_published(spark) == [(1, 12, datetime.date(2026, 6, 2))]
+
+
 def test_a_row_of_units_is_named_as_the_cause(cli):
     Path("in/1.csv").write_text("id,weight\n,kg\n1,5\n2,6\n")
     assert "id is empty in 1 row" in cli("init t ./in --yes").err

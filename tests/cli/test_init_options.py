@@ -101,9 +101,22 @@ def test_parts_are_proposed(cli):
     for day in (1, 2):
         deliver(f"stock_2020010{day}_000.csv", range(10))
         deliver(f"stock_2020010{day}_001.csv", range(10, 20))
-    assert "Add --parts-by-date" in cli("init t ./in --key-columns id --sync").err
     assert propose(cli)["sources"] == [{"directory": "./in", "sync": True, "parts_by_date": True}]
     assert propose(cli, "--sync --no-parts-by-date")["sources"][0]["parts_by_date"] is False
+
+
+@pytest.mark.long
+def test_a_command_that_makes_every_choice_is_only_warned_of_parts(cli, spark):
+    deliver("stock_20200101_000.csv", [1, 2])
+    deliver("stock_20200101_001.csv", [3, 4])
+    command = "init t ./in --key-columns id --sync"
+    answer = cli(command)
+    assert answer.code == 0
+    assert "Add --parts-by-date" in answer.err
+    assert cli(f"{command} --parts-by-date").code == 0
+    assert "parts" not in cli(command).err
+    assert cli("run --all").code == 0
+    assert [row["id"] for row in read_published(Lake(spark, str(Path("lake").absolute())))] == [1, 2, 3, 4]
 
 
 def spell(number):

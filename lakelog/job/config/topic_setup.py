@@ -254,7 +254,9 @@ def _settle_parts(request: SetupRequest, dialog: Dialog) -> SetupRequest:
     if reason is None:
         return request
     alternative = f"If each file holds the whole table, add {spell_option(init.PARTS_BY_DATE, False)}."
-    return _propose_option(request, dialog, init.PARTS_BY_DATE, True, reason=reason, alternative=alternative)
+    return _propose_option(
+        request, dialog, init.PARTS_BY_DATE, True, reason=reason, alternative=alternative, may_stop=False
+    )
 
 
 def _settle_maps(dialog: Dialog, sample: Sample) -> Sample:
@@ -272,9 +274,16 @@ def _settle_maps(dialog: Dialog, sample: Sample) -> Sample:
 
 
 def _propose_option(
-    request: SetupRequest, dialog: Dialog, name: str, value: object, *, reason: str, alternative: str
+    request: SetupRequest,
+    dialog: Dialog,
+    name: str,
+    value: object,
+    *,
+    reason: str,
+    alternative: str,
+    may_stop: bool = True,
 ) -> SetupRequest:
-    """Add a setting to the source if the user accepts it. Raises `InvalidRequest` if nobody decides."""
+    """Add a setting to the source if the user accepts it. If nobody decides, raise `InvalidRequest` or warn."""
     option = spell_option(name, value)
     answer = dialog.offer(f"{reason} Use {option}?")
     if answer is False:
@@ -282,7 +291,10 @@ def _propose_option(
     if answer is None:
         if not (request.accept or request.dry_run):
             fix = f"Add {option} to {name_invocation()}, or {spell_option('yes')} to accept it. {alternative}"
-            raise InvalidRequest(reason, effect=NOTHING_WRITTEN, fix=fix, proposed={name: value})
+            if may_stop:
+                raise InvalidRequest(reason, effect=NOTHING_WRITTEN, fix=fix, proposed={name: value})
+            dialog.warn(f"{reason} Add {option} to {name_invocation()}, and repeat it before a run. {alternative}")
+            return request
         dialog.inform(f"{reason} Using {option}.")
     return replace(request, source_table={**request.source_table, name: value})
 
