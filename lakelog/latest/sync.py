@@ -39,6 +39,7 @@ class Difference:
         counts: The number of keys with each of the `OUTCOMES`.
         live: The number of live rows before the dump.
         tied: The number of deletes that have the version of the row they delete.
+        upserts: The inserted and updated rows, with their ``key`` and ``value``.
         is_only_late: There are late rows, and nothing else to append.
     """
 
@@ -46,6 +47,7 @@ class Difference:
     counts: dict[str, int]
     live: int
     tied: int
+    upserts: DataFrame
     is_only_late: bool = False
 
 
@@ -107,6 +109,7 @@ def compare_dump(
         {name: counts[name] for name in OUTCOMES},
         live,
         sum(group["tied"] for group in groups),
+        upserts=rows.filter("outcome IN ('inserted', 'updated')"),
         is_only_late={group["outcome"] for group in groups} - {"erased"} == {"late"},
     )
 

@@ -207,3 +207,16 @@ def test_an_older_read_cannot_follow_a_newer_one(postgres, spark, here, monkeypa
     monkeypatch.setattr(sync, "sync_rows", overtake)
     assert source.append(topic).records == 0
     assert topic.get(1, fresh=True)["n"] == 2
+
+
+@pytest.mark.long
+def test_a_late_row_does_not_count_as_missed_by_the_cursor(postgres, spark, here):
+    postgres.execute("CREATE TABLE t (id int PRIMARY KEY, at int); INSERT INTO t VALUES (1, 5), (2, 90000)")
+    topic = Lake(spark, "./lake").create_topic("t", key="id INT", value="at INT", order_by="at")
+    login = {"jdbc": postgres.url, "user": "reader", "password": "env:DB_PASSWORD"}
+    source = parse_source({**login, "table": "t", "cursor": "at", "compare_every": "0 minutes"}, "s", ".")
+    source.append(topic)
+    postgres.execute("UPDATE t SET at = 4 WHERE id = 1; INSERT INTO t VALUES (3, 6), (4, 90001)")
+
+    assert source.append(topic).compared == {"inserted": 2, "updated": 0, "deleted": 0, "missed": 1}
+    assert topic.get(1, fresh=True)["at"] == 5

@@ -330,5 +330,5 @@ def _count_missed(topic: Topic, reader: JdbcTableReader, difference: Difference,
                 if not difference.counts["inserted"] + difference.counts["updated"]:
                     return {"missed": 0}
                 cursor = reader.build_cursor_sql(f"{side}.{quote_identifier(name)}", format_ddl(data_type))
-                return {"missed": difference.request.rows.filter(f"NOT tombstone AND {cursor} < {start}").count()}
+                return {"missed": difference.upserts.filter(f"{cursor} < {start}").count()}
     return {}
