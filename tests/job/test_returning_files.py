@@ -71,3 +71,32 @@ def test_a_late_dump_loads_after_the_newer_one_is_reverted(enter):
     enter("revert orders 2024-01-03.csv")
     enter("run --all")
     assert read_amounts() == {1: 2}
+
+
+def test_a_file_that_is_corrected_without_a_revert_gets_advice(enter):
+    deliver("d1.csv", "1,1")
+    enter(INIT)
+    enter("run --all")
+    deliver("d2.csv", "2,0", "3,0", "9,0")
+    deliver("d3.csv", "3,3")
+    enter("run --all")
+    deliver("d2.csv", "2,2", "3,2")
+    assert "restore the topic to a version before the first load of d2.csv" in enter("run --all")
+    enter("restore orders --to published:1")
+    enter("run --all")
+    assert read_amounts() == {1: 1, 2: 2, 3: 3}
+
+
+def test_a_file_is_reverted_after_an_undo_that_left_out_an_erased_key(enter):
+    deliver("d1.csv", "1,1", "2,1")
+    enter(INIT)
+    enter("run --all")
+    deliver("d2.csv", "1,0", "2,0")
+    deliver("d3.csv", "2,3", "3,3")
+    enter("run --all")
+    undo = re.search("to undo: lakelog (.*)", enter("restore orders --to published:1"))[1]
+    enter("erase orders 2")
+    enter(undo)
+    enter("revert orders d2.csv")
+    assert read_amounts() == {1: 1, 3: 3}
+    enter("verify orders")

@@ -246,7 +246,10 @@ def _count_missing(log: TopicLog, end: LogEnd, evidence: Evidence, needed: Seque
 
 
 def _list_versions_before_removals(log: TopicLog, needed: Sequence[OffsetRange]) -> Iterator[int]:
-    """Yield the version before each clean or erasure that followed new records in these ranges, oldest first."""
+    """Yield the version before each clean or erasure that followed new records in these ranges, oldest first.
+
+    An undo leaves out the keys that were erased meanwhile, so the versions that it may have returned to follow.
+    """
     commits = list(reversed(open_log(log).history(FULL_HISTORY_LIMIT)))
     appended = {get_metadata(commit).get("batch"): commit["version"] for commit in commits}
     since = min(appended.get(part.batch, -1) for part in needed)
@@ -257,6 +260,10 @@ def _list_versions_before_removals(log: TopicLog, needed: Sequence[OffsetRange])
             yield int(commit["version"]) - 1
             has_new_records = False
         has_new_records = has_new_records or operation in ("append", "revert", "restore")
+    last_undo = max((commit["version"] for commit in commits if "reinstated" in get_metadata(commit)), default=-1)
+    for commit in commits:
+        if since < commit["version"] < last_undo and get_metadata(commit).get("lakelog") in ("revert", "restore"):
+            yield int(commit["version"]) - 1
 
 
 def _may_have_hidden_records(log: TopicLog, state: TopicState, target: Target) -> bool:

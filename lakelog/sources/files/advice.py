@@ -106,6 +106,14 @@ def describe_arrival(name: str, doubt: str) -> str:
     )
 
 
+def describe_edit(name: str, newer: str) -> str:
+    """Warn of an old file whose new content loads as the newest, because its source orders files by arrival."""
+    return (
+        f"{name} has changed since it was loaded. Its earlier rows stay, and its new ones replace those of {newer}. If"
+        f" it is a correction, restore the topic to a version before the first load of {name}, and run again."
+    )
+
+
 def describe_doubtful_order(name: str, other: str) -> str:
     """Warn of a file that follows another only in the alphabet."""
     return (

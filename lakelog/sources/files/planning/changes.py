@@ -108,7 +108,10 @@ class ChangePlanner(Planner):
             load = self._put_before(delivery, later, is_certain=is_ordered or self.order.is_random)
             return replace(load, completes=previous if has_grown else None)
         if self._is_next_under_name(previous) and not (self.order.is_random and not self.source.stated_order):
-            return Load(delivery, is_first_reuse=not self._is_reused(previous))
+            is_first_reuse = not self._is_reused(previous)
+            if is_first_reuse and self.policy is Policy.ARRIVAL and (newer := self._list_newer(file.name)):
+                self.plan.warnings[file.name] = advice.describe_edit(file.name, newer[-1].name)
+            return Load(delivery, is_first_reuse=is_first_reuse)
         if previous.is_empty:
             return self._put_before(delivery, self._list_loaded_after(previous), is_certain=True)
         raise self._build_changed_error(file, previous)
