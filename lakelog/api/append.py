@@ -42,6 +42,7 @@ from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
 from lakelog.quality import quarantine, suite_loader
+from lakelog.quality.dump_gate import DumpGate
 from lakelog.quality.file_gate import FileGate
 from lakelog.quality.gate import AppendGate, OpenGate
 from lakelog.storage import tables
@@ -66,8 +67,12 @@ def append_records(
     problems: int = 20,
     rewrite: Rewrite | None = None,
     dump: tuple[str, ...] | None = None,
+    judge_dump: bool = False,
 ) -> Appended:
-    """Prepare the topic for writing, and append records through its quality gate."""
+    """Prepare the topic for writing, and append records through its quality gate.
+
+    With ``judge_dump``, aggregate rules see the input, and not the differences that ``rewrite`` leaves of it.
+    """
     context.prepare_write()
     if dump is not None and isinstance(token, SourceToken):
         token = replace(token, compared=token.compared or DUMP)
@@ -76,7 +81,9 @@ def append_records(
     conditional = expects_offset and context.config.flag("check.expected.offsets")
     now = context.clock()
     deliveries = options.deliveries
-    gate = create_append_gate(context, whole=conditional, now=now, named=token is not None, deliveries=deliveries)
+    gate = create_append_gate(
+        context, whole=conditional, now=now, named=token is not None, deliveries=deliveries, judge_dump=judge_dump
+    )
     if options.is_shared and (used := quarantine.find_used_tokens(context.log, deliveries.values())):
         raise MustSplit(
             "an earlier attempt quarantined records", [path for path in deliveries if deliveries[path] in used]
@@ -315,12 +322,20 @@ def read_current_rows(context: TopicContext, wider: TopicLog, end: LogEnd) -> Da
 
 
 def create_append_gate(
-    context: TopicContext, *, whole: bool, now: int, named: bool = False, deliveries: Mapping[str, str] | None = None
+    context: TopicContext,
+    *,
+    whole: bool,
+    now: int,
+    named: bool = False,
+    deliveries: Mapping[str, str] | None = None,
+    judge_dump: bool = False,
 ) -> AppendGate | None:
     """Create the append gate, or return None if the topic has no append suite and quarantines nothing."""
     suite = suite_loader.load_append_suite(context.log)
     if suite is None:
         return None
+    if judge_dump:
+        return DumpGate(context.log, suite, now, whole=whole, named=named, deliveries=deliveries or {})
     if not deliveries:
         return AppendGate(context.log, suite, now, whole=whole, named=named)
     gate = FileGate(context.log, suite, now, whole=whole, named=named, deliveries=deliveries)

@@ -18,7 +18,7 @@ from lakelog.ingest.inputs.mapping import apply_mapping
 from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.messages.moved_keys import order_moved_keys
 from lakelog.ingest.request import RecordSource, Request
-from lakelog.ingest.sharing import MustSplit, find_widening_file
+from lakelog.ingest.sharing import MustSplit, find_renaming_file, find_widening_file
 from lakelog.latest.known_keys import find_unused_columns, read_known_keys
 from lakelog.log import append
 from lakelog.log.append import AppendOptions, CapturedEnd, Gate
@@ -135,6 +135,11 @@ def parse_and_evolve(
     checks_columns = isinstance(options.gate, AppendGate) and options.gate.needs_columns
     if options.is_shared and checks_columns and not isinstance(source, TabularInput):
         raise MustSplit("the suite checks which fields a file has", options.deliveries)
+    if options.is_shared and mapping.expressions and isinstance(source, JsonLines):
+        with tables.translate_errors(context.name), tables.translate_input_errors():
+            renaming = find_renaming_file(source.origin.rows, mapping)
+        if renaming:
+            raise MustSplit("a file may have renamed a field that the mapping reads", renaming)
     # Repeats only if another writer has changed the topic's types in the meantime.
     while True:
         wider, request = parse_input(context.log, source, mapping, policy, options.gate, fit=fit)

@@ -89,7 +89,7 @@ def sync_dump(
         return request
 
     result = append.append_records(
-        context, source, files, mapping, token=token, epoch=epoch, rewrite=rewrite, dump=paths
+        context, source, files, mapping, token=token, epoch=epoch, rewrite=rewrite, dump=paths, judge_dump=True
     )
     if result.batch is None and comparer.end is not None and not comparer.counts["late"]:
         result = replace(result, version=_record_agreement(context, comparer.end, paths))

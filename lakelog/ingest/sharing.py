@@ -15,6 +15,8 @@ from urllib.parse import unquote
 from lakelog.errors import NOTHING_WRITTEN, LakelogError
 from lakelog.ingest.files.file_order import RANK_PREFIX, format_file_path
 from lakelog.ingest.inputs.tabular import flatten_type
+from lakelog.ingest.limits import drop_if_too_deep
+from lakelog.model.mapping import RowMapping, find_references
 from lakelog.model.records import list_nested_types
 from lakelog.model.spark_functions import F
 
@@ -54,6 +56,25 @@ def find_first_file(rows: DataFrame) -> list[str]:
     """Return the first file that has any of a request's rows, or an empty list. Cost: one Spark job."""
     (source,) = rows.agg(F.min("src")).collect()[0]
     return [format_file_path(source)] if source else []
+
+
+def find_renaming_file(lines: DataFrame, mapping: RowMapping) -> list[str]:
+    """Return the first JSON file that has a new field in place of one that the mapping reads. Cost: one Spark job.
+
+    Alone, that file gets an error or a warning. One that only lacks a field shares the append, since many are optional.
+    """
+    names = F.explode(F.json_object_keys(drop_if_too_deep("text"))).alias("name")
+    rows = lines.select("src", names).groupBy("src").agg(F.collect_set(F.lower("name"))).collect()
+    files = {source: set(fields) for source, fields in sorted(rows)}
+    read = {path[0].lower() for path in find_references(*mapping.expressions)}
+    companions: dict[str, set[str]] = {}
+    for fields in files.values():
+        for name in fields & read:
+            companions.setdefault(name, set(read)).update(fields)
+    for source, fields in files.items():
+        if any(fields - usual for usual in companions.values()):
+            return [format_file_path(source)]
+    return []
 
 
 def find_widening_file(rows: DataFrame, old: DataType, new: DataType) -> list[str]:

@@ -11,17 +11,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from lakelog.errors import LakelogError
-from lakelog.ingest.columns import fold_name
-from lakelog.ingest.inputs.json_lines import JsonLines
 from lakelog.ingest.sharing import FileIndex, MustSplit
 from lakelog.ingest.staging.screening import Screening
 from lakelog.ingest.staging.spark import Batch
 from lakelog.metadata import verdicts
 from lakelog.metadata.tail import LogEnd
-from lakelog.model.mapping import find_references
 from lakelog.model.results import PASSED, QUARANTINED, Appended, Finding, Verdict
-from lakelog.model.row_rules import INPUT
-from lakelog.model.spark_functions import F
 from lakelog.quality import deletes
 from lakelog.quality.gate import AppendGate
 from lakelog.quality.suites import COLUMN_RULES, Check
@@ -75,7 +70,8 @@ class FileGate(AppendGate):
         ]
         if failed := [str(verdict.file) for verdict in judged if not verdict.ok]:
             raise MustSplit("a file fails a rule", failed)
-        self._require_fields_in_each(screened)
+        if self._input is not None and (unlike := self._input.find_unlike_files(screened.rows)):
+            raise MustSplit("the rules would see other input columns in a file alone", unlike)
         common = self._check_together(batch, self._compute_metrics(screened, splits=splits))
         # Verdicts of one time are listed by run ID, and the last file is the newest.
         runs = sorted((verdict.run for verdict in judged), reverse=True)
@@ -90,23 +86,11 @@ class FileGate(AppendGate):
         )
         self.verdict = self._build_verdict(aside, screened, splits=splits)
 
-    def _require_fields_in_each(self, screened: Screening) -> None:
-        """Separate the JSON files without a field that only rules read. Alone, such a file breaks those rules."""
-        if self._input is None or not isinstance(self._input.source, JsonLines) or INPUT not in screened.rows.columns:
-            return
-        flags = {fold_name(path[0]) for path in find_references(self._input.mapping.delete_when)}
-        required = self._input.values.keys() - flags
-        names = [name for name in screened.rows.select(f"{INPUT}.*").columns if fold_name(name) in required]
-        if names:
-            counts = screened.rows.groupBy("src").agg(*[F.count(F.col(INPUT)[name]) for name in names]).collect()
-            if lacking := [source for source, *found in counts if not all(found)]:
-                raise MustSplit("a file lacks a field that a rule reads", lacking)
-
     def _check_together(self, batch: Batch, metrics: dict[str, object]) -> list[Finding]:
         """Run Great Expectations once, and return the findings that hold for every file."""
         if not self.suite.set_checks:
             return []
-        findings = self._run_set_checks(batch, metrics)
+        findings = self._run_set_checks(self.suite.set_checks, batch, metrics)
         if any(finding.outcome != PASSED for finding in findings):
             raise MustSplit("some file fails an expectation")
         return [replace(finding, checked=None, observed="") for finding in findings]
@@ -151,7 +135,8 @@ class FileGate(AppendGate):
         return verdicts.record_after_commit(self.log, last, "batch", now=self.now, earlier=earlier)
 
     def _build_verdict(self, findings: list[Finding], screened: Screening | None, *, splits: bool = False) -> Verdict:
-        return replace(super()._build_verdict(findings, screened, splits=splits), file=next(iter(self.deliveries)))
+        verdict = super()._build_verdict(findings, screened, splits=splits)
+        return replace(verdict, file=next(iter(self.deliveries), None))
 
     def _record_failure(self, verdict: Verdict, screened: Screening | None = None) -> LakelogError:
         if self._is_shared:

@@ -41,7 +41,7 @@ from lakelog.quality.findings import (
     decide_outcome,
     list_broken_findings,
 )
-from lakelog.quality.suites import COLUMN_RULES, METRIC, Suite
+from lakelog.quality.suites import COLUMN_RULES, METRIC, Check, Suite
 from lakelog.storage import tables
 from lakelog.storage.lost_executors import raise_if_lost
 
@@ -197,29 +197,35 @@ class AppendGate:
         screened = batch.screening
         assert screened is not None
         splits = self._can_quarantine(batch)
-        findings = self._build_findings(screened, splits=splits)
-        if any(screened.broken.values()):
-            valid = screened.rows.filter("problem IS NULL")
-            findings = deletes.explain_failures(self.log, self.suite, findings, valid, {}, self.now)
+        findings = self._judge_rows(screened, splits=splits)
         verdict = self._build_verdict(findings, screened, splits=splits)
         if verdict.ok and self.suite.set_checks:
-            findings += self._run_set_checks(batch, self._compute_metrics(screened, splits=splits))
+            metrics = self._compute_metrics(screened, splits=splits)
+            findings += self._run_set_checks(self.suite.set_checks, batch, metrics)
             verdict = self._build_verdict(findings, screened, splits=splits)
         if not verdict.ok:
             raise self._record_failure(verdict, screened)
         self.verdict = verdict
 
-    def _run_set_checks(self, batch: Batch, metrics: dict[str, Any]) -> list[Finding]:
+    def _judge_rows(self, screened: Screening, *, splits: bool) -> list[Finding]:
+        """Build the findings that staging has counted, with advice for those that deletes have failed."""
+        findings = self._build_findings(screened, splits=splits)
+        if any(screened.broken.values()):
+            valid = screened.rows.filter("problem IS NULL")
+            findings = deletes.explain_failures(self.log, self.suite, findings, valid, {}, self.now)
+        return findings
+
+    def _run_set_checks(self, checks: list[Check], batch: Batch, metrics: dict[str, Any]) -> list[Finding]:
         """Evaluate the checks that require Great Expectations on the accepted records."""
         rows = conditions.flatten_rows(self.log, batch.rows, self.now)
-        findings = engine.run(self.suite.set_checks, rows, parameters=metrics, columns=self.columns)
+        findings = engine.run(checks, rows, parameters=metrics, columns=self.columns)
         failed = [finding for finding in findings if finding.type in COLUMN_RULES and finding.outcome == FAILED]
         if failed and batch.records and rows.filter(deletes.NOT_DELETED).isEmpty():
             # A batch of exempt deletes needs no value columns.
             complete = list(dict.fromkeys([*conditions.list_data_columns(self.log), *self.columns]))
-            checks = {check.name: check for check in self.suite.checks}
+            by_name = {check.name: check for check in checks}
             for finding in failed:
-                (retried,) = engine.run([checks[finding.rule]], rows, parameters=metrics, columns=complete)
+                (retried,) = engine.run([by_name[finding.rule]], rows, parameters=metrics, columns=complete)
                 if retried.outcome == PASSED:
                     findings[findings.index(finding)] = (
                         retried if deletes.are_exempt(self.log) else deletes.add_advice(finding, batch.records)

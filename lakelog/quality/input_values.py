@@ -7,6 +7,7 @@ request's `INPUT` column, whose fields rules can read. An input is left as it is
 from __future__ import annotations
 
 import functools
+import math
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, NamedTuple
@@ -15,13 +16,17 @@ from lakelog.ingest.columns import fold_name, is_struct
 from lakelog.ingest.files.detection import DMS_OPERATION
 from lakelog.ingest.inputs import nested
 from lakelog.ingest.inputs.drift import fill_untyped
+from lakelog.ingest.inputs.guessing import NUMBER_PATTERN
 from lakelog.ingest.inputs.inference import infer_text_types
 from lakelog.ingest.inputs.json_lines import JsonLines
 from lakelog.ingest.inputs.tabular import EXTRA, TabularInput, flatten_type, flatten_types
 from lakelog.ingest.limits import drop_if_too_deep
+from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.request import RecordSource, Request
 from lakelog.ingest.staging.row_checks import TIME_TYPES
 from lakelog.ingest.values.conversion import convert_column
+from lakelog.ingest.values.numbers import normalize_number
+from lakelog.ingest.values.texts import parse_text
 from lakelog.ingest.values.variant import OBJECT
 from lakelog.model.mapping import DMS, RowMapping, find_references
 from lakelog.model.names import quote_identifier
@@ -32,12 +37,14 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import add_fields
 from lakelog.quality import conditions, deletes, rowwise
 from lakelog.quality.suites import COLUMN_RULES, Check, Suite
+from lakelog.storage import frames
 
 if TYPE_CHECKING:
-    from pyspark.sql import Column
+    from pyspark.sql import Column, DataFrame
     from pyspark.sql.types import DataType
 
 SIDES = ("key", "value")
+TEXT_TYPES = ("string", "variant")
 # These rules do not depend on the type that a CSV column would get.
 UNTYPED_RULES = (*rowwise.TEXT_RULES, *rowwise.NULL_EXPECTATIONS)
 
@@ -65,15 +72,18 @@ class TappedInput:
         Cost: one Spark job if a rule needs the type of a CSV column that is not stored, and otherwise none.
         """
         fields = self._select_unstored(log.types)
+        unstored = set(map(fold_name, fields))
         # A delete has the column that marks it.
-        optional = set(map(fold_name, fields)) - _list_delete_flags(self.mapping)
+        optional = unstored - _list_delete_flags(self.mapping)
         checks = []
         for check in self.suite.checks:
             bound = check
-            text = self._find_text(check, log.types)
-            if text is not None:
+            column = self._find_text(check, log.types)
+            if column is None:
+                column = self._find_number(check, unstored)
+            if column is not None:
                 name = f"_text_{len(fields)}"
-                fields[name] = text
+                fields[name] = column
                 bound = _redirect(check, name)
             if deletes.is_value_rule(check, log.types) or optional.intersection(map(fold_name, check.references)):
                 bound = replace(bound, reads_values=True)
@@ -91,22 +101,68 @@ class TappedInput:
         names = _list_unstored(self.suite.checks, types)
         found = {name: self.values[fold_name(name)] for name in names if fold_name(name) in self.values}
         fields = {name: value.column for name, value in found.items()}
-        # A DMS full load has no Op, and JSON may have its delete flag only in deletes.
         if isinstance(self.source, (TabularInput, JsonLines)):
-            flags = _list_delete_flags(self.mapping) & {
-                fold_name(name) for check in self.suite.checks for name in check.columns
-            }
-            fields = {name: F.lit(None).cast("string") for name in names if fold_name(name) in flags} | fields
-        typed = {name.lower() for check in self.suite.checks for name in _list_typed_references(check)}
-        texts = {name: value.text_of for name, value in found.items() if value.text_of and name.lower() in typed}
+            defaults = _list_flag_defaults(self.mapping)
+            for name in names:
+                if name not in found and fold_name(name) in defaults:
+                    fields[name] = F.lit(defaults[fold_name(name)]).cast("string")
+        texts = self._list_typed_texts(found)
         if texts and isinstance(self.source, TabularInput):
-            inferred = infer_text_types(self.source, sorted(set(texts.values())))
+            cleared = {column: _clear_empty(F.col(quote_identifier(column))) for column in texts.values()}
+            inferred = infer_text_types(
+                self.source.with_rows(frames.set_columns(self.source.rows, cleared)), sorted(cleared)
+            )
             for name, column in texts.items():
-                target = fill_untyped(inferred[column].dataType)
-                fields[name], _ = convert_column(
-                    fields[name], found[name].data_type, target, name, text=True, formats=self.source.origin.formats
-                )
+                target = inferred[column].dataType
+                if target.typeName() != "string":
+                    fields[name], _ = convert_column(
+                        _clear_empty(fields[name]),
+                        found[name].data_type,
+                        fill_untyped(target),
+                        name,
+                        text=True,
+                        formats=self._formats,
+                    )
         return fields
+
+    @property
+    def _formats(self) -> ValueFormats:
+        return self.source.origin.formats if isinstance(self.source, (TabularInput, JsonLines)) else ValueFormats()
+
+    def _list_typed_texts(self, names: Collection[str]) -> dict[str, str]:
+        """Return the CSV column for each of the names whose type matters to a rule."""
+        typed = {name.lower() for check in self.suite.checks for name in _list_typed_references(check)}
+        values = {name: self.values.get(fold_name(name)) for name in names if name.lower() in typed}
+        return {name: value.text_of for name, value in values.items() if value and value.text_of}
+
+    def find_unlike_files(self, rows: DataFrame) -> list[str]:
+        """List the ``src`` of the staged files in which, alone, an unstored column would be missing or not be text.
+
+        Cost: one Spark job if there is such a column.
+        """
+        types = dict(rows.select(f"{INPUT}.*").dtypes) if INPUT in rows.columns else {}
+        signs = []
+        if isinstance(self.source, JsonLines):
+            required = self.values.keys() - _list_flag_defaults(self.mapping).keys()
+            signs += [F.count(F.col(INPUT)[name]) == 0 for name in types if fold_name(name) in required]
+        for name in self._list_typed_texts([name for name in types if types[name] == "string"]):
+            number = normalize_number(_clear_empty(F.col(INPUT)[name]), self._formats)
+            is_number = F.coalesce(number.rlike(NUMBER_PATTERN), F.lit(False))
+            signs.append(F.bool_and(F.when(F.col(INPUT)[name] != "", is_number)))
+        if not signs:
+            return []
+        return [source for source, *found in rows.groupBy("src").agg(*signs).collect() if any(found)]
+
+    def _find_number(self, check: Check, unstored: Collection[str]) -> Column | None:
+        """Parse an unstored column of text for a rule on its range. Text that is no number is out of range."""
+        if not _is_numeric_range(check) or fold_name(check.columns[0]) not in unstored:
+            return None
+        value = self.values.get(fold_name(check.columns[0]))
+        if value is None or value.data_type.typeName() not in TEXT_TYPES:
+            return None
+        text = _clear_empty(value.column.cast("string"))
+        outside = math.inf if check.kwargs.get("min_value") is None else -math.inf
+        return F.when(text.isNotNull(), F.coalesce(parse_text(text, "double", self._formats), F.lit(outside)))
 
     def _find_text(self, check: Check, types: Types) -> Column | None:
         """Return the input's text for a rule on text. None for other rules, and if the input's value is not text."""
@@ -114,8 +170,9 @@ class TappedInput:
             value = self.values.get(root)
             for name in path:
                 value = value and _list_fields(value).get(name)
-            if value and value.data_type.typeName() in ("string", "variant"):
-                return value.column.cast("string")
+            if value and value.data_type.typeName() in TEXT_TYPES:
+                text = value.column.cast("string")
+                return _clear_empty(text) if check.columns[0] in flatten_types(types) else text
         return None
 
 
@@ -154,9 +211,29 @@ def _list_typed_references(check: Check) -> list[str]:
     """List the names whose types matter to a rule."""
     listed = check.kwargs.get("value_set")
     lists_texts = isinstance(listed, list) and all(isinstance(value, str | None) for value in listed)
-    if check.type in (*COLUMN_RULES, *UNTYPED_RULES) or lists_texts:
+    if check.type in (*COLUMN_RULES, *UNTYPED_RULES) or lists_texts or _is_numeric_range(check):
         return [path[0] for path in find_references(check.kwargs.get("row_condition"))]
     return check.references
+
+
+def _is_numeric_range(check: Check) -> bool:
+    has_number = any(type(check.kwargs.get(name)) in (int, float) for name in ("min_value", "max_value"))
+    return check.type == f"{rowwise.COLUMN}be_between" and has_number
+
+
+def _clear_empty(text: Column) -> Column:
+    """Read ``""`` as a missing number or time. Exports that quote every field write it like that."""
+    return F.when(text != "", text)
+
+
+def _list_flag_defaults(mapping: RowMapping) -> dict[str, str | None]:
+    """Return the value of each delete flag in a file without it, such as JSON without deletes or a DMS full load."""
+    defaults: dict[str, str | None] = {
+        fold_name(path[0]): None for path in find_references(mapping.delete_when) if len(path) == 1
+    }
+    if mapping.preset == DMS:
+        defaults[fold_name(DMS_OPERATION)] = "I"
+    return defaults
 
 
 def _list_delete_flags(mapping: RowMapping) -> set[str]:

@@ -10,6 +10,7 @@ from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types
 from lakelog.storage import frames
+from tests.platforms.folders import mount
 
 
 @pytest.fixture
@@ -49,3 +50,16 @@ def read_texts(parse_rows):
         return [row[2] for row in sorted(rows)]
 
     return read
+
+
+@pytest.fixture(params=["disk", pytest.param("remote", marks=pytest.mark.long)])
+def locate(request, spark, tmp_path):
+    """Spell paths below ``tmp_path`` as they are, and then in a file system that only Spark can read."""
+    root = mount(spark, tmp_path) if request.param == "remote" else str(tmp_path)
+
+    def spell(paths):
+        if isinstance(paths, list):
+            return list(map(spell, paths))
+        return str(paths).replace(str(tmp_path), root)
+
+    return spell

@@ -89,9 +89,9 @@ def test_partitions_are_the_wanted_folders_below_the_directory():
         ),
     ],
 )
-def test_named_directory_with_partition_folders(read_texts, tmp_path, files):
+def test_named_directory_with_partition_folders(read_texts, tmp_path, files, locate):
     form = "csv" if "csv" in next(iter(files)) else "ndjson"
-    texts = read_texts(write(tmp_path / "in", files), "depot STRING, id INT", "stock INT", format=form)
+    texts = read_texts(locate(write(tmp_path / "in", files)), "depot STRING, id INT", "stock INT", format=form)
     assert texts == ["{north, 1} {10}", "{s/w, 1} {20}"]
 
 

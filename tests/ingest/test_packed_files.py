@@ -94,11 +94,11 @@ def test_the_size_limit_applies_to_each_record_of_a_document():
         split(json.dumps({"data": [{"id": "x" * 50}]}), "data", limit=50)
 
 
-def test_spark_reads_archives_and_documents(read_texts, tmp_path):
+def test_spark_reads_archives_and_documents(read_texts, tmp_path, locate):
     pandas.DataFrame({"id": [1], "qty": [5]}).to_csv(tmp_path / "d.csv.zip", index=False)
-    assert read_texts(str(tmp_path / "d.csv.zip"), "id INT", "qty INT") == ["{1} {5}"]
+    assert read_texts(locate(tmp_path / "d.csv.zip"), "id INT", "qty INT") == ["{1} {5}"]
     path = write_zip(tmp_path / "d.zip", {"d.json": '{"count": 1, "data": [{"id": 1, "qty": 5}]}'})
-    assert read_texts(path, "id INT", "qty INT", record_path="data") == ["{1} {5}"]
+    assert read_texts(locate(path), "id INT", "qty INT", record_path="data") == ["{1} {5}"]
 
 
 def test_several_patterns_must_agree(read_texts, write_file):
@@ -109,14 +109,14 @@ def test_several_patterns_must_agree(read_texts, write_file):
     assert 'read it differently; to accept several, pass timestamp_format = ["M/d/yyyy H:mm", ' in rejected
 
 
-def test_pandas_columns_without_values_are_null(read_texts, tmp_path):
+def test_pandas_columns_without_values_are_null(read_texts, tmp_path, locate):
     empty = str(tmp_path / "1.parquet")
     filled = str(tmp_path / "2.parquet")
     pandas.DataFrame({"id": [1], "note": [None], "day": [float("nan")], "tags": [[]], "new": [None]}).to_parquet(empty)
     pandas.DataFrame({"id": [2], "note": ["x"]}).to_parquet(filled)
     types = ("id INT", "note STRING, day DATE, tags ARRAY<STRING>")
-    assert read_texts(empty, *types, policy="add") == ["{1} {null, null, []}"]
-    assert read_texts([empty, filled], *types, policy="add") == ["{1} {null, null, []}", "{2} {x, null, null}"]
+    assert read_texts(locate(empty), *types, policy="add") == ["{1} {null, null, []}"]
+    assert read_texts(locate([empty, filled]), *types, policy="add") == ["{1} {null, null, []}", "{2} {x, null, null}"]
     pandas.DataFrame({"id": [2], "note": [1.5]}).to_parquet(filled)
     with pytest.raises(InvalidRequest, match="note is double, the topic has string"):
-        read_texts(filled, *types)
+        read_texts(locate(filled), *types)

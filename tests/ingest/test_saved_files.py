@@ -28,14 +28,14 @@ def read_rows(topic, result):
 
 
 @pytest.mark.long
-def test_each_csv_file_has_its_own_layout(topic, tmp_path):
+def test_each_csv_file_has_its_own_layout(topic, tmp_path, locate):
     contents = {
         "a.csv": "Sales report;\n;\n" + CSV.replace(",", ";"),
         "b.tsv": CSV.replace(",", "\t").encode("utf-16"),
         "c.csv.zst": CSV.replace("\n", ",\r"),
         "d.csv.bz2": "sep=,\n" + CSV.replace(",", ", ") + ",\n",
     }
-    result = topic.append(write(tmp_path, contents))
+    result = topic.append(locate(write(tmp_path, contents)))
     assert read_rows(topic, result) == ROWS * 4
     assert result.warnings == {
         "Detected the CSV delimiter ';'.": 0,
@@ -50,40 +50,40 @@ def test_each_csv_file_has_its_own_layout(topic, tmp_path):
 
 
 @pytest.mark.long
-def test_json_files_load_in_the_given_order(topic, tmp_path):
+def test_json_files_load_in_the_given_order(topic, tmp_path, locate):
     contents = {
         "z é%20.json.gz": json.dumps(RECORDS[::-1], indent=2),
         "b.jsonl.zst": NDJSON,
         "c.jsonl.bz2": NDJSON.encode("utf-16"),
         "a.json": "[]",
     }
-    result = topic.append(write(tmp_path, contents), file_order="given")
+    result = topic.append(locate(write(tmp_path, contents)), file_order="given")
     assert (read_rows(topic, result), result.warnings) == (ROWS[::-1] + ROWS * 2, {})
 
 
 @pytest.mark.long
-def test_errors_name_the_file_and_position(topic, tmp_path):
+def test_errors_name_the_file_and_position(topic, tmp_path, locate):
     with pytest.raises(InvalidRecords) as caught:
-        topic.append(write(tmp_path, {"b.jsonl.zst": NDJSON + "\n5\n", "a.jsonl": "5\n"}), file_order="given")
+        topic.append(locate(write(tmp_path, {"b.jsonl.zst": NDJSON + "\n5\n", "a.jsonl": "5\n"})), file_order="given")
     locations = [(problem["file"], problem["line"]) for problem in caught.value.problems]
-    assert locations == [(f"{tmp_path}/b.jsonl.zst", 4), (f"{tmp_path}/a.jsonl", 1)]
-    with pytest.raises(InvalidRequest, match=f"^{tmp_path}/c d.json, line 1: the array is not closed. Nothing"):
-        topic.append(write(tmp_path, {"c d.json": json.dumps(RECORDS)[:-1]}))
+    assert locations == [(locate(tmp_path / "b.jsonl.zst"), 4), (locate(tmp_path / "a.jsonl"), 1)]
+    with pytest.raises(InvalidRequest, match=f"^{locate(tmp_path)}/c d.json, line 1: the array is not closed. Nothing"):
+        topic.append(locate(write(tmp_path, {"c d.json": json.dumps(RECORDS)[:-1]})))
 
 
 @pytest.mark.long
-def test_numbers_in_file_names_compare_by_value(read_texts, tmp_path):
+def test_numbers_in_file_names_compare_by_value(read_texts, tmp_path, locate):
     paths = write(tmp_path, {f"day {day}.csv": f"id,name\n1,{day}\n" for day in (10, 9)})
     for source in (paths, str(tmp_path)):
-        assert read_texts(source, "id BIGINT", "name STRING") == ["{1} {9}", "{1} {10}"]
+        assert read_texts(locate(source), "id BIGINT", "name STRING") == ["{1} {9}", "{1} {10}"]
 
 
 @pytest.mark.long
-def test_csv_that_spark_wrote_keeps_its_quotes(spark, read_texts, tmp_path):
+def test_csv_that_spark_wrote_keeps_its_quotes(spark, read_texts, tmp_path, locate):
     names = ['say "hi"', '5"', "C:\\new", "a,\\b", '\\"', "a,b\\"]
     frame = spark.createDataFrame(list(enumerate(names)), "id BIGINT, name STRING")
     frame.coalesce(1).write.csv(str(tmp_path / "out"), header=True)
-    texts = read_texts(str(tmp_path / "out"), "id BIGINT", "name STRING")
+    texts = read_texts(locate(tmp_path / "out"), "id BIGINT", "name STRING")
     assert texts == [f"{{{index}}} {{{name}}}" for index, name in enumerate(names)]
 
 

@@ -154,3 +154,27 @@ def test_parameter_expressions():
         parse("records")
     with pytest.raises(InvalidConfig, match="'least [*] 2' has no value"):
         parse("least * 2")
+
+
+@pytest.mark.long
+def test_quoted_empty_fields_are_missing_and_text_is_out_of_range(create, tmp_path):
+    orders = create(REGEX, WEIGHT, rows("light", "tare IS NULL OR tare < 2"), on_failure="quarantine")
+    good = GOOD | {"tare": 1.5}
+    empty = good | {"id": 2} | dict.fromkeys(["at", "Net Weight", "tare"], '""')
+    orders.append(save(tmp_path / "orders.csv", good, empty, good | {"id": 3, "Net Weight": "heavy"}))
+    assert [(row.key.id, row.rules) for row in orders.quarantined().collect()] == [(3, ["weight"])]
+    assert sorted(row.id for row in orders.latest(fresh=True).collect()) == [1, 2]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("name", "options", "condition"),
+    [
+        ("LOAD00000001.parquet", {"preset": "dms"}, "Op = 'I' AND qty > 0"),
+        ("orders.json", {"delete_when": "op IS NOT NULL OR gone = true"}, "op IS NOT NULL OR gone OR (qty > 0) = true"),
+    ],
+)
+def test_a_sql_rule_reads_a_delete_flag_that_the_file_lacks(create, tmp_path, name, options, condition):
+    orders = create(rows("positive", condition), on_failure="quarantine")
+    result = orders.append(save(tmp_path / name, {"id": 1, "qty": 1}, {"id": 2, "qty": -1}), **options)
+    assert (result.records, result.quarantined) == (1, 1)

@@ -174,3 +174,19 @@ def test_a_killed_run_quarantines_nothing_twice(create, monkeypatch):
     stored = sorted(inbox.topic.quarantined().select("file", "load").collect())
     assert stored == sorted((load.files[0], load.id) for load in inbox.topic.loads())[:2]
     assert inbox.read_log() == [(1, 1), (2, 2), (3, 3)]
+
+
+@pytest.mark.long
+def test_another_file_turns_no_numbers_into_text(create):
+    inbox = create([rows("ordered", "high > low")], {"unknown.columns": "ignore"})
+    inbox.write("csv", "id,qty,high,low\n1,1,9,10", "id,qty,high,low\n2,2,y,x")
+    assert (inbox.load_past_errors(), inbox.read_log()) == (["1.csv"], [(2, 2)])
+
+
+@pytest.mark.long
+def test_another_file_hides_no_renamed_field_from_the_mapping(create):
+    inbox = create()
+    inbox.source["select"] = "id, amount * 2 AS qty"
+    inbox.write("json", '{"id": 1, "amount": 1}', '{"id": 2}', '{"id": 1, "amounts": 2}')
+    assert (inbox.load_past_errors(), inbox.read_log()) == (["3.json"], [(1, 2), (2, None)])
+    assert [len(load.files) for load in inbox.topic.loads()] == [2]
