@@ -10,6 +10,7 @@ from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types
 from lakelog.storage import frames
+from lakelog.storage.offered_session import offer_session
 from tests.platforms.folders import mount
 
 
@@ -62,4 +63,5 @@ def locate(request, spark, tmp_path):
             return list(map(spell, paths))
         return str(paths).replace(str(tmp_path), root)
 
-    return spell
+    with offer_session(spark):
+        yield spell

@@ -65,8 +65,10 @@ def test_json_files_load_in_the_given_order(topic, tmp_path, locate):
 def test_errors_name_the_file_and_position(topic, tmp_path, locate):
     with pytest.raises(InvalidRecords) as caught:
         topic.append(locate(write(tmp_path, {"b.jsonl.zst": NDJSON + "\n5\n", "a.jsonl": "5\n"})), file_order="given")
-    locations = [(problem["file"], problem["line"]) for problem in caught.value.problems]
-    assert locations == [(locate(tmp_path / "b.jsonl.zst"), 4), (locate(tmp_path / "a.jsonl"), 1)]
+    # Only the workers see whether a remote zstd file has lines, so its records are counted instead.
+    unit, number = ("line", 4) if locate(tmp_path) == str(tmp_path) else ("row", 3)
+    locations = [(problem["file"], problem[unit]) for problem in caught.value.problems]
+    assert locations == [(locate(tmp_path / "b.jsonl.zst"), number), (locate(tmp_path / "a.jsonl"), 1)]
     with pytest.raises(InvalidRequest, match=f"^{locate(tmp_path)}/c d.json, line 1: the array is not closed. Nothing"):
         topic.append(locate(write(tmp_path, {"c d.json": json.dumps(RECORDS)[:-1]})))
 

@@ -33,7 +33,7 @@ def test_aggregates_see_unchanged_rows_but_no_quarantined_ones(lake, tmp_path):
         return topic.sync([{"id": key, "qty": qty} for key, qty in enumerate(quantities)])
 
     sync(1, 2, 3)
-    assert sync(1, 2, 5000).quarantined == 1
+    assert sync(1, 2, 5000).appended.quarantined == 1
     with pytest.raises(GateFailed) as raised:
         sync(1, 1)
     assert sorted(raised.value.details["rules"]) == ["column_values_to_be_unique(qty)", "kept"]

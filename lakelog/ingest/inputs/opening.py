@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, NotReady
 from lakelog.ingest.columns import fold_name, is_struct, list_names, match_aliases
 from lakelog.ingest.files import archives, arrow, csv, csv_files, delta, parquet, partitions
 from lakelog.ingest.files.detection import CsvSettings
@@ -57,7 +57,7 @@ from lakelog.model.names import TableRef, quote_identifier, to_local_path
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
-from lakelog.storage import frames, tables
+from lakelog.storage import frames, offered_session, spark_files, tables
 from lakelog.storage.input_access import is_file, open_file
 from lakelog.storage.location import resolve_local_path
 
@@ -365,17 +365,25 @@ def _find_zipped_extension(path: str) -> str:
 
 
 def _find_part_extension(path: str) -> str:
-    """Return the extension that all files of a local directory share, as in Spark's output, or an empty string.
+    """Return the extension that all files of a directory share, as in Spark's output, or an empty string.
 
     A directory with subdirectories has none. The files of a Delta table or a partitioned one are not its rows.
     """
     try:
-        with os.scandir(to_local_path(path) or "") as listing:
-            entries = list(listing)
-    except (OSError, ValueError):
+        names = _list_names(path)
+    except (NotReady, OSError, ValueError):
         return ""
-    extensions = {_get_extension(entry.name) for entry in entries if not is_hidden(entry.name)}
-    return extensions.pop() if len(extensions) == 1 and not any(entry.is_dir() for entry in entries) else ""
+    extensions = {_get_extension(name) for name in names if not is_hidden(name)}
+    return extensions.pop() if len(extensions) == 1 and not any("/" in name for name in names) else ""
+
+
+def _list_names(directory: str) -> list[str]:
+    """List a local directory, or any other if a session is running. A name with a slash shows a subdirectory."""
+    local = to_local_path(directory)
+    if local is None and (spark := offered_session.get_running()) is not None:
+        return [entry.name for entry in spark_files.scan(spark, directory, recursive=True)]
+    with os.scandir(local or "") as listing:
+        return [f"{entry.name}/" if entry.is_dir() else entry.name for entry in listing]
 
 
 def escape_path(path: str) -> str:

@@ -188,5 +188,6 @@ def test_another_file_hides_no_renamed_field_from_the_mapping(create):
     inbox = create()
     inbox.source["select"] = "id, amount * 2 AS qty"
     inbox.write("json", '{"id": 1, "amount": 1}', '{"id": 2}', '{"id": 1, "amounts": 2}')
-    assert (inbox.load_past_errors(), inbox.read_log()) == (["3.json"], [(1, 2), (2, None)])
-    assert [len(load.files) for load in inbox.topic.loads()] == [2]
+    taken = inbox.load()
+    assert names(taken) == [["1.json", "2.json"], ["3.json"]]
+    assert "has a value for amount; the mapping read it as NULL" in str(taken.batches[1].warnings)
