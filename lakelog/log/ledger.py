@@ -199,6 +199,8 @@ class SourceToken(Token):
                 **({"before": self.placement.later[0]} if self.placement and self.placement.is_certain else {}),
                 **encode_result(offsets, records),
             }
+            if entry.reverted:
+                content = mark_reverted(content, entry.taken_ms) | {"unplaced": entry.unplaced}
             control_rows.append(build_control_row(TOKEN_PARTITION, self.segment, row_offset, epoch, content, batch))
         return control_rows
 

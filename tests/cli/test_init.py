@@ -227,9 +227,8 @@ def test_outgrown_type_is_replaced(spark, cli):
     assert "with --replace and --types" in cli("run --all").err
 
     answer = succeed(cli, f"{INIT} --replace --yes --types 'Unit_Price DECIMAL(18,4)'")
-    assert "would load what you reverted: 1.csv" in answer.err
+    assert "What you reverted stays out: 1.csv" in answer.err
     assert "add --replace" in cli(f"{INIT} --types 'unit_price DOUBLE'").err
-    Path("in/1.csv").unlink()
     succeed(cli, "run --all")
     assert read_published(spark, "products", "product_id", "unit_price") == [("A7", Decimal("0.1250"))]
 

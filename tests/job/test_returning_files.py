@@ -100,3 +100,21 @@ def test_a_file_is_reverted_after_an_undo_that_left_out_an_erased_key(enter):
     enter("revert orders d2.csv")
     assert read_amounts() == {1: 1, 3: 3}
     enter("verify orders")
+
+
+def test_a_reverted_file_stays_out_of_a_replacement_until_it_is_reloaded(enter):
+    deliver("d1.csv", "1,1")
+    enter(INIT)
+    deliver("d2.csv", "1,2", "2,2")
+    deliver("d3.csv", "2,3")
+    enter("run --all")
+    enter("revert orders d2.csv")
+
+    for _ in range(2):
+        assert "stays out: d2.csv" in enter(f"{INIT} --replace")
+    assert "lakelog revert orders d2.csv --reload" in enter("run --all")
+    assert read_amounts() == {1: 1, 2: 3}
+
+    enter("revert orders d2.csv --reload")
+    enter("run --all")
+    assert read_amounts() == {1: 2, 2: 3}

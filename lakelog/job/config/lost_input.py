@@ -8,8 +8,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from lakelog.errors import NotFound
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry
+from lakelog.model.hints import spell_option
 from lakelog.model.text import format_count
 from lakelog.snapshots.removed_inputs import find_lost_files
+from lakelog.sources.files import inherited
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.listing import File, list_files
@@ -25,14 +27,18 @@ MAX_NAMES = 50
 
 
 class LostInput(NamedTuple):
-    """The loaded files that the sources no longer have, and the warnings about them and about other differences."""
+    """The loaded files that the sources no longer have, and the warnings about them and about other differences.
+
+    ``properties`` make the new topic skip the reverted files that the sources still have.
+    """
 
     files: list[str]
     warnings: list[str]
+    properties: dict[str, str]
 
 
 def find_lost_input(topic: Topic, sources: Sequence[Source]) -> LostInput:
-    """Find what ``sources`` cannot load again, and the reverted files that they would."""
+    """Find what ``sources`` cannot load again, and the reverted files that they must not."""
     listings = [(source, _list_loadable(source)) for source in sources if isinstance(source, DirectorySource)]
     present = [file for _, files in listings for file in files]
     identities = [name for name in ledger.list_sources(topic.log) if name.startswith(f"{DirectorySource.KIND} ")]
@@ -60,13 +66,17 @@ def find_lost_input(topic: Topic, sources: Sequence[Source]) -> LostInput:
         )
     if records := sum(load.records for load in direct if not load.files):
         warnings.append(f"No source has what was appended directly or requeued: {format_count(records, 'record')}.")
+    reverted = {}
     for source, files in listings:
-        own = ledger.read_entries(topic.log, *source.identities)
-        if reverted := [file.name for file in files if _is_reverted(own.get(file.name), file)]:
+        own = {entry.name: entry for entry in inherited.list_unrecorded(topic, source)}
+        own |= ledger.read_entries(topic.log, *source.identities)
+        if names := [file.name for file in files if _is_reverted(own.get(file.name), file)]:
+            reverted[source.identity] = [own[name] for name in names]
             warnings.append(
-                f"The next run would load what you reverted: {', '.join(reverted)}. Move that out of {source} first."
+                f"What you reverted stays out: {_format_names(names)}. To load such a file again, revert it with"
+                f" {spell_option('reload')} after the next run."
             )
-    return LostInput(list(dict.fromkeys([*missing, *overwritten])), warnings)
+    return LostInput(list(dict.fromkeys([*missing, *overwritten])), warnings, inherited.build_property(reverted))
 
 
 def _list_loadable(source: DirectorySource) -> list[File]:

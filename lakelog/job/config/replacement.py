@@ -75,6 +75,7 @@ class Replacement:
         self._source = kept_options.find_source(request, self._sources)
         self._kept_options: set[str] = set()
         self._stored: Mapping[str, str] = {}
+        self._reverted_files: Mapping[str, str] = {}
 
     @property
     def _published(self) -> TableRef | None:
@@ -154,6 +155,7 @@ class Replacement:
             return []
         self._require_publishable(self._topic, declared, texts)
         lost = find_lost_input(self._topic, settings.sources[self._name])
+        self._reverted_files = lost.properties
         for warning in lost.warnings:
             self._dialog.warn(warning)
         if count := erased_keys.count_erased(self._topic.log, self.old.properties):
@@ -191,7 +193,7 @@ class Replacement:
         if not context.is_lake():
             context.table.create()
         table_properties.require_writable(context.root, context.table.require_lake())
-        inherited |= {**self._orphan_claim, **properties}
+        inherited |= {**self._orphan_claim, **self._reverted_files, **properties}
         inheritance.store(context, self._name, replace(self.old, settings=self._stored, properties=inherited))
         if self._topic is None:
             lifecycle.remove_remains(context, self._name)

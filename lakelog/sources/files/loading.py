@@ -24,7 +24,7 @@ from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.text import format_count
 from lakelog.model.warning import warn
 from lakelog.sources.append import try_append, try_record
-from lakelog.sources.files import advice, bad_files, batches, dumps, parts
+from lakelog.sources.files import advice, bad_files, batches, dumps, inherited, parts
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.file_rows import read_rows
 from lakelog.sources.files.listing import File, ends_line, list_changed
@@ -145,6 +145,7 @@ def append_new_files(
         LakelogError: As `find_new_files` and `Topic.append`. The files before a bad one, which ``details["file"]``
             names, stay in the log; ``details["taken"]`` lists them.
     """
+    inherited.record_reverted(topic, source)
     loader = _Loader(topic, source, on_progress)
     try:
         # This terminates: each race lost to another process leaves fewer files to append.

@@ -135,14 +135,11 @@ class Episode:
         if not self.has_files or not self.available - self.state.reverted:
             return
         said = self.operator.init(self.feed.location, self.kind, replace=True)
-        # It advises moving the reverted files away.
         for number in self.available & self.state.reverted:
             assert self.feed.name(number) in said
-            self.feed.archive(number)
-            self.available.remove(number)
         if self.state.loaded and max(self.state.loaded) not in self.available:
             assert self.feed.name(max(self.state.loaded)) in said
-        self.state = State()
+        self.state = State(reverted=self.state.reverted & self.available)
         self.timeline = []
         self.way_back = None
 
