@@ -4,6 +4,7 @@ import pytest
 
 from lakelog import Lake
 from tests.api.kafka.broker import running
+from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to
 from tests.properties.incidents.episode import Episode
 from tests.properties.incidents.feeds import DeltaSource, Folder, KafkaTopic
@@ -36,12 +37,9 @@ def test_steps_in_any_order(terminal, tmp_path, seed):
 
 @pytest.mark.long
 def test_over_spark_connect_in_a_catalog(spark, tmp_path):
-    with connect_to(spark) as client:
-        notebook = Notebook(Lake(client, "incidents"), "incidents.orders_published")
-        try:
-            Episode(notebook, Folder(tmp_path / "in", UNORDERED), UNORDERED, seed=1).play(EVERY_STEP)
-        finally:
-            client.sql("DROP SCHEMA IF EXISTS incidents CASCADE")
+    with create_schema(spark) as schema, connect_to(spark) as client:
+        notebook = Notebook(Lake(client, schema), f"{schema}.orders_published")
+        Episode(notebook, Folder(tmp_path / "in", UNORDERED), UNORDERED, seed=1).play(EVERY_STEP)
 
 
 @pytest.mark.long
