@@ -236,8 +236,10 @@ def find_attempts(log: TopicLog, *, token: str | None, digest: str | None, since
 
 def find_used_tokens(log: TopicLog, tokens: Iterable[str]) -> set[str]:
     """Return those of the tokens under which records were quarantined. Cost: one metadata query."""
-    query = f"SELECT token FROM t WHERE token IN ({', '.join(map(quote_literal, tokens))}) GROUP BY token"  # noqa: S608
-    return {row["token"] for row in select_if_exists(log.spark, log.quarantine, query)}
+    strings = {f"token{index}": token for index, token in enumerate(tokens)}
+    markers = ", ".join(f":{name}" for name in strings)
+    query = f"SELECT token FROM t WHERE token IN ({markers}) GROUP BY token"  # noqa: S608
+    return {row["token"] for row in select_if_exists(log.spark, log.quarantine, query, **strings)}
 
 
 def read_rows(log: TopicLog, *, closed: bool = False, at: int | None = None) -> DataFrame:

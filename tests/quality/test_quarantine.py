@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import InvalidRequest
+from lakelog.quality.quarantine import find_used_tokens
 from tests.conftest import NOON, CliResult, Clock
 from tests.quality.folders import rows, write
 from tests.tables import write_lines
@@ -182,3 +183,13 @@ def test_oversized_record_is_quarantined(lake: Lake, tmp_path: Path) -> None:
         "c": (3, 10),
         "d": (4, 1),
     }
+
+
+def test_a_token_is_not_read_as_sql(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    topic = create_gated_topic(lake, tmp_path)
+    token = r"0:9 it's `a` \ ${b}"
+    topic.append([make_record("a", -1)], token=token)
+    for reader in ("delta-rs", "spark"):
+        monkeypatch.setenv("LAKELOG_METADATA_READER", reader)
+        assert find_used_tokens(topic.log, [token, "0:10"]) == {token}
+    assert topic.append([make_record("b", 1)], token="0:10").records == 1
