@@ -17,6 +17,7 @@ def render_html_table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> 
 
     head = "".join(f"<th>{html.escape(name)}</th>" for name in columns)
     body = "".join(f"<tr>{''.join(f'<td>{html.escape(text)}</td>' for text in row)}</tr>" for row in rows)
+    body = body.replace("\n", "<br>")
     return f"<table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>"
 
 
@@ -36,7 +37,7 @@ def format_value(value: Any) -> str:
 
 
 def format_cell(value: Any) -> str:
-    """Format a field for a table, where text needs no quotes and None is blank."""
+    """Format a field for a table, where text needs no quotes, None is blank, and each item of a list has a line."""
     if value is None:
         return ""
     if isinstance(value, str):
@@ -45,5 +46,5 @@ def format_cell(value: Any) -> str:
         items = [format_cell(item) for item in value[:MAX_ITEMS]]
         if len(value) > MAX_ITEMS:
             items.append(f"and {len(value) - MAX_ITEMS} more")
-        return ", ".join(items)
+        return "\n".join(items)
     return format_value(value)

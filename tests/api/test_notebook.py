@@ -57,6 +57,7 @@ def test_results_print_their_main_fields():
     assert appended.to_dict()["version"] == 1
     assert repr(Position({0: 3}, 0, "u")) == "Position(offsets={0: 3}, epoch=0, uuid='u')"
     assert "problems=['p', 'p', 'p', 'p', 'p', and 2 more]" in repr(Verified("t", 1, 1, 1, ["p"] * 7, []))
+    assert "<td>One.<br>Two.</td>" in Verified("t", 1, 1, 1, ["One.", "Two."], [])._repr_html_()
 
 
 def test_printed_fields_exist():
