@@ -55,7 +55,7 @@ def read_states(log: TopicLog, *, count: int | None = None, since: int = 0) -> l
         commits.append(commit)
         if not keeps_live_rows(commit) and (count is not None or commit["version"] <= since):
             writes += 1
-            # A state is told from the one before it, so that one is read too.
+            # A state is compared with the one before it, so that one is read too.
             if writes > MAX_WRITES_PER_STATE * (count or 1):
                 break
     states: list[State] = []

@@ -1,7 +1,7 @@
 """Decide which sources, and which of their options, outlast ``init --replace``.
 
 Repeating the command without an option is how a wrong one is corrected. So the options that the last ``init`` wrote
-about reading rows are stated anew, and those that were added to lakelog.toml since then are kept.
+about reading rows are stated again, and those that were added to lakelog.toml since then are kept.
 """
 
 from __future__ import annotations

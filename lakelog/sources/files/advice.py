@@ -17,7 +17,7 @@ from lakelog.sources.files.settings import DirectorySettings
 
 
 def list_exclude(name: str) -> list[str]:
-    """Return the ``exclude`` that passes over a delivery. The name of a dump in parts ends with a wildcard."""
+    """Return the ``exclude`` that skips a delivery. The name of a dump in parts ends with a wildcard."""
     return ["*".join(map(glob.escape, name.split("*"))) if name.endswith("*") else glob.escape(name)]
 
 
