@@ -12,6 +12,7 @@ from lakelog.storage.versions import TESTED_VERSIONS
 
 # The class archive takes longer to build than it saves in one run.
 ENVIRONMENT = {"LAKELOG_CLASS_ARCHIVE": "0"}
+(AUTOCDC_VERSIONS,) = (pair for pair in TESTED_VERSIONS if pair[0].startswith("4.2."))
 
 
 @nox.session
@@ -23,6 +24,14 @@ def versions(session: nox.Session, spark: str, delta: str) -> None:
     session.run("python", "-c", f"import pyspark; assert pyspark.__version__ == {spark!r}, 'PySpark was replaced'")
     with tempfile.TemporaryDirectory() as root:
         session.run("lakelog", "doctor", "--self-test", "--debug", "--root", root, *session.posargs, env=ENVIRONMENT)
+
+
+@nox.session(default=False)
+def autocdc(session: nox.Session) -> None:
+    """Run the benchmark against AUTO CDC on Spark 4.2. Arguments go to `python -m benchmarks autocdc`."""
+    spark, delta = AUTOCDC_VERSIONS
+    session.install(f"pyspark=={spark}", f"delta-spark=={delta}", "psutil", "pytest", "-e", ".[cluster,native]")
+    session.run("python", "-m", "benchmarks", "autocdc", *session.posargs)
 
 
 @nox.session(python=["3.10", "3.14"])

@@ -8,6 +8,7 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from benchmarks import (
+    autocdc,
     backlog,
     continuous,
     many_tables,
@@ -36,6 +37,7 @@ def main() -> None:
             "scheduled",
             "remote",
             "warm",
+            "autocdc",
             "backlog",
             "wide",
             "nested",
@@ -53,7 +55,7 @@ def main() -> None:
     parser.add_argument(
         "--repeats",
         type=int,
-        help="runs of each kind (default 1 for scheduled and year, and otherwise 3)",
+        help="runs of each kind (default 1 for scheduled and year, 5 for autocdc, and otherwise 3)",
     )
     runs = parser.add_argument_group("scheduled")
     runs.add_argument("--rows", type=int, default=1_000_000, help="keys of the large topic (default 1000000)")
@@ -74,6 +76,8 @@ def main() -> None:
     loops.add_argument("--measures", default=",".join(continuous.PARTS), help="default %(default)s")
     loops.add_argument("--seconds", type=int, default=120, help="of warm-up, and then of traffic (default 120)")
     loops.add_argument("--cycles", type=int, default=2000, help="small cycles of the measure age (default 2000)")
+    peer = parser.add_argument_group("autocdc (not part of all; needs Spark 4.2; also takes --rows)")
+    peer.add_argument("--changes", type=int, default=10_000, help="changes in each file (default 10000)")
     sizes = parser.add_argument_group("scale (not part of all)")
     sizes.add_argument("--million", type=float, default=100, help="million keys (default 100)")
     setups = parser.add_argument_group("warm")
@@ -125,6 +129,9 @@ def main() -> None:
     if options.what == "continuous":
         measures = options.measures.split(",")
         continuous.main(continuous.Plan(options.rows, options.seconds, options.cycles, measures, options.work))
+    if options.what == "autocdc":
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            pool.submit(autocdc.main, options.rows, options.changes, options.repeats or 5).result()
     if options.what == "scale":
         scale.main(int(options.million * 1_000_000), options.work)
     if options.what in ("remote", "all"):

@@ -1,0 +1,179 @@
+"""AUTO CDC, lakelog and a MERGE script, each of which applies Parquet files of changes to a table in a new schema."""
+
+from __future__ import annotations
+
+import os
+import sys
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pyspark
+
+from benchmarks.script import start_stock_session
+from lakelog import Lake, Topic
+from lakelog.storage.operation_conf import SHUFFLE_PARTITIONS, SNAPSHOT_PARTITIONS
+from lakelog.storage.versions import parse_series
+
+# The classes of AUTO CDC are internal to Spark, so another series may have other ones.
+SPARK_SERIES = (4, 2)
+COLUMNS = ("id", "note", "amount", "version")
+FILE_SCHEMA = pa.schema({"id": "int64", "note": "string", "amount": "int64", "version": "int64", "op": "string"})
+IS_DELETE = "op = 'D'"
+UNPUBLISHED = {"publish.table": False}
+
+
+class Change(NamedTuple):
+    """A row of an input file."""
+
+    id: int | None
+    note: str | None
+    amount: int | None
+    version: int | None
+    op: str | None = "U"
+
+
+def deliver(folder: Path, changes: Iterable[Change]) -> Path:
+    """Write the next file of a directory."""
+    folder.mkdir(exist_ok=True)
+    number = len(list(folder.iterdir())) + 1
+    file = folder / f"{number:04}.parquet"
+    pq.write_table(pa.table([list(column) for column in zip(*changes, strict=True)], schema=FILE_SCHEMA), file)
+    # A run does not rely on the modification time of a file that has just been written.
+    os.utime(file, (number, number))
+    return file
+
+
+def start_session(folder: Path):
+    """Start the session that the sides share, or exit if this Spark lacks AUTO CDC."""
+    if parse_series(pyspark.__version__) != SPARK_SERIES:
+        raise SystemExit(f"This needs Spark 4.2, not {pyspark.__version__}. Run `nox -s autocdc`, which installs it.")
+    os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
+    return start_stock_session(
+        {
+            "spark.master": "local[2]",
+            "spark.log.level": "ERROR",
+            "spark.ui.showConsoleProgress": "false",
+            "spark.sql.warehouse.dir": str(folder / "warehouse"),
+            "spark.sql.parquet.compression.codec": "zstd",
+            SNAPSHOT_PARTITIONS: "1",
+            SHUFFLE_PARTITIONS: "2",
+        }
+    )
+
+
+class Side(ABC):
+    """A way to keep the current rows in ``table``."""
+
+    def __init__(self, spark, schema: str) -> None:
+        self.spark = spark
+        self.schema = schema
+        self.table = f"{schema}.orders"
+        spark.sql(f"CREATE SCHEMA {schema}")
+
+    @abstractmethod
+    def apply(self, file: Path) -> None:
+        """Apply the newest file of a directory. The first call creates the tables."""
+
+    def read(self):
+        """Return the current rows."""
+        return self.spark.table(self.table).select(*COLUMNS)
+
+
+class AutoCdc(Side):
+    """An append to a bronze table, followed by the class that applies each batch of an AUTO CDC flow.
+
+    A pipeline rejects a Delta target, so the class is called directly. That also spares it the pipeline's overhead.
+    """
+
+    def __init__(self, spark, schema: str) -> None:
+        super().__init__(spark, schema)
+        self._handler = None
+        self._batches = 0
+
+    def apply(self, file: Path) -> None:
+        """Append the file, and apply it as one batch."""
+        changes = self.spark.read.parquet(str(file))
+        if self._handler is None:
+            self._handler = self._create_flow(changes)
+        changes.write.format("delta").mode("append").saveAsTable(f"{self.schema}.bronze")
+        self._handler.execute(changes._jdf, self._batches)
+        self._batches += 1
+
+    def _create_flow(self, changes):
+        """Create the target and the table of deleted keys, as a pipeline does, and return their handler."""
+        from pyspark.sql import DataFrame, functions
+
+        jvm = self.spark._jvm
+        autocdc = jvm.org.apache.spark.sql.pipelines.autocdc
+
+        def select(column: str):
+            return jvm.PythonUtils.toSeq([autocdc.UnqualifiedColumnName(column)])
+
+        arguments = autocdc.ChangeArgs(
+            select("id"),
+            functions.col("version")._jc,
+            getattr(getattr(autocdc, "ScdType$Type1$"), "MODULE$"),
+            jvm.scala.Some(functions.expr(IS_DELETE)._jc),
+            jvm.scala.Some(getattr(autocdc, "ColumnSelection$ExcludeColumns")(select("op"))),
+        )
+        processor = autocdc.Scd1BatchProcessor(arguments, jvm.org.apache.spark.sql.types.DataTypes.LongType)
+        empty = DataFrame(processor.extendMicrobatchRowsWithCdcMetadata(changes._jdf), self.spark).limit(0)
+        (metadata,) = set(empty.columns) - set(changes.columns)
+        deleted = f"{self.schema}.deleted"
+        empty.select("id", metadata).write.format("delta").saveAsTable(deleted)
+        empty.select(*COLUMNS, metadata).write.format("delta").saveAsTable(self.table)
+        identify = self.spark._jsparkSession.sessionState().sqlParser().parseTableIdentifier
+        return autocdc.Scd1ForeachBatchHandler(processor, identify(deleted), identify(self.table))
+
+
+class Lakelog(Side):
+    """A topic from ``init``, read through its published table, or through its view if it has none."""
+
+    def __init__(self, spark, schema: str, settings: Mapping[str, object] | None = None) -> None:
+        super().__init__(spark, schema)
+        self._settings = settings
+        self._config = None
+
+    @property
+    def topic(self) -> Topic:
+        """The lake's only topic."""
+        return Lake(self.spark, self.schema).topic("orders")
+
+    def apply(self, file: Path) -> None:
+        """Run the topic, which finds the file itself."""
+        lake = Lake(self.spark, self.schema)
+        if self._config is None:
+            self._config = lake.init(
+                "orders",
+                file.parent,
+                key_columns="id",
+                order_by="version",
+                delete_when=IS_DELETE,
+                settings=self._settings,
+            )
+        (run,) = lake.run(self._config)
+        if run.published:
+            self.table = run.published["table"]
+
+
+class Script(Side):
+    """The hand-written job. It compares versions, but a delete leaves nothing to compare a late update with."""
+
+    def apply(self, file: Path) -> None:
+        """Keep the newest change of each key, and MERGE it."""
+        rank = "row_number() OVER (PARTITION BY id ORDER BY version DESC) AS rank"
+        newest = self.spark.read.parquet(str(file)).selectExpr("*", rank).filter("rank = 1")
+        if not self.spark.catalog.tableExists(self.table):
+            newest.filter(f"NOT ({IS_DELETE})").select(*COLUMNS).write.format("delta").saveAsTable(self.table)
+            return
+        newest.createOrReplaceTempView("changes")
+        self.spark.sql(
+            f"""MERGE INTO {self.table} t USING changes s ON t.id = s.id
+            WHEN MATCHED AND s.version >= t.version AND {IS_DELETE} THEN DELETE
+            WHEN MATCHED AND s.version >= t.version THEN UPDATE SET *
+            WHEN NOT MATCHED AND NOT ({IS_DELETE}) THEN INSERT *"""
+        )
