@@ -65,8 +65,8 @@ class LakeContext:
             create = choose_hint("create_topic()", "`lakelog topic create`")
             delete = choose_hint("delete_topic()", "`lakelog topic delete`")
             raise TopicNotFound(
-                f"The topic {name} in {self.root} is being created or deleted, or that operation was interrupted."
-                f" Run {create} to complete the topic, or {delete} to remove it."
+                f"The topic {name} in {self.root} is being created or deleted, or that operation was interrupted.",
+                fix=f"Run {create} to complete the topic, or {delete} to remove it.",
             )
         return topic
 
@@ -107,10 +107,12 @@ class LakeContext:
         if self.session is not None and bronze.path is not None and table_properties.read(self.spark, bronze) is None:
             if list_directory(self.spark, f"{bronze.path}/_delta_log"):
                 return Damaged(
-                    f"{bronze}: its Delta log cannot be read. A file is missing or corrupt. Restore it from a backup."
-                    f" If a deletion of the topic was interrupted, run {delete} to complete it."
+                    f"{bronze}: its Delta log cannot be read. A file is missing or corrupt.",
+                    fix="Restore it from a backup."
+                    f" If a deletion of the topic was interrupted, run {delete} to complete it.",
                 )
         return TopicNotFound(
             f"The topic {name} is listed in {self.root}, but its log is not at {bronze}. A deletion was interrupted,"
-            f" or the directory was removed or replaced. Restore it from a backup, or remove the topic with {delete}."
+            " or the directory was removed or replaced.",
+            fix=f"Restore it from a backup, or remove the topic with {delete}.",
         )

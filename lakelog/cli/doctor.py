@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING
 
 from lakelog.cli.console import output
 from lakelog.cli.console import root as lake_root
-from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, NotFound, NotReady
+from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, NotReady
 from lakelog.job.config.settings import Settings
-from lakelog.model.checks import Check, build_report, list_failed
+from lakelog.model.checks import Check, Diagnosis, build_report, list_failed
 from lakelog.model.names import get_scheme
 from lakelog.model.text import format_count, format_size, hints_for_topic
 from lakelog.storage import databricks_connect, object_store
@@ -97,10 +97,8 @@ def _check_blocked(name: str, earlier: Sequence[Check]) -> Check | None:
     return Check(name, "fail", f"not tried: fix {', '.join(failed)} first", "See above.") if failed else None
 
 
-def _to_failed_check(name: str, error: LakelogError) -> Check:
-    """Convert an error to a failed check. Its first sentence is the finding and the rest is the fix."""
-    finding, _, fix = str(error).partition(". ")
-    return Check(name, "fail", finding, fix)
+def _to_failed_check(name: str, error: LakelogError | Diagnosis) -> Check:
+    return Check(name, "fail", error.problem.removesuffix("."), error.fix)
 
 
 def print_checks(checks: Iterable[Check], *, as_json: bool) -> list[Check]:
@@ -226,10 +224,10 @@ def check_lake(settings: Settings) -> Iterator[Check]:
     elif not any(folder.iterdir()):
         yield Check("root", "ok", f"{root} is empty; `lakelog init` makes it a lake")
     else:
-        yield _to_failed_check("root", NotFound(f"{root} {lake_root.explain_not_a_lake(folder)}"))
+        yield _to_failed_check("root", lake_root.explain_not_a_lake(root, folder))
     reason = lake_root.explain_not_writable(folder)
     if reason:
-        yield Check("writable", "fail", reason.removesuffix(f". {lake_root.NOT_WRITABLE}"), lake_root.NOT_WRITABLE)
+        yield Check("writable", "fail", reason, lake_root.NOT_WRITABLE)
     yield check_disk(folder)
 
 
@@ -242,11 +240,11 @@ def check_s3_writers(settings: Settings) -> Iterator[Check]:
     risk = object_store.describe_concurrency_risk(root, conf.get)
     if store == log_store.LOG_STORE:
         problem = object_store.explain_unconditional_spark(root, conf) or _probe_store(settings)
-        risk = object_store.describe_unconditional_commits(root, problem) if problem else ""
-    warning, _, fix = risk.partition(". ")
-    yield (
-        Check("two writers", "warn", warning, fix) if risk else Check("two writers", "ok", f"{scheme}:// with {store}")
-    )
+        risk = object_store.describe_unconditional_commits(root, problem) if problem else None
+    if risk:
+        yield Check("two writers", "warn", risk.problem.removesuffix("."), risk.fix)
+    else:
+        yield Check("two writers", "ok", f"{scheme}:// with {store}")
     if store == log_store.LOG_STORE and not has_launcher():
         yield check_log_store(scheme)
 

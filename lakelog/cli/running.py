@@ -14,7 +14,7 @@ from lakelog.cli.console.progress import show_progress
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import RunFlags
 from lakelog.job.config.source_options import select_sources
-from lakelog.model.text import format_count
+from lakelog.model.text import drop_subject, format_count
 
 if TYPE_CHECKING:
     from lakelog.job.running.run_all import RunSummary
@@ -101,8 +101,8 @@ def report_run(call: CommandContext, result: Run | RunSummary, runs: Sequence[Ru
         if topic_run.error is not None and topic_run.error not in shown:
             if any(topic_run.error == item.error for item in getattr(result, "databases", ())):
                 shown.append(topic_run.error)
-            prefix = f"{topic_run.topic}: "
-            output.print_error(topic_run.error["error"], prefix + topic_run.error["message"].removeprefix(prefix))
+            message = drop_subject(topic_run.error["message"], topic_run.topic)
+            output.print_error(topic_run.error["error"], f"{topic_run.topic}: {message}")
     if result.error is not None:
         output.print_error(result.error["error"], result.error["message"])
         raise typer.Exit(result.exit_code)

@@ -373,7 +373,8 @@ def require_within_log(topic: str, state: Progress, ends: Mapping[int, int]) -> 
         if end < state.next[index]:
             raise Damaged(
                 f"{topic}: the latest table has merged partition {index} up to offset {state.next[index]}, but the log"
-                f" ends at {end}: the log lost records. {format_new_epoch_advice()}",
+                f" ends at {end}: the log lost records.",
+                fix=format_new_epoch_advice(),
                 expected=state.next[index],
                 actual=end,
             )

@@ -57,7 +57,10 @@ class Setting:
 
 def _build_int_parser(least: int, most: int = LONG_MAX) -> Callable[[str], int]:
     def parse(text: str) -> int:
-        number = int(text)
+        try:
+            number = int(text)
+        except ValueError:
+            raise ValueError("must be an integer") from None
         if not least <= number <= most:
             raise ValueError(f"must be from {least} to {most}")
         return number
@@ -546,8 +549,7 @@ def parse(settings: Mapping[str, Any], *, lake: bool = False) -> dict[str, str]:
         try:
             parsed = known[name].parse(text)
         except ValueError as error:
-            reason = str(error) if "must be" in str(error) else "must be an integer"
-            raise InvalidConfig(f"{name}={text}: {reason}.", setting=name, value=text) from error
+            raise InvalidConfig(f"{name}={text}: {error}.", setting=name, value=text) from error
         if lake and known[name].table and parsed not in ("", "true", "false") and "{topic}" not in text:
             raise InvalidConfig(f"{name}={text}: a lake-wide default must contain {{topic}}.", setting=name, value=text)
         stored[name] = known[name].resolve(format_setting(parsed))

@@ -60,8 +60,9 @@ def check_root(root: str) -> None:
     """Raise `InvalidRequest` if a root is neither a path nor a catalog schema name."""
     if not root or ("/" not in root and not all(re.fullmatch(r"\w[\w-]*", part) for part in root.split("."))):
         raise InvalidRequest(
-            f"{root!r} is not a valid root. Use a path that contains a / (./lake, /data/lake, s3a://bucket/lake)"
-            " or a catalog schema such as main.lakelog."
+            f"{root!r} is not a valid root.",
+            fix="Use a path that contains a / (./lake, /data/lake, s3a://bucket/lake)"
+            " or a catalog schema such as main.lakelog.",
         )
     if re.match(r"(?i)file:(?!///|/(?!/))", root):
         path = root[len("file:") :]
@@ -71,8 +72,8 @@ def check_root(root: str) -> None:
             path = path[1:] if path.startswith(("/.", "/~")) else path
         hint = f" Or omit the scheme: {path}." if "/" in path[1:] or root.startswith("file://localhost/") else ""
         raise InvalidRequest(
-            f"{root!r} is not a valid root. A file: URI needs an absolute local path,"
-            f" such as file:/data/lake or file:///data/lake.{hint}"
+            f"{root!r} is not a valid root.",
+            fix=f"A file: URI needs an absolute local path, such as file:/data/lake or file:///data/lake.{hint}",
         )
 
 

@@ -16,15 +16,19 @@ if TYPE_CHECKING:
 MISMATCH = "type_mismatch"
 # Precedes the reason of such a problem.
 MISMATCH_PREFIX = f"{MISMATCH}\t"
+# A record has a field that the topic lacks, or lacks its key.
+WRONG_FIELDS = "field_mismatch"
+WRONG_FIELDS_PREFIX = f"{WRONG_FIELDS}\t"
+KINDS = (MISMATCH, WRONG_FIELDS)
 
 
 def split_problem(problem: str) -> dict[str, str]:
     """Return the ``reason`` of a problem, and its ``kind`` if it has one."""
     rest = problem.partition("\t")[2]
-    reason = rest.removeprefix(MISMATCH_PREFIX)
-    return {"reason": reason} if reason == rest else {"reason": reason, "kind": MISMATCH}
+    kind, tab, reason = rest.partition("\t")
+    return {"reason": reason, "kind": kind} if tab and kind in KINDS else {"reason": rest}
 
 
 def drop_kind(problem: Column) -> Column:
     """Remove the kind from a problem, which may not have its name yet."""
-    return F.regexp_replace(problem, rf"\A([A-Z_]+\t)?{MISMATCH_PREFIX}", "$1")
+    return F.regexp_replace(problem, rf"\A([A-Z_]+\t)?(?:{'|'.join(KINDS)})\t", "$1")

@@ -75,3 +75,8 @@ def format_size(size: int) -> str:
         if abs(value) < 999.5:
             return f"{value:.3g} {unit}"
     return f"{value:,.0f} PB"
+
+
+def drop_subject(message: str, topic: str | None) -> str:
+    """Return a message without its ``topic: `` label, if it has one, for a place that already names the topic."""
+    return message.removeprefix(f"{topic}: ") if topic else message

@@ -28,8 +28,8 @@ def require_catalog_root(root: str) -> None:
     """Raise `NotReady` for a path, which would name one place on this machine and another in the workspace."""
     if "/" in root:
         raise NotReady(
-            f"{root} is a path, but commands reach only a catalog through {PACKAGE}. Use a root such as main.lakelog,"
-            " or install the local extra in a separate environment."
+            f"{root} is a path, but commands reach only a catalog through {PACKAGE}.",
+            fix="Use a root such as main.lakelog, or install the local extra in a separate environment.",
         )
 
 

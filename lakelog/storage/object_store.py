@@ -15,6 +15,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
+from lakelog.model.checks import Diagnosis
 from lakelog.model.names import TableRef, get_scheme
 from lakelog.model.warning import warn
 from lakelog.storage.local_spark.log_store import LOG_STORE
@@ -50,8 +51,8 @@ _warned: set[str] = set()
 
 def describe_concurrency_risk(
     root: str, get_setting: Callable[[str], str | None], environment: Mapping[str, str] = os.environ
-) -> str:
-    """Describe the risk of lost commits and its fix. Return an empty string if there is no known risk.
+) -> Diagnosis | None:
+    """Describe the risk of lost commits and its fix. Return None if there is no known risk.
 
     Args:
         root: The lake root.
@@ -60,23 +61,23 @@ def describe_concurrency_risk(
     """
     scheme = get_scheme(root)
     if "/" not in root or scheme not in S3_SCHEMES or environment.get("DATABRICKS_RUNTIME_VERSION"):
-        return ""
+        return None
     store = get_log_store(root, get_setting)
     if _supports_concurrent_writers(store):
-        return ""
+        return None
     store_name = store.rpartition(".")[2] or "Delta's default LogStore"
-    return (
-        f"{scheme}:// with {store_name} does not support concurrent writers: commits can be lost."
-        f" {REMEDY.format(scheme=scheme)}"
+    return Diagnosis(
+        f"{scheme}:// with {store_name} does not support concurrent writers: commits can be lost.",
+        REMEDY.format(scheme=scheme),
     )
 
 
-def describe_unconditional_commits(root: str, problem: str) -> str:
+def describe_unconditional_commits(root: str, problem: str) -> Diagnosis:
     """Describe the risk of lost commits where lakelog's LogStore cannot use conditional puts, and its fix."""
     scheme = get_scheme(root)
-    return (
-        f"{scheme}:// does not support concurrent writers here, because {problem}: commits can be lost."
-        f" {DYNAMODB_REMEDY.format(scheme=scheme)}"
+    return Diagnosis(
+        f"{scheme}:// does not support concurrent writers here, because {problem}: commits can be lost.",
+        DYNAMODB_REMEDY.format(scheme=scheme),
     )
 
 

@@ -24,9 +24,9 @@ def require_supported_spark(version: str) -> None:
     series = parse_series(version)
     if series is not None and series < (4, 0):
         raise NotReady(
-            f"lakelog needs Spark 4.0 or newer, but this is Spark {version}. Use a runtime with Spark 4, such as"
-            " Databricks 17.3, EMR 8, Glue 6, Dataproc 3 or Fabric 2. For local Spark, run `pip install '.[local]'` in"
-            " a lakelog checkout."
+            f"lakelog needs Spark 4.0 or newer, but this is Spark {version}.",
+            fix="Use a runtime with Spark 4, such as Databricks 17.3, EMR 8, Glue 6, Dataproc 3 or Fabric 2."
+            " For local Spark, run `pip install '.[local]'` in a lakelog checkout.",
         )
 
 

@@ -182,3 +182,10 @@ def test_spark_check(cli: Callable[..., CliResult], tmp_path: Path, monkeypatch:
     assert answer.code == 0
     assert "wrote and read a Delta table" in answer.out
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_period_in_the_root_does_not_end_the_finding(tmp_path):
+    root = tmp_path / "St. Louis"
+    root.touch()
+    (check,) = doctor.check_lake(Settings(root=str(root)))
+    assert (check.found, check.todo) == (f"{root} is a file", "The lake root must be a directory.")

@@ -92,7 +92,7 @@ def test_apply_updates_and_never_deletes(lake, toml, cli):
 
 def test_missing_topic_suggests_apply(toml, cli, tmp_path, monkeypatch, capsys, clock):
     advice = " Run `lakelog apply` to create the topics that lakelog.toml declares."
-    assert advice in cli("run --all").err
+    assert cli("run --all").err.count(advice) == 1
     toml.write_text(TOML + "[topics.undeclared]\n")
     monkeypatch.setattr("lakelog.cli.console.root.is_lake", lambda folder: True)
     monkeypatch.setattr("lakelog.cli.console.root._require_unlisted", lambda settings, name: None)

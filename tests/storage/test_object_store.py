@@ -31,14 +31,10 @@ STORE = "spark.delta.logStore.s3a.impl"
 def test_log_store_support_for_concurrent_writers(store: str, says: str) -> None:
     why = describe_concurrency_risk("s3a://bucket/lake", {STORE: store}.get, {})
 
-    assert says in why and bool(says) == bool(why)
-    assert describe_concurrency_risk("s3://bucket/lake", {}.get, {"DATABRICKS_RUNTIME_VERSION": "17.3"}) == ""
-    assert (
-        describe_concurrency_risk("abfss://lake@account/x", {}.get, {})
-        == describe_concurrency_risk("/data/lake", {}.get, {})
-        == describe_concurrency_risk("main.x", {}.get, {})
-        == ""
-    )
+    assert says in str(why) and bool(says) == bool(why)
+    assert describe_concurrency_risk("s3://bucket/lake", {}.get, {"DATABRICKS_RUNTIME_VERSION": "17.3"}) is None
+    for root in ("abfss://lake@account/x", "/data/lake", "main.x"):
+        assert describe_concurrency_risk(root, {}.get, {}) is None
 
 
 def test_unsafe_s3_bucket_warns_once(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:

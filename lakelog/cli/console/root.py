@@ -12,6 +12,7 @@ from pathlib import Path
 from lakelog.cli.console.input import require_choice
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, NotFound, NotReady, TopicNotFound
 from lakelog.job.config.settings import Settings
+from lakelog.model.checks import Diagnosis
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import check_root, get_scheme
 from lakelog.storage import databricks_connect
@@ -41,12 +42,12 @@ def find_root_error(settings: Settings, *, spark: bool = True) -> LakelogError |
         return error
     if "/" not in root:
         return _check_catalog_persistence(root, settings) if spark else None
-    missing = describe_missing_connector(get_scheme(root), settings.spark) if spark else ""
+    missing = describe_missing_connector(get_scheme(root), settings.spark) if spark else None
     if missing and get_scheme(root) not in FETCHED_SCHEMES:
-        return NotReady(f"{root}: {missing}")
+        return NotReady(f"{root}: {missing.problem}", fix=missing.fix)
     folder = settings.get_local_directory()
     if folder is not None and os.path.exists(folder) and not os.path.isdir(folder):
-        return InvalidRequest(f"{root} is a file. The lake root must be a directory.", name="NOT_A_LAKE")
+        return InvalidRequest(f"{root} is a file.", fix="The lake root must be a directory.", name="NOT_A_LAKE")
     return None
 
 
@@ -75,12 +76,15 @@ def validate_lake(
     if creating or writing:
         reason = explain_not_writable(folder)
         if reason:
-            raise NotReady(f"{root}: {reason}")
+            raise NotReady(f"{root}: {reason}.", fix=NOT_WRITABLE)
     if not is_lake(folder):
         if creating:
             return
-        advice = "" if os.path.exists(folder) else settings.suggest_apply()
-        raise NotFound(f"{root} {explain_not_a_lake(folder)}{advice}", name="NOT_A_LAKE")
+        diagnosis = explain_not_a_lake(root, folder)
+        error = NotFound(diagnosis.problem, fix=diagnosis.fix, name="NOT_A_LAKE")
+        if not os.path.exists(folder):
+            settings.suggest_apply(error)
+        raise error
     for name in topics:
         if not _is_directory(folder / name / "bronze" / "_delta_log"):
             from lakelog.sources.jdbc.rebuild import is_in_progress
@@ -91,12 +95,12 @@ def validate_lake(
                 continue
             _require_unlisted(settings, name)
             hint = f"{did_you_mean(name, existing)} Topics: {', '.join(existing) or 'none'}."
-            raise TopicNotFound(
-                f"There is no topic {name} in {root}.{hint}{settings.suggest_apply(name)}", existing=existing
-            )
+            error = TopicNotFound(f"There is no topic {name} in {root}.{hint}", existing=existing)
+            settings.suggest_apply(error, name)
+            raise error
         reason = explain_not_writable(folder / name / "silver" / "_delta_log") if writing else ""
         if reason:
-            raise NotReady(f"{name}: {reason}")
+            raise NotReady(f"{name}: {reason}.", fix=NOT_WRITABLE)
 
 
 def is_lake(folder: Path) -> bool:
@@ -111,28 +115,36 @@ def _is_directory(path: Path) -> bool:
         return False
     except OSError as error:
         raise NotReady(
-            f"Cannot access {path} ({error.strerror}). Make it readable for the current user, or use another root."
+            f"Cannot access {path} ({error.strerror}).",
+            fix="Make it readable for the current user, or use another root.",
         ) from error
 
 
-def explain_not_a_lake(folder: Path) -> str:
-    """Explain why a directory is not a lake and how to fix that. The text is meant to follow the root's name."""
+def explain_not_a_lake(root: str, folder: Path) -> Diagnosis:
+    """Explain why a directory is not a lake and how to fix that."""
     if not os.path.exists(folder):
-        return "is not a lake: the directory does not exist. Run `lakelog init` to create a lake there."
+        return Diagnosis(
+            f"{root} is not a lake: the directory does not exist.", "Run `lakelog init` to create a lake there."
+        )
     topics = sorted(name for name in list_topic_directories(folder) if _is_topic(folder / name))
     if topics:
-        return (
-            f"is no longer a lake: it contains the topic {topics[0]}, but _lakelog/runs, which lists the topics, is"
-            " missing. Restore that directory from a backup."
+        return Diagnosis(
+            f"{root} is no longer a lake: it contains the topic {topics[0]}, but _lakelog/runs, which lists the topics,"
+            " is missing.",
+            "Restore that directory from a backup.",
         )
     inside = sorted(entry.name for entry in _list_directory(folder) if is_lake(entry))
     if inside:
-        return f"is not a lake, but its subdirectory {inside[0]} is. Use {folder / inside[0]} as the root."
+        return Diagnosis(
+            f"{root} is not a lake, but its subdirectory {inside[0]} is.", f"Use {folder / inside[0]} as the root."
+        )
     if is_lake(folder.parent):
-        return f"is not a lake, but is inside one. Use {folder.parent} as the root."
+        return Diagnosis(f"{root} is not a lake, but is inside one.", f"Use {folder.parent} as the root.")
     if any(_list_directory(folder)):
-        return "is not a lake and is not empty. Use the root of an existing lake, or a new or empty directory."
-    return "is not a lake: it is empty. Run `lakelog init` to create a lake there."
+        return Diagnosis(
+            f"{root} is not a lake and is not empty.", "Use the root of an existing lake, or a new or empty directory."
+        )
+    return Diagnosis(f"{root} is not a lake: it is empty.", "Run `lakelog init` to create a lake there.")
 
 
 def list_topic_directories(folder: Path) -> Iterator[str]:
@@ -184,7 +196,7 @@ def explain_not_writable(folder: Path) -> str:
         reason = "Permission denied"
     except OSError as error:
         reason = error.strerror or str(error)
-    return f"cannot write to {existing} ({reason}). {NOT_WRITABLE}"
+    return f"cannot write to {existing} ({reason})"
 
 
 def _check_catalog_persistence(root: str, settings: Settings) -> LakelogError | None:
@@ -200,7 +212,8 @@ def _check_catalog_persistence(root: str, settings: Settings) -> LakelogError | 
         setting = f'"spark.sql.catalog.{catalog}" = "…" (the catalog\'s implementation class)'
     return InvalidConfig(
         f"{root} is a catalog schema, but Spark has no persistent catalog, so its tables would be lost when the command"
-        f" ends. For a directory, use ./{root}. For a catalog, add this to lakelog.toml under [session.config]:"
+        " ends.",
+        fix=f"For a directory, use ./{root}. For a catalog, add this to lakelog.toml under [session.config]:"
         f" {setting}.",
         root=root,
     )

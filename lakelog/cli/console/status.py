@@ -11,7 +11,7 @@ from lakelog.cli.console.removed_inputs import describe_lost_files
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, TopicNotFound
 from lakelog.model.results import BROKEN, FAILED, INTERRUPTED
 from lakelog.model.results.run_display import describe_unloaded_files
-from lakelog.model.text import format_count, format_size, hints_for_topic
+from lakelog.model.text import drop_subject, format_count, format_size, hints_for_topic
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
@@ -153,7 +153,7 @@ def describe_freshness(topic: str, freshness: Freshness | None) -> list[str]:
     if freshness.last_outcome == KILLED:
         sentences.append("the last run was killed. The next run continues where it stopped.")
     elif freshness.last_outcome == FAILED:
-        sentences.append(f"the last run failed: {str(freshness.last_error).removeprefix(f'{topic}: ')}")
+        sentences.append(f"the last run failed: {drop_subject(str(freshness.last_error), topic)}")
     if freshness.last_outcome is not None or freshness.running or freshness.stale:
         age_ms = freshness.last_success_age_ms
         success = "no run has succeeded" if age_ms is None else f"a run last succeeded {format_last_success(freshness)}"

@@ -17,6 +17,7 @@ from lakelog.ingest.values import leading_zeros
 from lakelog.ingest.values import serialization as values
 from lakelog.ingest.values.texts import NO_FORMATS, escape_invalid_utf8, parse_text
 from lakelog.ingest.values.variant import COLLISION, convert_headers, convert_variant
+from lakelog.model.problems import WRONG_FIELDS_PREFIX
 from lakelog.model.records import RECORD_FIELDS, Types, coalesce_problems, find_timestamp_problem, from_ms
 from lakelog.model.spark_functions import F
 from lakelog.storage import frames
@@ -185,13 +186,13 @@ def _find_layout_problem(types: Types, *, mapped: bool, ignore_unknown: bool) ->
     """Report an object that is neither a key/value record nor a row of the topic's flat columns."""
 
     def report_first(names: str, advice: str) -> Column:
-        return F.concat(F.lit("has an unknown field "), F.expr(f"get({names}, 0)"), F.lit(advice))
+        return F.concat(F.lit(f"{WRONG_FIELDS_PREFIX}has an unknown field "), F.expr(f"get({names}, 0)"), F.lit(advice))
 
     key_names = list_names("key", types.key)
     advice = f"; a record has {', '.join(RECORD_FIELDS)}"
     if is_struct(types.key) and not mapped:
         advice += f", or else flat columns that include {', '.join(key_names)}"
-    no_key = F.expr(f"if({HAS_KEY}, NULL, 'has no key')")
+    no_key = F.expr(f"if({HAS_KEY}, NULL, '{WRONG_FIELDS_PREFIX}has no key')")
     problem = F.when(F.col("fields").isNull(), COLLISION)
     problem = problem.when(~F.col("flat"), F.coalesce(report_first(UNKNOWN_FIELDS, advice), no_key))
     if mapped:
@@ -200,11 +201,13 @@ def _find_layout_problem(types: Types, *, mapped: bool, ignore_unknown: bool) ->
         first_row = F.try_variant_get(F.col("fields")[key_names[0]], "$.0", "variant")
         problem = problem.when(first_row.isNotNull(), ORIENT_HINT)
     else:
-        problem = problem.when(~F.expr(HAS_KEY), "has no key")
+        problem = problem.when(~F.expr(HAS_KEY), f"{WRONG_FIELDS_PREFIX}has no key")
     if len(key_names) > 1:
         # Reading a misspelled key column as NULL would merge distinct rows.
         missing = F.expr(f"get(array_except({build_names_sql(key_names)}, map_keys(fields)), 0)")
-        message = F.concat(F.lit("has no field "), missing, F.lit(", which the key requires, even if it is null"))
+        message = F.concat(
+            F.lit(f"{WRONG_FIELDS_PREFIX}has no field "), missing, F.lit(", which the key requires, even if it is null")
+        )
         problem = problem.when(missing.isNotNull(), message)
     if is_struct(types.value):
         return problem

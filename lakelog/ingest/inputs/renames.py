@@ -21,6 +21,7 @@ from lakelog.model.config import INFERRED
 from lakelog.model.hints import configure_hint
 from lakelog.model.input_settings import ALIASES, format_aliases, parse_aliases
 from lakelog.model.mapping import RowMapping, find_references
+from lakelog.model.problems import WRONG_FIELDS
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD
 from lakelog.model.spark_functions import F
 
@@ -31,8 +32,6 @@ if TYPE_CHECKING:
 # Java patterns for a piece of JSON: a string, text without structure, or a whole array or object. They never backtrack.
 FLAT_PIECE = r'"[^"\\]*+(?:\\.[^"\\]*+)*+"|[^\[\]{}"]++'
 PIECE = rf"(?:{FLAT_PIECE}|[\[{{]" * MAX_NESTING + f"(?:{FLAT_PIECE})" + r"*+[\]}])" * MAX_NESTING
-# The problems of a JSON record whose fields have other names.
-NAME_PROBLEM = re.compile("has an unknown field|has no key|has no field|has a key whose fields are all null")
 # Names that are this similar are paired wherever they are. The others are paired by position.
 MIN_SIMILARITY = 0.65
 MAX_PROPOSED = 100
@@ -77,7 +76,7 @@ def advise_on_renames(log: TopicLog, source: TabularInput | RecordSource, mappin
     try:
         yield
     except InvalidRecords as error:
-        if any(NAME_PROBLEM.search(problem["reason"]) for problem in error.problems):
+        if any(problem.get("kind") == WRONG_FIELDS for problem in error.problems):
             _add_advice(error, log, source, mapping)
         raise
     except InvalidRequest as error:

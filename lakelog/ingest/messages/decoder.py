@@ -15,9 +15,9 @@ from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.messages.reader import EventReader
 from lakelog.ingest.messages.rows import RowConverter
 from lakelog.ingest.messages.tables import format_origin
-from lakelog.ingest.messages.values import InvalidMessage, MismatchedValue
+from lakelog.ingest.messages.values import InvalidMessage, MismatchedFields, MismatchedValue
 from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, SNAPSHOT_END, TOMBSTONE, TRUNCATE
-from lakelog.model.problems import MISMATCH_PREFIX
+from lakelog.model.problems import MISMATCH_PREFIX, WRONG_FIELDS_PREFIX
 
 if TYPE_CHECKING:
     import pyarrow
@@ -94,6 +94,8 @@ class RecordDecoder:
             reason = str(error).encode(errors="backslashreplace").decode()
             if isinstance(error, MismatchedValue):
                 reason = MISMATCH_PREFIX + reason
+            elif isinstance(error, MismatchedFields):
+                reason = WRONG_FIELDS_PREFIX + reason
             return [(CHANGE, None, *NO_VALUE, origin, None, None, None, None, reason, None)]
         return records
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.messages.events import NO_SCHEMA, ChangeEvent, Schema, TableName
 from lakelog.ingest.messages.format import MessageFormat
-from lakelog.ingest.messages.values import KEY_DIFFERS, InvalidMessage, UnavailableValue
+from lakelog.ingest.messages.values import KEY_DIFFERS, InvalidMessage, MismatchedFields, UnavailableValue
 from lakelog.ingest.values.converter import Converter, index_fields
 from lakelog.model.changes import ABSENT_REMEDY, INSERTED, REKEYED
 from lakelog.model.records import UNUSED_FIELD
@@ -156,7 +156,7 @@ class RowConverter:
                 key = {name: row[name] for name in self._key_names}
                 side = "row key"
             except KeyError as error:
-                raise InvalidMessage(f"has no key, and its row has no column {error.args[0]}") from None
+                raise MismatchedFields(f"has no key, and its row has no column {error.args[0]}") from None
         elif type(key) is dict and len(key) == 1 and "hex" not in key:
             if self._key_columns != list(key):
                 self._key_columns = list(key)

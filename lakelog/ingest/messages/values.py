@@ -37,6 +37,10 @@ class MismatchedValue(InvalidMessage):
     """A value does not convert to its column's type."""
 
 
+class MismatchedFields(InvalidMessage):
+    """A message has a field that the topic lacks, or lacks its key."""
+
+
 class UnavailableValue(InvalidMessage):
     """A column holds a placeholder instead of its unchanged value."""
 
@@ -68,7 +72,7 @@ class MessageConverters(Converters):
         in_value = field.path.startswith("value")
         if not (in_value and self.options.ignore_unknown):
             remedy = self.options.unknown_remedy if in_value else ""
-            raise InvalidMessage(f"{field.path} has an unknown field {min(unknown)}{remedy}")
+            raise MismatchedFields(f"{field.path} has an unknown field {min(unknown)}{remedy}")
 
     def note_quoted_number(self, field: Field, text: str) -> None:
         """Warn about leading zeros."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import difflib
 import functools
 import operator
@@ -39,15 +40,24 @@ class Hazard(str):
         columns: The columns that the input lacks.
         kind: The name of a single row's hazard in ``input.hazards.allowed``.
         file: The file that the text names, if any.
+        exclude: The value that the text proposes for the source's ``exclude``, if any.
     """
 
     fix: str
     columns: Sequence[str]
     kind: str
     file: str
+    exclude: Sequence[str]
 
     def __new__(
-        cls, text: str, *, fix: str = "", columns: Sequence[str] = (), kind: str = "", file: str = ""
+        cls,
+        text: str,
+        *,
+        fix: str = "",
+        columns: Sequence[str] = (),
+        kind: str = "",
+        file: str = "",
+        exclude: Sequence[str] = (),
     ) -> Hazard:
         """Attach the attributes to the text."""
         hazard = super().__new__(cls, text)
@@ -55,7 +65,15 @@ class Hazard(str):
         hazard.columns = columns
         hazard.kind = kind
         hazard.file = file
+        hazard.exclude = exclude
         return hazard
+
+
+def locate_hazard(text: str, file: str) -> Hazard:
+    """Return a hazard, or its plain text, as the hazard of a file."""
+    hazard = copy.copy(text) if isinstance(text, Hazard) else Hazard(text)
+    hazard.file = file
+    return hazard
 
 
 class MissingColumns(Hazard):
@@ -235,4 +253,6 @@ def _build_error(rejected: Sequence[str]) -> InvalidRequest:
         details["columns"] = columns
     if files := [hazard.file for hazard in hazards if hazard.file]:
         details["file"] = files[0]
+    if exclude := [pattern for hazard in hazards for pattern in hazard.exclude]:
+        details["exclude"] = exclude
     return InvalidRequest(" ".join(hazards), effect=NOTHING_WRITTEN, fix=" ".join(fixes), **details)

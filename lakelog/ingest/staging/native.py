@@ -22,6 +22,7 @@ from lakelog.ingest.values.native import LineParser
 from lakelog.ingest.values.native_records import NewColumn, Record, RecordProblem
 from lakelog.model.expected_offsets import UNCONDITIONAL
 from lakelog.model.input_settings import ALIASES, parse_aliases
+from lakelog.model.problems import WRONG_FIELDS
 from lakelog.model.records import MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
 from lakelog.model.segments import PartitionBatch
 from lakelog.model.topic_log import TopicLog
@@ -206,9 +207,9 @@ class _Validator:
         if not (record.stamped and self.uses_create_time):
             record.timestamp = self.now * 1000
         if record.key is None and self.key_required:
-            raise RecordProblem("has no key, and the log is compacted by key")
+            raise RecordProblem("has no key, and the log is compacted by key", kind=WRONG_FIELDS)
         if record.key is not None and not records.has_content(record.key):
-            raise RecordProblem("has a key whose fields are all null")
+            raise RecordProblem("has a key whose fields are all null", kind=WRONG_FIELDS)
         if record.partition is None:
             record.partition = 0 if partitions == 1 else records.hash_key(record.key, self.key) % partitions
         if not 0 <= record.partition < partitions:

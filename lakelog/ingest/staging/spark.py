@@ -27,6 +27,7 @@ from lakelog.ingest.staging.screening import Screening
 from lakelog.model import limits
 from lakelog.model.config import LONG_MAX, TopicConfig
 from lakelog.model.expected_offsets import UNCONDITIONAL
+from lakelog.model.problems import WRONG_FIELDS_PREFIX
 from lakelog.model.records import (
     build_not_null_sql,
     build_timestamp,
@@ -61,11 +62,12 @@ def validate_records(log: TopicLog, request: DataFrame, now: int, keep: Sequence
     size = measure_record(log.types, F.col("headers"))
     key_required = F.lit(config.policy("compact"))
     problem = F.when(
-        key_required & F.col("key").isNull(), "INVALID_RECORD\thas no key, and the log is compacted by key"
+        key_required & F.col("key").isNull(),
+        f"INVALID_RECORD\t{WRONG_FIELDS_PREFIX}has no key, and the log is compacted by key",
     )
     problem = problem.when(
         F.col("key").isNotNull() & ~F.expr(build_not_null_sql("key", log.types.key)),
-        "INVALID_RECORD\thas a key whose fields are all null",
+        f"INVALID_RECORD\t{WRONG_FIELDS_PREFIX}has a key whose fields are all null",
     )
     problem = problem.when(
         ~F.col("partition").between(0, log.partitions - 1),

@@ -22,6 +22,7 @@ from lakelog.ingest.values.native_records import (
 )
 from lakelog.ingest.values.serialization import serialize_value
 from lakelog.model.delta_types import DeltaType
+from lakelog.model.problems import WRONG_FIELDS
 from lakelog.model.records import FLAT_FIELDS, RECORD_FIELDS, Types
 
 # The field that wraps the columns of a Debezium message, and the path of a field that identifies it.
@@ -68,7 +69,7 @@ class RecordConverters(Converters):
             raise NewColumn(f"{field.path}.{min(new)}")
         if self._policy == "fail":
             remedy = "" if field.path.startswith("key") else variant.UNKNOWN_FIELD_REMEDY
-            raise RecordProblem(f"{field.path} has an unknown field {min(unknown)}{remedy}")
+            raise RecordProblem(f"{field.path} has an unknown field {min(unknown)}{remedy}", kind=WRONG_FIELDS)
 
     def build_struct(self, field: Field, skip: Collection[str] = ()) -> Converter:
         """Return a dict instead of a tuple."""
@@ -199,17 +200,23 @@ class LineParser:
     def _check_layout(self, fields: Mapping[str, Any], flat: bool) -> None:
         if not flat and (unknown := fields.keys() - RECORD_FIELDS):
             other = f", or else flat columns that include {', '.join(self.key_names)}" if self.key.fields else ""
-            raise RecordProblem(f"has an unknown field {min(unknown)}; a record has {', '.join(RECORD_FIELDS)}{other}")
+            raise RecordProblem(
+                f"has an unknown field {min(unknown)}; a record has {', '.join(RECORD_FIELDS)}{other}",
+                kind=WRONG_FIELDS,
+            )
         if not (flat and self.key.fields) and "key" not in fields:
-            raise RecordProblem("has no key")
+            raise RecordProblem("has no key", kind=WRONG_FIELDS)
         if not flat:
             return
         if missing := [name for name in self.key_names if name not in fields]:
-            raise RecordProblem(f"has no field {missing[0]}, which the key requires, even if it is null")
+            raise RecordProblem(
+                f"has no field {missing[0]}, which the key requires, even if it is null", kind=WRONG_FIELDS
+            )
         if not self.value.fields and not (self.policy == "ignore" and "value" in fields):
             if unknown := {name for name in fields.keys() - self.flat_names if not columns.is_index(name)}:
                 raise RecordProblem(
-                    f"has an unknown field {min(unknown)}; the columns are {', '.join(self.flat_names)}"
+                    f"has an unknown field {min(unknown)}; the columns are {', '.join(self.flat_names)}",
+                    kind=WRONG_FIELDS,
                 )
 
 

@@ -11,6 +11,7 @@ from lakelog.ingest.columns import build_names_sql, is_struct
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.values import numbers, times
 from lakelog.ingest.values.texts import NO_FORMATS, describe_mismatch, is_exact_number, parse_text
+from lakelog.model.problems import WRONG_FIELDS_PREFIX
 from lakelog.model.records import MAX_INLINE_FIELDS, coalesce_problems, format_ddl
 from lakelog.model.spark_functions import F
 
@@ -223,7 +224,13 @@ class _Converter:
             problem = self._report_null(json, fields, struct.simpleString(), where)
             if self.remedy is not None:
                 unknown = F.array_except(F.map_keys(fields), F.expr(build_names_sql(struct.names)))
-                message = F.concat(where, F.lit(" has an unknown field "), F.get(unknown, 0), F.lit(self.remedy))
+                message = F.concat(
+                    F.lit(WRONG_FIELDS_PREFIX),
+                    where,
+                    F.lit(" has an unknown field "),
+                    F.get(unknown, 0),
+                    F.lit(self.remedy),
+                )
                 problem = problem.when(F.size(unknown) > 0, message)
             shared = [_pick_first(convert_group(data_type, 1)) for data_type in groups]
             return coalesce_problems([problem, *[find() for _, find in inline.values()], *shared])

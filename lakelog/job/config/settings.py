@@ -46,7 +46,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError
+from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, extend_message
 from lakelog.ingest.messages.credentials import REFERENCE
 from lakelog.model.config import SETTINGS, TopicConfig, did_you_mean, parse
 from lakelog.model.declarations import TopicDeclaration
@@ -216,15 +216,20 @@ class Settings:
             raise InvalidConfig(str(self.lookup(name or "NAME").missing))
         return selected
 
-    def suggest_apply(self, topic: str | None = None) -> str:
-        """Return the advice to append to the error for a missing topic or lake, or "" if the file cannot create it."""
+    def suggest_apply(self, error: LakelogError, topic: str | None = None) -> None:
+        """If the file can create a missing topic or lake, say so once in its error, and mark that as ``declared``."""
+        if error.details.get("declared"):
+            return
         config = MAPPING_NAME if self.is_mapping else CONFIG_FILE
         if self.databases and topic not in self.topics:
             run = f"lake.run({config})" if self.is_mapping else "`lakelog run --all`"
-            return f" {run} creates the topics of the databases in {config}."
-        if not any(declared.key for name, declared in self.topics.items() if topic in (None, name)):
-            return ""
-        return f" Run {self._apply_hint} to create the topics that {config} declares."
+            advice = f"{run} creates the topics of the databases in {config}."
+        elif any(declared.key for name, declared in self.topics.items() if topic in (None, name)):
+            advice = f"Run {self._apply_hint} to create the topics that {config} declares."
+        else:
+            return
+        extend_message(error, after=advice)
+        error.details = {**error.details, "declared": True}
 
     def check_configured_topics(self, lake: BaseLake) -> list[str]:
         """Return a warning for each configured topic that does not exist. Reads the lake table if any is configured."""

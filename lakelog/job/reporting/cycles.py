@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from lakelog.errors import InvalidRequest
 from lakelog.model.durations import FOREVER, parse_duration_ms
 from lakelog.model.results import DONE, Result, Run
-from lakelog.model.text import choose_hint
+from lakelog.model.text import choose_hint, drop_subject
 
 # The counts that a cycle's line shows, and the steps that it names if they did something.
 SHOWN_COUNTS = ("appended", "quarantined", "merged", "published")
@@ -61,7 +61,7 @@ class Cycle(Result):
         errors = []
         for run in self.runs:
             if run.error is not None:
-                message = run.error["message"].removeprefix(f"{run.topic}: ")
+                message = drop_subject(run.error["message"], run.topic)
                 retry = f"The next attempt is in {self.retry_seconds[run.topic]:g} s."
                 errors.append((run.error["error"], f"{run.topic}: {message} {retry}"))
         return errors

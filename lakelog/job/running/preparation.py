@@ -18,7 +18,6 @@ from lakelog.errors import (
     NotFound,
     Refused,
     TopicNotFound,
-    extend_message,
 )
 from lakelog.job.config.settings import Settings
 from lakelog.job.config.source_options import select_sources
@@ -195,9 +194,7 @@ def _require_table_in_project(settings: Settings, topic: Topic) -> None:
 def explain_failure(settings: Settings, caller: Caller, topic: str | None, caught: BaseException) -> LakelogError:
     """Convert whatever ended a topic's run, and suggest `lakelog apply` if a declared topic is missing."""
     if isinstance(caught, NotFound) and caught.name in (TopicNotFound.name, "NOT_A_LAKE"):
-        advice = settings.suggest_apply(topic)
-        if not str(caught).endswith(advice):
-            extend_message(caught, after=advice.lstrip())
+        settings.suggest_apply(caught, topic)
     with hints_for_topic(topic):
         return caller.convert_error(caught)
 

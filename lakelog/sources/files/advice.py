@@ -7,6 +7,7 @@ import json
 from collections.abc import Mapping, Sequence
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
+from lakelog.ingest.staging.hazards import Hazard
 from lakelog.log.ledger import LedgerEntry
 from lakelog.model.hints import locate_source_option, quote_argument, spell_source_option
 from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
@@ -70,16 +71,20 @@ def describe_late_dump(name: str, newer: str, *, by_name: bool) -> str:
     )
 
 
-def describe_equal_dump(name: str, original: str) -> str:
+def describe_equal_dump(name: str, original: str) -> Hazard:
     """Describe the hazard of a dump that equals an earlier one, and whose name does not say which is newer."""
-    return f"The dump {_describe_copy(name, original)} If it is a new dump, set {_spell_order(ARRIVAL)}."
+    return Hazard(
+        f"The dump {_describe_copy(name, original)} If it is a new dump, set {_spell_order(ARRIVAL)}.",
+        exclude=list_exclude(name),
+    )
 
 
-def describe_equal_changes(name: str, original: str) -> str:
+def describe_equal_changes(name: str, original: str) -> Hazard:
     """Describe the hazard of a file that equals an earlier one, but is named like a delivery of its own."""
-    return (
+    return Hazard(
         f"{_describe_copy(name, original)} If a higher number always means new changes, set {_spell_order(NAME)}."
-        f" If every new name does, set {_spell_order(MODIFIED)}."
+        f" If every new name does, set {_spell_order(MODIFIED)}.",
+        exclude=list_exclude(name),
     )
 
 

@@ -19,10 +19,10 @@ from lakelog.ingest.files.tasks import get_codec
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import flatten_types
 from lakelog.ingest.sharing import MustSplit
-from lakelog.model.hints import locate_source_option, spell_source_option
+from lakelog.model.hints import locate_source_option
 from lakelog.model.mapping import find_references
 from lakelog.model.problems import MISMATCH
-from lakelog.model.text import choose_hint, format_count
+from lakelog.model.text import choose_hint, drop_subject, format_count
 from lakelog.sources.files import advice
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.deliveries import Delivery
@@ -111,14 +111,14 @@ def explain_stop(
     names_file = bool(list_culprits(error))
     error.details = {**error.details, "source": str(source), "file": delivery.name}
     if not names_file:
-        edit_message(error, lambda text: text.removeprefix(f"{topic}: "))
+        edit_message(error, lambda text: drop_subject(text, topic))
         extend_message(error, before=f"{topic}: {source.directory}/{delivery.name}:")
     if isinstance(error, InvalidRecords) and error.problems and error.problems[0].get("kind") == MISMATCH:
         extend_message(error, after=_advise_type_change())
     stop = f"The source stops here, with {format_count(waiting, 'new file')}, until that file is corrected."
     exclude = advice.list_exclude(delivery.name)
     # A database's exclude names tables.
-    if spell_source_option("exclude", exclude) not in str(error) and (source.declared or not source.is_change_stream):
+    if "exclude" not in error.details and (source.declared or not source.is_change_stream):
         stop += f" To pass over it, and any later file of that name, set {locate_source_option('exclude', exclude)}."
     extend_message(error, after=stop)
 

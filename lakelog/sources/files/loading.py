@@ -12,7 +12,7 @@ from lakelog.errors import InvalidRequest, LakelogError, LogIncomplete, Refused,
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.files.partitions import FileInDirectory
 from lakelog.ingest.inputs.opening import FileOptions
-from lakelog.ingest.staging.hazards import Hazard, apply_policy
+from lakelog.ingest.staging.hazards import Hazard, apply_policy, locate_hazard
 from lakelog.log import ledger, withdrawn
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.loads import Appends
@@ -307,7 +307,7 @@ class _Loader:
         name = load.delivery.name
         mapping = self.source.mapping
         if load.hazard:
-            return apply_policy(self.topic.config, {Hazard(load.hazard, file=load.delivery.files[0].path): 0})
+            return apply_policy(self.topic.config, {locate_hazard(load.hazard, load.delivery.files[0].path): 0})
         if load.completes:
             return {f"{name} has grown since it was loaded, so all of it was loaded again.": 0}
         if load.is_first_reuse and self._looks_for_dumps:
@@ -368,7 +368,7 @@ def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load],
     if batch[0].is_correction or batch[0].placement:
         placement = batch[0].placement
         if placement is not None:
-            placement = placement._replace(hazard=Hazard(placement.hazard, file=paths[0]))
+            placement = placement._replace(hazard=locate_hazard(placement.hazard, paths[0]))
         token = replace(token, compared=ledger.CORRECTION, placement=placement)
     with batches.read_in_few_tasks(topic.log.spark, paths):
         return try_append(

@@ -71,7 +71,7 @@ def _compile(work: Path, jars: Sequence[Path]) -> None:
     result = subprocess.run(command, cwd=work, capture_output=True, text=True, check=False)
     if result.returncode != 0 or not any(work.rglob("*.class")):
         raise NotReady(
-            f"The LogStore for S3 could not be compiled: {(result.stdout + result.stderr).strip()[:300]}. To use"
-            " Delta's own, which allows only one writer, set spark.delta.logStore.s3a.impl to"
-            " io.delta.storage.S3SingleDriverLogStore."
+            f"The LogStore for S3 could not be compiled: {(result.stdout + result.stderr).strip()[:300]}.",
+            fix="To use Delta's own, which allows only one writer, set spark.delta.logStore.s3a.impl to"
+            " io.delta.storage.S3SingleDriverLogStore.",
         )

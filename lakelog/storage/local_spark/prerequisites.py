@@ -17,6 +17,7 @@ from importlib import metadata
 from pathlib import Path
 
 from lakelog.errors import NotReady
+from lakelog.model.checks import Diagnosis
 from lakelog.storage.query_errors import QUERY_LOGGERS
 from lakelog.storage.versions import build_delta_coordinates, require_supported_spark
 
@@ -99,12 +100,12 @@ def check_java(environment: Mapping[str, str] = os.environ) -> int:
             if environment.get("JAVA_HOME")
             else "no java on the PATH"
         )
-        raise NotReady(f"Spark needs Java 17 or 21: {reason}. {remedy}")
+        raise NotReady(f"Spark needs Java 17 or 21: {reason}.", fix=remedy)
     major = read_java_version(command)
     if major not in JAVA_MAJORS:
         raise NotReady(
-            f"Spark needs Java 17 or 21, but {command} is {f'version {major}' if major else 'not a working Java'}."
-            f" {remedy}"
+            f"Spark needs Java 17 or 21, but {command} is {f'version {major}' if major else 'not a working Java'}.",
+            fix=remedy,
         )
     return major
 
@@ -119,9 +120,11 @@ def check_extras() -> tuple[str, str]:
         require_supported_spark(metadata.version("pyspark"))
         versions = metadata.version("pyspark"), metadata.version("delta-spark")
     except metadata.PackageNotFoundError as error:
-        raise NotReady(f"{error.name} is not installed. Run `pip install '.[local]'` in a lakelog checkout.") from error
+        raise NotReady(
+            f"{error.name} is not installed.", fix="Run `pip install '.[local]'` in a lakelog checkout."
+        ) from error
     if importlib.util.find_spec("pandas") is None or importlib.util.find_spec("pyarrow") is None:
-        raise NotReady("pandas or pyarrow is not installed. Run `pip install '.[local]'` in a lakelog checkout.")
+        raise NotReady("pandas or pyarrow is not installed.", fix="Run `pip install '.[local]'` in a lakelog checkout.")
     return versions
 
 
@@ -135,27 +138,28 @@ def has_connector(scheme: str, settings: Mapping[str, str]) -> bool:
     return artifact in configured_jars or (folder is not None and any(folder.glob(f"{artifact}*.jar")))
 
 
-def describe_missing_connector(scheme: str, settings: Mapping[str, str]) -> str:
-    """Explain how to add the connector for a file system. Return an empty string if none is known to be missing.
+def describe_missing_connector(scheme: str, settings: Mapping[str, str]) -> Diagnosis | None:
+    """Explain how to add the connector for a file system. Return None if none is known to be missing.
 
     Args:
         scheme: The URI scheme, such as ``abfss``.
         settings: The user's Spark settings, which may already supply the connector.
     """
     if get_spark_jar_dir() is None or scheme not in CONNECTORS:
-        return ""
+        return None
     if has_connector(scheme, settings) or f"spark.hadoop.fs.{scheme}.impl" in settings:
-        return ""
+        return None
     version = get_hadoop_version() if CONNECTORS[scheme].startswith("org.apache.hadoop") else "hadoop3-2.2.28"
     package = f"{CONNECTORS[scheme]}:{version}"
     if scheme in FETCHED_SCHEMES:
-        return (
-            f"This Spark session has no connector for {scheme}://. Start it with local_session(s3=True), or with"
-            f" spark.jars.packages={package} and s3a:// paths. In lakelog.toml, any fs.s3a setting adds it."
+        return Diagnosis(
+            f"This Spark session has no connector for {scheme}://.",
+            "Start it with local_session(s3=True), or with"
+            f" spark.jars.packages={package} and s3a:// paths. In lakelog.toml, any fs.s3a setting adds it.",
         )
-    return (
-        f"Spark has no connector for {scheme}://. Add this to lakelog.toml, under [session.config]:"
-        f' "spark.jars.packages" = "{package}".'
+    return Diagnosis(
+        f"Spark has no connector for {scheme}://.",
+        f'Add this to lakelog.toml, under [session.config]: "spark.jars.packages" = "{package}".',
     )
 
 
@@ -282,7 +286,7 @@ def _resolve_first_available(candidates: Sequence[str], work: Path) -> list[Path
             return _resolve(coordinates, work / str(number))
         except NotReady as error:
             first_error = first_error or error
-            if "not found" not in str(error):
+            if not error.details.get("is_missing"):
                 break
     raise first_error or NotReady("There is nothing to fetch.")
 
@@ -320,8 +324,10 @@ def _resolve(coordinates: str, work: Path) -> list[Path]:
         ]
         reason = "; ".join(error_lines[:3]) or result.stderr.strip()[-300:]
         raise NotReady(
-            f"The jars could not be fetched ({coordinates}): {reason}. To use a proxy or mirror, set"
-            " LAKELOG_IVY_SETTINGS to an Ivy settings file. Run `lakelog doctor` to check the rest of the setup."
+            f"The jars could not be fetched ({coordinates}): {reason}.",
+            fix="To use a proxy or mirror, set LAKELOG_IVY_SETTINGS to an Ivy settings file."
+            " Run `lakelog doctor` to check the rest of the setup.",
+            is_missing="not found" in reason,
         )
     return jars
 

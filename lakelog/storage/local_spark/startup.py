@@ -307,8 +307,8 @@ def local_session(
             return _cache_jvm_lookups(builder.getOrCreate())
     except Exception as error:
         raise NotReady(
-            f"Spark did not start: {_describe_startup_failure(error, log_path, log_offset)} See {log_path} and"
-            " `lakelog doctor`."
+            f"Spark did not start: {_describe_startup_failure(error, log_path, log_offset)}",
+            fix=f"See {log_path} and `lakelog doctor`.",
         ) from error
 
 

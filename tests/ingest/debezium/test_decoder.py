@@ -225,7 +225,7 @@ def test_key_types(key_shape, key_format, expected):
 
 def test_unknown_key_field_is_never_ignored():
     (record,) = decode_lines(SCENARIOS["key_composite"]["lines"][:1], KEY, {"status": "string"}, ignore_unknown=True)
-    assert record["problem"] == "key has an unknown field region"
+    assert record["problem"] == "field_mismatch\tkey has an unknown field region"
 
 
 @pytest.mark.parametrize(
