@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import CATALOG_RESTRICTED, InvalidRequest
 from lakelog.model.names import TableRef
+from lakelog.storage.error_conditions import has_condition
 from lakelog.storage.session import get_conf
 
 if TYPE_CHECKING:
@@ -49,7 +50,7 @@ def translate_restriction(error: BaseException, table: object) -> InvalidRequest
         return InvalidRequest(
             f"{table}: the catalog cannot create or replace views from this Spark.", name=CATALOG_RESTRICTED
         )
-    if "[INVALID_SCHEMA_OR_RELATION_NAME]" in message:
+    if has_condition(error, "INVALID_SCHEMA_OR_RELATION_NAME"):
         return InvalidRequest(
             f"{table}: the catalog does not allow this name. Use only letters, digits and _, or a path with a /."
         )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
@@ -12,12 +11,13 @@ from lakelog.errors import NotFound
 from lakelog.model.names import TableRef
 from lakelog.model.spark_functions import F
 from lakelog.storage import tables
+from lakelog.storage.error_conditions import has_condition
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
 FEED_COLUMNS = ("_change_type", "_commit_version", "_commit_timestamp")
-NO_FEED = re.compile(r"\[DELTA_(MISSING_CHANGE_DATA|CHANGE_TABLE_FEED_DISABLED|CHANGE_DATA_FEED_INCOMPATIBLE)")
+NO_FEED = ("DELTA_MISSING_CHANGE_DATA", "DELTA_CHANGE_TABLE_FEED_DISABLED", "DELTA_CHANGE_DATA_FEED_INCOMPATIBLE")
 
 
 @dataclass(frozen=True)
@@ -39,7 +39,7 @@ def read_changes(spark: SparkSession, table: TableRef, version: int) -> Changes 
         feed = reader.table(table.sql()) if table.path is None else reader.load(table.path)
         rows = feed.count()
     except Exception as error:
-        if NO_FEED.search(str(error)):
+        if has_condition(error, *NO_FEED):
             return None
         raise
     is_removed = F.col("_change_type").isin("delete", "update_preimage")
@@ -57,6 +57,6 @@ def translate_missing_files(table: TableRef) -> Iterator[None]:
         try:
             yield
         except Exception as error:
-            if re.search(r"FILE_NOT_EXIST|FileNotFoundException", str(error)):
+            if has_condition(error, "FAILED_READ_FILE.FILE_NOT_EXIST") or "FileNotFoundException" in str(error):
                 raise NotFound(f"{table}: a file of an earlier version has been removed.") from error
             raise

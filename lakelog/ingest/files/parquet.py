@@ -13,6 +13,7 @@ from lakelog.ingest.files import arrow, int96
 from lakelog.ingest.files.file_order import look_up_file
 from lakelog.ingest.files.tasks import WITHOUT_CHECKSUMS, escape_glob, resolve_local_files
 from lakelog.model.spark_functions import F
+from lakelog.storage.error_conditions import has_condition
 from lakelog.storage.file_reader import create_reader
 
 if TYPE_CHECKING:
@@ -45,7 +46,7 @@ def read_parquet(spark: SparkSession, paths: Sequence[str]) -> DataFrame | None:
         return rows
     except Exception as error:
         if (
-            "PARQUET_TYPE_ILLEGAL" in str(error)
+            has_condition(error, "PARQUET_TYPE_ILLEGAL")
             or MIXED_TIMESTAMPS.search(str(error))
             or MIXED_WITH_NULLS.search(str(error))
         ):
@@ -143,14 +144,14 @@ def _has_int96_nanoseconds(path: str, file: Any) -> bool:
 
 def _translate_schema_error(error: Exception, paths: Sequence[str]) -> InvalidRequest | None:
     """Translate a Spark schema error to `InvalidRequest`. Return None for other errors."""
-    if "CANNOT_MERGE" in str(error):
+    if has_condition(error, "CANNOT_MERGE"):
         match = re.search(r'data types "([^"]*)" and "([^"]*)"', str(error))
         return arrow.build_type_conflict_error(
             f"{match.group(1)} and {match.group(2)}" if match else "the schemas cannot be merged"
         )
-    if "UNABLE_TO_INFER_SCHEMA" in str(error):
+    if has_condition(error, "UNABLE_TO_INFER_SCHEMA"):
         return InvalidRequest(f"{', '.join(paths[:3])}: there is no Parquet file.", effect=NOTHING_WRITTEN)
-    if "COLUMN_ALREADY_EXISTS" in str(error):
+    if has_condition(error, "COLUMN_ALREADY_EXISTS"):
         match = re.search(r"The column `(.*)` already exists", str(error))
         name = f": {match.group(1)}" if match else ""
         return InvalidRequest(

@@ -55,6 +55,7 @@ from lakelog.model.records import FLAT_FIELDS, Types
 from lakelog.model.spark_functions import F
 from lakelog.model.widening import add_fields, build_struct, widen_column
 from lakelog.storage import frames
+from lakelog.storage.error_conditions import has_condition
 from lakelog.storage.errors import summarize_error
 
 if TYPE_CHECKING:
@@ -299,10 +300,14 @@ def _find_unresolved(table: TabularInput, expression: str, paths: list[tuple[str
         table.rows.selectExpr(expression).schema  # noqa: B018
     except AnalysisException as error:
         message = summarize_error(error)
+        # The unresolved name is the first one that Spark quotes. Its suggestions follow.
+        quoted = re.search(r"`[^`]*`(\.?`[^`]*`)*", message)
+        name = quoted[0] if quoted else ""
         for path in paths:
-            no_column = f"with name {'.'.join(map(quote_identifier, path))} " in message
-            no_field = any(f"No such struct field {quote_identifier(field)} " in message for field in path[1:])
-            no_struct = len(path) > 1 and "INVALID_EXTRACT_BASE_FIELD_TYPE" in message and '"VOID"' in message
+            parts = list(map(quote_identifier, path))
+            no_column = has_condition(error, "UNRESOLVED_COLUMN") and name == ".".join(parts)
+            no_field = has_condition(error, "FIELD_NOT_FOUND") and name in parts[1:]
+            no_struct = has_condition(error, "INVALID_EXTRACT_BASE_FIELD") and len(path) > 1 and '"VOID"' in message
             if no_column or no_field or no_struct:
                 return path
     return None
