@@ -33,8 +33,8 @@ Results go to standard output, and progress and warnings to standard error. Dest
 and fail without a terminal unless you pass `--yes`. See also [exit codes](errors.md) and
 [`lakelog.toml`](lakelog-toml.md)."""
 GLOBAL_INTRO = """\
-`--root`, `--config`, `--json`, `--yes` and `--debug` can go before or after the command. If a command has its own
-`--config NAME=VALUE`, put `--config FILE` before the command."""
+`--root`, `--config`, `--json`, `--yes` and `--debug` can go before or after the command. Give topic settings with
+`--set NAME=VALUE`. Where a command also accepts `--config` for them, put `--config FILE` before the command."""
 # The options that are described once, as far as several commands agree on them, and those that every job takes.
 SHARED_FLAGS = {"--engine", "--format", *(f"--{name.replace('_', '-')}" for name in INPUT_OPTIONS)}
 JOB_FLAGS = {"--root", "--config", "--debug"}

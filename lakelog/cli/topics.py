@@ -103,7 +103,7 @@ def create(
         settings = combine_settings(inferred, settings)
         derived = {name: settings[name] for name in inferred.config if name in settings}
         arguments = [f"--key {_quote(key)} --value {_quote(value)}"]
-        arguments += [f"--config {shlex.quote(f'{name}={text}')}" for name, text in derived.items()]
+        arguments += [f"--set {shlex.quote(f'{name}={text}')}" for name, text in derived.items()]
         for warning in inferred.warnings:
             output.print_message(f"Warning: {warning}")
         if dry_run:

@@ -89,7 +89,11 @@ INPUT_OPTIONS = _by_name(
     InputOption("ignore_nulls", bool, None, "An absent column and a NULL both keep the current value."),
     *FILE_OPTIONS.values(),
     InputOption(
-        "file_order", str, "path|given", "Load the files sorted by path (default), or as given.", ("path", "given")
+        "file_order",
+        str,
+        "path|given",
+        "Load the files sorted by path (default), or as given. A source has its own file_order in lakelog.toml.",
+        ("path", "given"),
     ),
 )
 # The options that only a Kafka source has.

@@ -101,7 +101,7 @@ def configure_hint(topic: str, setting: str, value: str) -> str:
     """Return the call or command that changes a topic setting."""
     return choose_hint(
         f"lake.topic({topic!r}).configure({ {setting: value}!r})",
-        f"`lakelog topic configure {topic} --config {shlex.quote(f'{setting}={value}')}`",
+        f"`lakelog topic configure {topic} --set {shlex.quote(f'{setting}={value}')}`",
     )
 
 
@@ -114,6 +114,9 @@ def copy_hint(topic: str | None = None, **options: object) -> str:
         if value is True:
             flags += f" --{name.replace('_', '-')}"
             continue
-        for text in [f"{key}={item}" for key, item in value.items()] if isinstance(value, dict) else [str(value)]:
-            flags += f" --{name} {shlex.quote(text)}"
+        if isinstance(value, dict):
+            flag = "set" if name == "config" else name
+            flags += "".join(f" --{flag} {shlex.quote(f'{key}={item}')}" for key, item in value.items())
+        else:
+            flags += f" --{name} {shlex.quote(str(value))}"
     return choose_hint(f"lake.copy_topic({topic!r}, 'NEW'{arguments})", f"`lakelog topic copy {topic} NEW{flags}`")

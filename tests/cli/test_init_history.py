@@ -68,7 +68,7 @@ def test_a_renamed_column_is_one_column(cli, form, headers, options, column, ali
 def test_an_unconfirmed_renaming_is_only_reported(cli, before, after):
     deliver(f"id,name\n{before}", f"id,title\n{after}")
     assert propose(cli)["value"] == "name STRING, title STRING"
-    assert "`lakelog topic configure t --config column.aliases=name=title`" in cli("init t ./in --dry-run").err
+    assert "`lakelog topic configure t --set column.aliases=name=title`" in cli("init t ./in --dry-run").err
 
 
 def test_columns_that_are_used_together_stay_apart(cli):

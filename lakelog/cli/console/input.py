@@ -119,13 +119,15 @@ def write_problems(file: Path | None) -> Iterator[int]:
         raise
 
 
-def parse_settings(texts: Sequence[str] | None, option: str = "--config") -> dict[str, str | None]:
+def parse_settings(texts: Sequence[str] | None, option: str = "--set") -> dict[str, str | None]:
     """Parse the NAME=VALUE arguments of an option."""
     pairs: dict[str, str | None] = {}
     for text in texts or []:
         name, equals, value = text.partition("=")
         if not equals:
-            hint = " (A lakelog.toml goes before the command: lakelog --config FILE …)" if option == "--config" else ""
+            hint = (
+                " (A lakelog.toml goes before the command: lakelog --config FILE …)" if text.endswith(".toml") else ""
+            )
             raise InvalidConfig(f"{option} {text}: write NAME=VALUE.{hint}")
         pairs[name.strip()] = value
     return pairs

@@ -42,7 +42,7 @@ def build_unknown_column_error(
     """Build the error for columns that the topic lacks. ``parent`` is the path of their struct, with a final dot."""
     setting = choose_hint(
         "configure({'unknown.columns': 'add'})",
-        f"`lakelog topic configure {get_hinted_topic()} --config unknown.columns=add`",
+        f"`lakelog topic configure {get_hinted_topic()} --set unknown.columns=add`",
     )
     remedy = remedy or f"To add new columns, run {setting}. To drop them, set unknown.columns=ignore."
     if parent.startswith("key."):

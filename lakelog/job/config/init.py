@@ -64,7 +64,7 @@ COMMENTS = {
     "settings": "publish.table keeps an ordinary Delta table with the live rows.\n"
     "deletion.vectors.auto keeps merges cheap as the topic grows. It does not affect that table.\n"
     "input.hazards stops a load whose rows are likely wrong.\n"
-    "The types of inferred.columns widen to fit later input. Append ,-NAME to make one type strict.",
+    'The types of inferred.columns widen to fit later input. "*,-amount" means all columns except amount.',
     "sources": "`lakelog run --all` loads what is new here, exactly once.",
 }
 
