@@ -129,8 +129,9 @@ def compare(
         raise outcomes.errors[topic]
     if call.json:
         output.print_json(outcomes.to_dict("compared") if all else outcomes.results[0].to_dict())
-    for result in () if call.json else outcomes.results:
-        _print_compared(result)  # type: ignore[arg-type]
+    else:
+        for result in outcomes.results:
+            _print_compared(result)  # type: ignore[arg-type]
     for error in outcomes.errors.values():
         output.print_error(error.name, error)
     if outcomes.worst is not None:

@@ -37,7 +37,8 @@ def open_latest_table(ref: TableRef) -> Table:
 
 def read_flat_rows(table: Table, key: DeltaType, value: DeltaType, *, deleted: bool) -> Rows:
     """Return the live rows or the tombstones, cast to the current types, with struct keys and values flattened."""
-    stored_schema, flat = table.schema, list_flat_columns(key, value)  # type: ignore[arg-type]
+    stored_schema = table.schema
+    flat = list_flat_columns(key, value)  # type: ignore[arg-type]
     require_latest_table(table)
     schema = build_struct(build_flat_fields(key, value, stored_schema))
     sort_expressions = {name: f'"{column}"' for name, column in METADATA_COLUMNS.items()}

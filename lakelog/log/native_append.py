@@ -42,13 +42,11 @@ def check_expected_offsets(view: LogView, batch: NativeBatch, conditions: Append
         if conditions.per_key and batch.conditional:
             _check_keys(view, batch)
         return
-    for record in () if conditions.per_key else batch.rows:
-        partition = record.partition
-        number = record.number
-        expected = record.expected_offset
-        actual = ends[partition] + record.position
-        if partition in failed and expected not in (UNCONDITIONAL, actual):
-            break
+    if not conditions.per_key and (first := _find_mismatch(batch.rows, {index: ends[index] for index in failed})):
+        partition = first.partition
+        number = first.number
+        expected = first.expected_offset
+        actual = ends[partition] + first.position
     else:
         partition, condition = next(iter(failed.items()))
         number = next((record.number for record in batch.by_partition.get(partition, ())), 0)
@@ -57,6 +55,15 @@ def check_expected_offsets(view: LogView, batch: NativeBatch, conditions: Append
     start = failed[partition].least
     duplicate = start if _is_duplicate(view, batch.by_partition.get(partition, ()), start) else None
     raise build_offset_error(view.log, number, partition, expected, actual, ends[partition], duplicate)
+
+
+def _find_mismatch(records: Sequence[Record], ends: dict[int, int]) -> Record | None:
+    """Return the first record of these partitions that would not get the offset that it expects."""
+    for record in records:
+        end = ends.get(record.partition)
+        if end is not None and record.expected_offset not in (UNCONDITIONAL, end + record.position):
+            return record
+    return None
 
 
 def _is_duplicate(view: LogView, records: Sequence[Record], start: int) -> bool:

@@ -1,4 +1,4 @@
-"""Change the settings of one table in TOML text, and keep its comments."""
+"""Change or remove one table in TOML text, and keep the comments."""
 
 from __future__ import annotations
 
@@ -54,6 +54,17 @@ def edit_section(text: str, path: tuple[str, str], section: Mapping[str, Any]) -
                 added += written
     pieces[own[-1]] += added
     return "".join(pieces)
+
+
+def remove_section(text: str, path: tuple[str, str]) -> str:
+    """Remove the table at ``path`` and its subtables. The comments above its header stay."""
+    kept = []
+    for statement in _split_statements(text):
+        if statement.table[:2] != path:
+            kept.append(statement.text)
+        elif statement.path == path and (comments := "\n".join(statement.text.split("\n")[:-2]).rstrip()):
+            kept.append(f"{comments}\n")
+    return "".join(kept)
 
 
 def _split_statements(text: str) -> Iterator[_Statement]:

@@ -67,3 +67,14 @@ def test_updating_keeps_the_place_and_the_comments_of_a_section(file):
     draft.write()
     changed = '# nightly\n# by SFTP\nsources = ["./in"]\n# For now\nsettings = {"input.hazards" = "fail"}\n'
     assert file.read_text() == start + changed + end
+
+
+def test_replacing_takes_no_line_of_a_value_for_a_header(file):
+    file.write_text(
+        "root = './lake'\n\n# Topics\n[topics.a]\n[[topics.a.sources]]\ndirectory = './in'\n"
+        "where = '''tags\n[0]\n= 1'''\n"
+    )
+    draft = ConfigDraft(root=None, config=str(file))
+    draft.put("topics", "a", {"key": "INT"})
+    draft.write()
+    assert file.read_text() == "root = './lake'\n\n# Topics\n\n[topics.a]\nkey = \"INT\"\n"

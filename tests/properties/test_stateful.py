@@ -9,6 +9,17 @@ from tests.properties.stateful.runner import run_episode
 from tests.worst_settings import SKIPPING_WARNING, create_worst_session
 
 
+def play(episode, script):
+    """Run the named operations, with the cheap checks after each and all checks at the end."""
+    for episode.step, name in enumerate(script.split(), 1):
+        episode.clock.tick(STEP_MS)
+        OPERATIONS[name].run(episode)
+        for check in (checks.status, checks.log, checks.latest):
+            check(episode)
+    for check, _ in checks.CHECKS:
+        check(episode)
+
+
 def test_short_episode(spark, tmp_path):
     operations = ("append_natively", "append_conditionally", "update_partially", "sync", "retry", "merge")
     run_episode(spark, tmp_path, seed=35, steps=10, keys=60, only=operations, skip=("verify", "quarantine"))
@@ -32,13 +43,7 @@ def test_administration_under_the_worst_settings(spark, tmp_path, seed):
         append merge publish comment sync merge_without_a_file optimize update_partially merge publish_without_a_file
         vacuum expire_history append_natively merge publish revert clean erase
     """
-    for episode.step, name in enumerate(script.split(), 1):
-        episode.clock.tick(STEP_MS)
-        OPERATIONS[name].run(episode)
-        for check in (checks.status, checks.log, checks.latest):
-            check(episode)
-    for check, _ in checks.CHECKS:
-        check(episode)
+    play(episode, script)
 
 
 @pytest.mark.long
@@ -46,26 +51,14 @@ def test_administration_under_the_worst_settings(spark, tmp_path, seed):
 def test_reverts_among_dumps(spark, tmp_path, seed):
     episode = Episode(spark, tmp_path, seed, keys=24)
     script = "overwrite_dump sync append_natively sync merge revert sync revert merge revert reload_file"
-    for episode.step, name in enumerate(script.split(), 1):
-        episode.clock.tick(STEP_MS)
-        OPERATIONS[name].run(episode)
-        for check in (checks.status, checks.log, checks.latest):
-            check(episode)
-    for check, _ in checks.CHECKS:
-        check(episode)
+    play(episode, script)
 
 
 @pytest.mark.long
 def test_undos_among_restores_and_reverts(spark, tmp_path):
     episode = Episode(spark, tmp_path, 2, keys=12)
     script = "load_files append_natively merge append_natively merge append_natively undo revert restore load_files"
-    for episode.step, name in enumerate(script.split(), 1):
-        episode.clock.tick(STEP_MS)
-        OPERATIONS[name].run(episode)
-        for check in (checks.status, checks.log, checks.latest):
-            check(episode)
-    for check, _ in checks.CHECKS:
-        check(episode)
+    play(episode, script)
 
 
 @pytest.mark.soak

@@ -37,8 +37,9 @@ def publish_and_report(
     skipped: Mapping[str, str] | None = None,
 ) -> None:
     """Publish each changed topic, and exit with the code of any failure. ``skipped`` is given for a whole lake."""
-    for change in () if call.json else changes:
-        print_change(change)
+    if not call.json:
+        for change in changes:
+            print_change(change)
     results = [_publish(call, lake, change, no_publish=no_publish) for change in changes]
     if call.json:
         reports = [result.to_dict() for result in results]

@@ -182,7 +182,10 @@ class KafkaRecords(RecordSource):
             # Spark's Arrow writer needs quadratic time for a run of NULL arrays.
             f"coalesce(CAST(headers AS {HEADERS}), array()) AS headers",
             "unix_millis(timestamp) AS kafka_ms",
-            *(f"coalesce(binary({side}{'_text' * (side in readers)}), binary({side})) AS {side}" for side in SIDES),
+            *(
+                f"coalesce(binary({side}{'_text' if side in readers else ''}), binary({side})) AS {side}"
+                for side in SIDES
+            ),
             f"coalesce({''.join(f'{side}_problem, ' for side in readers)}string(NULL)) AS problem",
         )
 

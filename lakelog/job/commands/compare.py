@@ -101,7 +101,9 @@ class _Comparer:
 
     def _load(self, settings: Settings, names: Collection[str]) -> None:
         """Append the pending changes. A source that fails is often the reason for comparing, so it only warns."""
-        for name in () if self._options.no_load else names:
+        if self._options.no_load:
+            return
+        for name in names:
             try:
                 if sources := settings.sources.get(name):
                     if count := sum(taken.records for taken in append_from(self._lake.topic(name), sources)):

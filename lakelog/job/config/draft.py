@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import sys
 import tempfile
 from collections.abc import Mapping
@@ -12,15 +11,13 @@ from typing import Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, NotReady
 from lakelog.job.config.settings import CONFIG_FILE, Settings, find_config_file, get_root_override, load
-from lakelog.model.toml_editing import edit_section
+from lakelog.model.toml_editing import edit_section, remove_section
 from lakelog.model.toml_text import format_key, format_value
 
 if sys.version_info >= (3, 11):
     import tomllib
 else:
     import tomli as tomllib
-
-TABLE_HEADER = re.compile(r"\s*\[\[?[\w\s.\"'-]+\]\]?\s*(#.*)?")
 
 
 class ConfigDraft:
@@ -74,16 +71,7 @@ class ConfigDraft:
 
     def _remove_section(self, kind: str, name: str) -> str:
         """Return the text without a section and its subsections. Comments above the next section stay."""
-        kept: list[str] = []
-        comments: list[str] = []
-        is_inside = False
-        for line in self._text.splitlines(keepends=True):
-            if TABLE_HEADER.fullmatch(line.rstrip()):
-                is_inside = name in (_parse(line) or {}).get(kind, {})
-            if not is_inside:
-                kept += [*comments, line]
-            comments = [*comments, line] if is_inside and line.lstrip().startswith("#") else []
-        text = "".join(kept)
+        text = remove_section(self._text, (kind, name))
         expected = tomllib.loads(self._text)
         del expected[kind][name]
         if {kind: {}} | (_parse(text) or {}) != expected:
