@@ -97,7 +97,8 @@ class HeldLeases(Bookkeeper):
             if topic not in keep and (last := self._reports.get(topic)) is not None:
                 if last.run != held.run:
                     # Its work has been recorded. Without steps, the next run cannot rely on its findings.
-                    schedule = {name: value for name, value in last.schedule.items() if name != "idle_until"}
+                    schedule = last.schedule.copy()
+                    schedule.pop("idle_until", None)
                     last = replace(last, steps=[], counts={}, octets={}, retries=[], seconds=0.0, schedule=schedule)
                 reports.append(replace(last, run=held.run, lease=held.number, recorded=True))
         self._record(engines, reports, signals)

@@ -15,11 +15,12 @@ from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.results.runs import TableState
 from lakelog.sources.configured import Source
 from lakelog.storage.reader import open_table
 
 
-def read_topic_state(topic: Topic) -> dict[str, Any]:
+def read_topic_state(topic: Topic) -> TableState:
     """Return a topic's table versions, epoch and offsets, or an empty dict if they cannot be read."""
     try:
         latest = read_progress(topic.log)

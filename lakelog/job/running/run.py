@@ -11,7 +11,7 @@ import logging
 import time
 import uuid
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from os import PathLike
@@ -28,10 +28,11 @@ from lakelog.job.reporting.backlog import find_backlog_after_run, watch_sources
 from lakelog.job.running.engines import Engines
 from lakelog.job.running.paused import run_unless_paused
 from lakelog.job.running.provenance import get_versions, has_versions, hash_configuration, read_topic_state
-from lakelog.job.running.steps import CLEANING_FINDINGS, IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext, StepResult
+from lakelog.job.running.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext, StepResult
 from lakelog.maintenance.cleaner.findings import load_findings
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, Pause, Result, Run, Step
+from lakelog.model.results.runs import Schedule, TableState
 from lakelog.model.retry import follow_retries
 from lakelog.model.text import hints_for_topic
 from lakelog.model.warning import log_warning, record_warnings, warn
@@ -106,7 +107,7 @@ class _RunState:
 
     work: RunContext | None = None
     steps: list[Step] = field(default_factory=list)
-    before: dict[str, Any] = field(default_factory=dict)
+    before: TableState = field(default_factory=TableState)
     configuration: str | None = None
     counts: Counter[str] = field(default_factory=Counter)
     octets: dict[str, int] = field(default_factory=dict)
@@ -148,7 +149,7 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
     except BaseException as caught:
         error = request.as_error(caught)
     work = state.work
-    after = {}
+    after: TableState = {}
     published = None
     if work is not None and not signals.session_ended():
         after = state.before if work.is_idle and error is None else _read_state(work)
@@ -310,7 +311,7 @@ def _open_topic(engines: Engines, request: RunRequest, state: _RunState) -> RunC
     return RunContext(open_with_spark(), request.sources, request.lookup)
 
 
-def _read_state(work: RunContext) -> dict[str, Any]:
+def _read_state(work: RunContext) -> TableState:
     """Return the topic's table versions and offsets, or an empty dict. This never starts Spark."""
     state = read_topic_state(work.reader)
     return state or ({} if work.started is None else read_topic_state(work.started))
@@ -335,8 +336,9 @@ def _load_previous_schedule(work: RunContext, held: Lease) -> None:
     earlier = work.previous.get("schedule") or {}
     # A new topic needs no maintenance yet. After a run that left no record of it, maintenance is due.
     work.schedule = {"maintained_at": work.reader.clock() if held.number == 1 else 0}
-    kept = ("maintained_at", "compacted_version", "compared_at")
-    work.schedule |= {name: earlier[name] for name in kept if name in earlier}
+    for name in ("maintained_at", "compacted_version", "compared_at"):
+        if name in earlier:
+            work.schedule[name] = earlier[name]
 
 
 def _has_idle_tables(work: RunContext) -> bool:
@@ -346,14 +348,15 @@ def _has_idle_tables(work: RunContext) -> bool:
     return now < idle_until <= now + MAX_IDLE_MS and has_versions(work.reader, work.previous["after"])
 
 
-def _pass_on(work: RunContext, before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, Any]:
+def _pass_on(work: RunContext, before: TableState, after: TableState) -> Schedule:
     """Return the schedule for the next run. Drop the findings if the tables have changed since they were made."""
     is_current = work.checked == (after.get("bronze"), after.get("silver")) and before.get("epoch") == after["epoch"]
-    return {
-        name: value
-        for name, value in work.schedule.items()
-        if is_current or name not in (*CLEANING_FINDINGS, "sources")
-    }
+    schedule = work.schedule.copy()
+    if not is_current:
+        schedule.pop("idle_until", None)
+        schedule.pop("cleaning", None)
+        schedule.pop("sources", None)
+    return schedule
 
 
 def _add_lease_renewal(lake: BaseLake, state: _RunState, progress: ProgressCallback, lease_ms: int) -> ProgressCallback:

@@ -22,6 +22,7 @@ from lakelog.maintenance.cleaner.findings import save_findings
 from lakelog.metadata.progress import COUNTS, read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import DONE, FAILED, NOTHING, SKIPPED, Cleaned, Merged, Pause, Published, PublishedStatus
+from lakelog.model.results.runs import Schedule
 from lakelog.model.text import format_count
 from lakelog.model.warning import log_warning, warn
 from lakelog.publishing import target
@@ -41,8 +42,6 @@ NO_LOOKUP = Lookup()
 MAX_IDLE_MS = 86_400_000
 # Between maintenance runs, the files of tokens and loads are compacted after this many commits to the log.
 COMPACTION_COMMITS = 40
-# What the clean step adds to the schedule. It holds only while the tables have had no commit.
-CLEANING_FINDINGS = ("idle_until", "cleaning")
 T = TypeVar("T")
 
 
@@ -86,7 +85,7 @@ class RunContext:
     open_with_spark: Callable[[], Topic] | None = None
     previous: Mapping[str, Any] = field(default_factory=dict)
     is_idle: bool = False
-    schedule: dict[str, Any] = field(default_factory=dict)
+    schedule: Schedule = field(default_factory=Schedule)
     checked: tuple[int, int | None] | None = None
     audited: int | None = None
     merged: Merged | None = None
@@ -283,7 +282,10 @@ def recall_clean(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     """Repeat the empty cleaning plan of an idle topic, and pass on until when it holds."""
     earlier = work.recall("clean")
     after = work.previous["after"]
-    work.schedule |= {name: value for name, value in work.previous["schedule"].items() if name in CLEANING_FINDINGS}
+    schedule = work.previous["schedule"]
+    for name in ("idle_until", "cleaning"):
+        if name in schedule:
+            work.schedule[name] = schedule[name]
     work.checked = after["bronze"], after["silver"]
     plan = earlier["report"]
     return StepResult(NOTHING, _age_plan(plan, work), earlier["why"], octets={"log": plan["octets_before"]})

@@ -5,7 +5,7 @@ from __future__ import annotations
 import datetime
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, TypedDict
 
 from lakelog.model.results.pauses import Pause
 from lakelog.model.results.result import Result, RuleName
@@ -16,6 +16,27 @@ DONE = "done"
 NOTHING = "nothing"
 SKIPPED = "skipped"
 INTERRUPTED = "interrupted"
+
+
+class TableState(TypedDict, total=False):
+    """A topic's table versions, epoch and offsets by partition. Empty if they could not be read."""
+
+    bronze: int
+    silver: int | None
+    epoch: int
+    ends: dict[str, int]
+    merged: dict[str, int]
+
+
+class Schedule(TypedDict, total=False):
+    """What a run passes on to the next. See `Run.schedule`."""
+
+    sources: str | None
+    idle_until: int
+    maintained_at: int
+    compared_at: int
+    compacted_version: int
+    cleaning: dict[str, Any]
 
 
 @dataclass(frozen=True)
@@ -148,8 +169,8 @@ class Run(Result):
     seconds: float
     configuration: str | None
     versions: dict[str, str]
-    before: dict[str, Any]
-    after: dict[str, Any]
+    before: TableState
+    after: TableState
     steps: list[Step]
     counts: dict[str, int]
     octets: dict[str, int]
@@ -158,7 +179,7 @@ class Run(Result):
     recorded: bool | str = False
     lease: int | None = None
     config: str | None = None
-    schedule: dict[str, Any] = field(default_factory=dict)
+    schedule: Schedule = field(default_factory=Schedule)
     published: dict[str, Any] | None = None
     backlog: list[dict[str, Any]] = field(default_factory=list)
     max_staleness_ms: int | None = None
