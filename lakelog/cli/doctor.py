@@ -17,9 +17,9 @@ from lakelog.cli.console import output
 from lakelog.cli.console import root as lake_root
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, NotReady
 from lakelog.job.config.settings import Settings
-from lakelog.model.checks import Check, Diagnosis, build_report, list_failed
+from lakelog.model.checks import Check, build_report, list_failed
 from lakelog.model.names import get_scheme
-from lakelog.model.text import format_count, format_size, hints_for_topic
+from lakelog.model.text import Diagnosis, format_count, format_size, hints_for_topic
 from lakelog.storage import databricks_connect, object_store
 from lakelog.storage.deltars import stores
 from lakelog.storage.local_spark import class_archive, log_store, prerequisites

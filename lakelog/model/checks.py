@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Any
 
 from lakelog.model.results import Result
 
@@ -27,14 +27,3 @@ def list_failed(checks: Sequence[Check]) -> list[str]:
 def build_report(checks: Sequence[Check]) -> dict[str, Any]:
     """Build the JSON report."""
     return {"ok": not list_failed(checks), "checks": [check.to_dict() for check in checks]}
-
-
-class Diagnosis(NamedTuple):
-    """A problem and its fix, in full sentences, from which a caller makes an error, a warning or a check."""
-
-    problem: str
-    fix: str
-
-    def __str__(self) -> str:
-        """Return both as one message."""
-        return f"{self.problem} {self.fix}"

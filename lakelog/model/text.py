@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from contextvars import ContextVar
+from typing import NamedTuple
 
 _ON_COMMAND_LINE = ContextVar("lakelog_on_command_line", default=False)
 _TOPIC = ContextVar("lakelog_hinted_topic", default="TOPIC")
@@ -80,3 +81,14 @@ def format_size(size: int) -> str:
 def drop_subject(message: str, topic: str | None) -> str:
     """Return a message without its ``topic: `` label, if it has one, for a place that already names the topic."""
     return message.removeprefix(f"{topic}: ") if topic else message
+
+
+class Diagnosis(NamedTuple):
+    """A problem and its fix, in full sentences, from which a caller makes an error, a warning or a check."""
+
+    problem: str
+    fix: str
+
+    def __str__(self) -> str:
+        """Return both as one message."""
+        return f"{self.problem} {self.fix}"

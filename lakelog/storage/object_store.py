@@ -15,8 +15,8 @@ import re
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
-from lakelog.model.checks import Diagnosis
 from lakelog.model.names import TableRef, get_scheme
+from lakelog.model.text import Diagnosis
 from lakelog.model.warning import warn
 from lakelog.storage.local_spark.log_store import LOG_STORE
 from lakelog.storage.local_spark.prerequisites import get_hadoop_version

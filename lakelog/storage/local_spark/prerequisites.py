@@ -17,7 +17,7 @@ from importlib import metadata
 from pathlib import Path
 
 from lakelog.errors import NotReady
-from lakelog.model.checks import Diagnosis
+from lakelog.model.text import Diagnosis
 from lakelog.storage.query_errors import QUERY_LOGGERS
 from lakelog.storage.versions import build_delta_coordinates, require_supported_spark
 

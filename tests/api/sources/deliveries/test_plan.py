@@ -7,7 +7,11 @@ from dataclasses import replace
 import pytest
 
 from lakelog import InvalidConfig, Refused
+from lakelog.errors import InvalidRequest
+from lakelog.ingest.staging.hazards import apply_policy, locate_hazard
+from lakelog.model.config import TopicConfig
 from lakelog.sources.files import bad_files, batches, parts
+from lakelog.sources.files.advice import describe_equal_changes, describe_equal_dump
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.listing import File
 from tests.api.sources.deliveries.folders import START, Folder, PlannedTopic
@@ -267,6 +271,17 @@ def test_a_stop_names_its_topic_and_then_its_file(problem):
     error = Refused(problem, effect="Nothing was written.")
     bad_files.explain_stop(error, "t", DirectorySource("/in"), topic.plan().loads[0].delivery, waiting=1)
     assert error.problem == "t: /in/d1.csv: the dump is empty."
+
+
+@pytest.mark.parametrize("describe", [describe_equal_dump, describe_equal_changes, "{} is older than {}.".format])
+def test_a_stop_proposes_exclude_once(describe):
+    topic = create(sync=True)
+    topic.folder.write("d2.csv", encode([(2, 2)]))
+    hazard = locate_hazard(describe("d2.csv", "d1.csv"), "/in/d2.csv")
+    with pytest.raises(InvalidRequest) as stopped:
+        apply_policy(TopicConfig({"input.hazards": "fail"}), {hazard: 0})
+    bad_files.explain_stop(stopped.value, "t", DirectorySource("/in"), topic.plan().loads[0].delivery, waiting=1)
+    assert str(stopped.value).count('exclude = ["d2.csv"]') == 1
 
 
 def test_overwritten_dump_waits_for_a_new_marker():
