@@ -43,7 +43,7 @@ def save_findings(log: TopicLog, bronze_version: int, silver_version: int | None
     }
 
 
-def load_findings(log: TopicLog, findings: Mapping[str, Any], bronze_version: int, silver_version: int) -> None:
+def load_findings(log: TopicLog, findings: Mapping[str, Any], bronze_version: int, silver_version: int | None) -> None:
     """Put the result of `save_findings` into the commit cache, if the tables are still at its versions."""
     segments = {int(index): [Segment(*item) for item in listed] for index, listed in findings["segments"].items()}
     checkpoints = {
@@ -51,6 +51,7 @@ def load_findings(log: TopicLog, findings: Mapping[str, Any], bronze_version: in
     }
     commit_cache.recall_in_run(log.table, bronze_version, APPENDED_SEGMENTS, lambda: segments)
     commit_cache.recall_in_run(log.table, bronze_version, CHECKPOINTS, lambda: checkpoints, lasting=True)
-    commit_cache.recall_in_run(
-        log.silver, silver_version, build_expiry_key(log), lambda: findings["expiry"], lasting=True
-    )
+    if silver_version is not None:
+        commit_cache.recall_in_run(
+            log.silver, silver_version, build_expiry_key(log), lambda: findings["expiry"], lasting=True
+        )
