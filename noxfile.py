@@ -18,12 +18,18 @@ ENVIRONMENT = {"LAKELOG_CLASS_ARCHIVE": "0"}
 @nox.session
 @nox.parametrize("spark, delta", TESTED_VERSIONS, ids=[f"{spark}-{delta}" for spark, delta in TESTED_VERSIONS])
 def versions(session: nox.Session, spark: str, delta: str) -> None:
-    """Install the cluster extras beside an existing Spark, and run the self-test. Arguments go to `lakelog doctor`."""
+    """Install the cluster extras beside an existing Spark, and run the self-test. Arguments go to `lakelog doctor`.
+
+    On Spark 4.2, also compare lakelog's rows with those of AUTO CDC.
+    """
     session.install("--no-compile", f"pyspark=={spark}", f"delta-spark=={delta}")
     session.install("--no-compile", "-e", ".[cluster,native,avro,quality]")
     session.run("python", "-c", f"import pyspark; assert pyspark.__version__ == {spark!r}, 'PySpark was replaced'")
     with tempfile.TemporaryDirectory() as root:
         session.run("lakelog", "doctor", "--self-test", "--debug", "--root", root, *session.posargs, env=ENVIRONMENT)
+    if (spark, delta) == AUTOCDC_VERSIONS:
+        session.install("--no-compile", "pytest")
+        session.run("python", "-m", "tests.compatibility.autocdc", env=ENVIRONMENT)
 
 
 @nox.session(default=False)

@@ -47,8 +47,8 @@ def deliver(folder: Path, changes: Iterable[Change]) -> Path:
     return file
 
 
-def start_session(folder: Path):
-    """Start the session that the sides share, or exit if this Spark lacks AUTO CDC."""
+def start_session(folder: Path, more: Mapping[str, str] | None = None):
+    """Start the session that the sides share, with the settings in ``more``, or exit if this Spark lacks AUTO CDC."""
     if parse_series(pyspark.__version__) != SPARK_SERIES:
         raise SystemExit(f"This needs Spark 4.2, not {pyspark.__version__}. Run `nox -s autocdc`, which installs it.")
     os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
@@ -61,6 +61,7 @@ def start_session(folder: Path):
             "spark.sql.parquet.compression.codec": "zstd",
             SNAPSHOT_PARTITIONS: "1",
             SHUFFLE_PARTITIONS: "2",
+            **(more or {}),
         }
     )
 
