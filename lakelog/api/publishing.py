@@ -10,6 +10,7 @@ from lakelog.api import reloading
 from lakelog.api.context import TopicContext
 from lakelog.api.quality import audit_topic
 from lakelog.errors import InvalidConfig
+from lakelog.latest.views import find_reader_view
 from lakelog.model.results import Published, TopicStatus
 from lakelog.model.text import choose_hint
 from lakelog.publishing import expiry, ownership, publish, state, target
@@ -82,9 +83,9 @@ def require_audit(context: TopicContext) -> int | None:
 
 
 def add_status(context: TopicContext, status: TopicStatus) -> TopicStatus:
-    """Add the published table's lag to a topic's status."""
+    """Add the published table's lag, or else the view that readers query, to a topic's status."""
     published = state.read_status(context.log, now=context.clock())
-    return replace(status, published=expiry.resolve_status(context.log, published))
+    return replace(status, published=expiry.resolve_status(context.log, published), view=find_reader_view(context.log))
 
 
 def take_over(

@@ -67,6 +67,12 @@ def add_commands(
         keep_out = instead
     loses_others = any(removal.is_lost and not _is_part_of(removal, suspect) for removal in removals)
     bring_back = instead if loses_others and keep_out != instead else []
+    if result.view and instead and instead in (keep_out, bring_back):
+        warning = (
+            f"The advised commands undo the restore before they revert {suspect.input.name}. Between the two, the view"
+            f" {result.view} shows its rows again."
+        )
+        result = replace(result, warnings=[*result.warnings, warning])
     return replace(result, suspect=suspect.input.name, keep_out=keep_out, bring_back=bring_back)
 
 

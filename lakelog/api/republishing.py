@@ -8,6 +8,7 @@ from typing import TypeVar
 from lakelog.api.context import TopicContext
 from lakelog.api.publishing import publish_audited
 from lakelog.errors import InvalidRequest, LakelogError, extend_message
+from lakelog.latest.views import find_reader_view
 from lakelog.model.loads import Reverted
 from lakelog.model.results import Published, Restored
 from lakelog.model.warning import warn
@@ -37,7 +38,8 @@ def publish_change(context: TopicContext) -> Published | None:
 
 
 def conclude(context: TopicContext, change: Change, *, publish: bool | None) -> Change:
-    """Publish a change, or warn of a stale published table if ``publish`` is None."""
+    """Publish a change, or warn of a stale published table if ``publish`` is None. Without one, name the view."""
+    change = replace(change, view=change.view or find_reader_view(context.log))
     if change.dry_run:
         return change
     if publish:

@@ -11,6 +11,7 @@ from lakelog.api import recovery_advice
 from lakelog.api.consumers import read_active_offsets
 from lakelog.api.context import TopicContext
 from lakelog.errors import Damaged, InvalidRequest, NotFound
+from lakelog.latest.views import find_reader_view
 from lakelog.log import ledger
 from lakelog.log.loads import Appends
 from lakelog.log.state import require_writable
@@ -226,6 +227,7 @@ def _add_advice(context: TopicContext, planned: _Planned, report: Restored, end:
         if planned.previous is None or not plan.is_on_history(planned.target, end)
         else plan.UndoPoint(planned.previous, end.version)
     )
+    report = replace(report, view=find_reader_view(context.log))
     return recovery_advice.add_commands(report, removals, appends, undo, is_paused=context.pause is not None)
 
 

@@ -96,6 +96,8 @@ def init(
     publishes it. In a terminal, it proposes the key, the ordering column, the delete condition, --sync and the formats
     of dates and numbers. Without one, it stops and prints its proposals, unless --yes accepts them. For files, the
     proposals need no Java.
+
+    In a catalog, --set publish.table=false leaves out the published table, and readers query the topic's view.
     """
     from lakelog.api.declarations import apply_declarations
     from lakelog.cli.console import root
@@ -104,6 +106,7 @@ def init(
     from lakelog.job.config import keywords, replacement, sampling, topic_setup
     from lakelog.job.config.draft import ConfigDraft
     from lakelog.job.config.settings import to_toml_types
+    from lakelog.latest.views import find_reader_view
     from lakelog.publishing import target
     from lakelog.sources.files.directory import DirectorySource
     from lakelog.sources.kafka.source import KafkaSource
@@ -134,6 +137,7 @@ def init(
         dry_run=dry_run,
         deletion_vectors=deletion_vectors,
         settings=keywords.parse_topic_settings(parse_settings(topic_settings, "--set"), draft.file.parent.resolve()),
+        in_catalog="/" not in str(draft.settings.root),
     )
     source = request.source
     is_path = isinstance(source, DirectorySource) and to_local_path(source.directory) is not None
@@ -173,6 +177,7 @@ def init(
     with offer():
         missing_files = earlier().review(draft.settings) if is_created else []
     published = None
+    view = None
     has_suites = False
     if not dry_run:
         lake = open_lake()
@@ -188,9 +193,18 @@ def init(
         if is_repeated and deletion_vectors:
             lake.topic(topic).configure(ALL_VECTORS)
         published = target.locate(lake.topic(topic).log)
+        view = find_reader_view(lake.topic(topic).log)
         has_suites = lake.topic(topic).config.is_set("quality.suites")
     _print_outcome(
-        call, published, draft, topic, section, missing_files=missing_files, has_suites=has_suites, dry_run=dry_run
+        call,
+        published,
+        draft,
+        topic,
+        section,
+        view=view,
+        missing_files=missing_files,
+        has_suites=has_suites,
+        dry_run=dry_run,
     )
 
 
@@ -201,13 +215,14 @@ def _print_outcome(
     topic: str,
     section: Any,
     *,
+    view: str | None,
     missing_files: list[str],
     has_suites: bool,
     dry_run: bool,
 ) -> None:
     if call.json:
         document = {"topic": topic, "file": str(draft.file), "section": section, "published": table and str(table)}
-        return output.print_json({**document, "missing_files": missing_files, "dry_run": dry_run})
+        return output.print_json({**document, "view": view, "missing_files": missing_files, "dry_run": dry_run})
     if draft.addition:
         output.print_line(f"{'Would add' if dry_run else 'Added'} to {draft.file}:\n\n{draft.addition}")
     else:
@@ -215,6 +230,8 @@ def _print_outcome(
     if not dry_run:
         command = shlex.join(["lakelog", "run", "--all", *(["--config", call.config] if call.config else [])])
         destination = f" and publish it to {table}" if table else ""
+        if view:
+            destination = f", and query the view {view}"
         output.print_line(f"Next, run `{command}` to load the source{destination}.")
         output.print_line("If a choice was wrong, repeat this command with --replace.")
         if not has_suites:

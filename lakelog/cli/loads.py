@@ -106,6 +106,8 @@ def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.pr
         line(f"  consumer groups that have read the load: {', '.join(result.readers)}")
     if result.snapshots:
         line(f"  snapshots that still contain the load: {_join_first(result.snapshots)}")
+    if result.view:
+        line(f"  the view {result.view} {'would show' if result.dry_run else 'shows'} the change at once")
     if result.undo:
         line(f"  to undo: {result.undo}")
     for warning in result.warnings:

@@ -83,6 +83,9 @@ def run(
             output.print_line(f"Nothing to do: {', '.join(idle)}")
         if all_topics:
             reports.print_unloaded_files(list_runs(result))
+        for item in list_runs(result):
+            if item.view and item.error is None and not item.is_idle:
+                output.print_line(f"{item.topic}: query the view {item.view}")
         for taken in getattr(result, "snapshots", ()):
             output.print_line(f"{taken.topic}: snapshot {taken.name}: {taken.id}")
     return report_run(call, result, list_runs(result))

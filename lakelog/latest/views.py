@@ -22,7 +22,7 @@ from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.spark_functions import F
 from lakelog.model.table_comments import describe_view, is_user_comment
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.warning import log_warning
+from lakelog.model.warning import LOGGER, log_warning
 from lakelog.model.widening import build_widening_sql
 from lakelog.storage import tables
 from lakelog.storage.catalog import skip_if_restricted
@@ -155,6 +155,24 @@ def create(log: TopicLog) -> None:
             log.spark.sql(f"CREATE OR REPLACE VIEW {qualified} COMMENT {quote_literal(comment)} AS {select}")
     if skipped:
         log_warning("%s Query the topic with `lakelog sql` or Lake.sql().", skipped[0])
+
+
+def find_reader_view(log: TopicLog) -> str | None:
+    """Return the name of the catalog view that readers query if the topic has no published table. Runs no Spark job.
+
+    The catalog is asked, because it may not allow views, or a formerly published table may have the name. The result
+    only goes into reports, so a failure is not raised.
+    """
+    if "/" in log.root or published_table.locate(log) is not None:
+        return None
+    view = TableRef(name=(*log.root.split("."), log.name))
+    try:
+        catalog = log.spark.catalog
+        is_view = catalog.tableExists(view.sql()) and catalog.getTable(view.sql()).tableType == "VIEW"
+    except Exception as error:
+        LOGGER.debug("%s: cannot look up the view: %s", log.name, error)
+        return None
+    return str(view) if is_view else None
 
 
 def list_view_names(topic: str) -> tuple[str, str, str]:

@@ -79,6 +79,7 @@ class Reverted(Result):
         undo: The call or command that undoes it. None in a dry run, or if nothing was changed.
         published: The publish that followed, if ``publish=True`` was given and the topic has a published table.
         warnings: Anything else that needs attention, as sentences.
+        view: The catalog view that readers query, if the topic has no published table.
     """
 
     _SHOWN = (
@@ -91,6 +92,7 @@ class Reverted(Result):
         "derived",
         "version",
         "dry_run",
+        "view",
         "undo",
         "warnings",
     )
@@ -118,6 +120,7 @@ class Reverted(Result):
     undo: str | None = None
     published: Published | None = None
     warnings: list[str] = field(default_factory=list)
+    view: str | None = None
 
 
 @dataclass(frozen=True)

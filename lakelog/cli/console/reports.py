@@ -146,6 +146,8 @@ def print_restored(result: Restored, *, line: Callable[[str], None] = print_line
         line(f"  consumer groups that have read past the restore point: {', '.join(result.readers)}")
     if result.later:
         line(f"  later snapshots, which are kept: {', '.join(result.later)}")
+    if result.view:
+        line(f"  the view {result.view} {'would show' if result.dry_run else 'shows'} the restored rows at once")
     for text in describe_removed(result):
         line(f"  {text}")
     if result.undo:

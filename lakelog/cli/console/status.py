@@ -124,6 +124,8 @@ def print_status(
             output.print_line(f"{topic.topic}: {sentence}")
         if topic.published is not None:
             output.print_line(f"{topic.topic}: {describe_published(topic.published)}.")
+        if topic.view is not None:
+            output.print_line(f"{topic.topic}: no published table; query the view {topic.view}.")
         if hidden := [f"{name} {row[name]}" for name in omitted if row[name] != "-"]:
             output.print_line(f"{topic.topic}: {', '.join(hidden)}.")
         output.print_line(f"{topic.topic}: rule {topic.rule}, epoch {topic.epoch}, log {_describe_offsets(topic)}.")

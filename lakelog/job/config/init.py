@@ -171,6 +171,8 @@ def build_section(
     choices: Choices,
     source: Mapping[str, Any],
     defaults: Mapping[str, Any],
+    *,
+    in_catalog: bool,
 ) -> tuple[dict[str, Any], list[str]]:
     """Return the section for a source's table from `describe_source`, without the lake's ``defaults``, and warnings.
 
@@ -185,8 +187,8 @@ def build_section(
     if choices.sync is not None:
         source["sync"] = choices.sync
     settings: dict[str, Any] = {} if SETTING in defaults else {SETTING: True}
-    # Without a published table, other tools read the latest table, and may not support deletion vectors.
-    if AUTO_VECTORS not in defaults and is_enabled(defaults.get(SETTING, True)):
+    # Without a published table or a view, other tools read the latest table, and may not support deletion vectors.
+    if AUTO_VECTORS not in defaults and (in_catalog or is_enabled(defaults.get(SETTING, True))):
         settings[AUTO_VECTORS] = True
     order = split_names(choices.order_by)
     if isinstance(sample, DerivedTopic):

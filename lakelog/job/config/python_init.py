@@ -85,6 +85,7 @@ def init_topic(
         dry_run=dry_run,
         deletion_vectors=deletion_vectors,
         settings=parse_topic_settings(settings, Path.cwd()),
+        in_catalog="/" not in lake.root,
     )
     is_repeated = not start_over and has_topic(lake, topic)
     with hints_for_config(is_file=False):

@@ -22,6 +22,7 @@ from lakelog.job.config.lost_input import find_lost_input
 from lakelog.job.config.settings import Settings
 from lakelog.job.config.topic_setup import Dialog, SetupRequest
 from lakelog.latest import erased_keys
+from lakelog.latest.views import find_reader_view
 from lakelog.metadata.pause import PAUSED, parse_pause
 from lakelog.model import config
 from lakelog.model.declarations import TopicDeclaration
@@ -181,6 +182,8 @@ class Replacement:
         context = self._lake._context
         if found := self._list_deleted():
             until = " The published table keeps its rows until then." if self._published else ""
+            if self._topic and (view := find_reader_view(self._topic.log)):
+                until = f" The view {view} is empty until then."
             self._dialog.confirm_deletion(
                 f"Replace {' and '.join(found)}. The next run loads only what the source still has.{until}"
             )

@@ -52,6 +52,7 @@ class SetupRequest:
         settings: Topic settings, which replace those that ``init`` would choose.
         keeps_formats: The topic exists, so no date or number format is added to its source.
         keeps_arrival: It exists without an ordering column, so none is proposed.
+        in_catalog: The lake is a catalog schema, where the topic gets views.
     """
 
     topic: str
@@ -66,6 +67,7 @@ class SetupRequest:
     settings: Mapping[str, Any] = field(default_factory=dict)
     keeps_formats: bool = False
     keeps_arrival: bool = False
+    in_catalog: bool = False
 
     @property
     def source(self) -> Source:
@@ -146,7 +148,7 @@ def derive_section(
         needs_spark |= init.has_unknown_names(sample, choices.delete_when, request.source_table.get("where"))
     spark = start_spark() if needs_spark else None
     section, warnings = init.build_section(
-        spark, sample, choices, request.source_table, {**defaults, **request.settings}
+        spark, sample, choices, request.source_table, {**defaults, **request.settings}, in_catalog=request.in_catalog
     )
     if isinstance(sample, Sample):
         warnings += renamings.describe_renamings(request.topic, sample.renamings)

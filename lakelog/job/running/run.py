@@ -29,6 +29,7 @@ from lakelog.job.running.engines import Engines
 from lakelog.job.running.paused import run_unless_paused
 from lakelog.job.running.provenance import get_versions, has_versions, hash_configuration, read_topic_state
 from lakelog.job.running.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext, StepResult
+from lakelog.latest.views import find_reader_view
 from lakelog.maintenance.cleaner.findings import load_findings
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, Pause, Result, Run, Step
@@ -187,6 +188,7 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
             result,
             backlog=find_backlog_after_run(work.reader, sources, state.steps),
             max_staleness_ms=work.reader.config.number("max.staleness.ms") or None,
+            view=find_reader_view(work.reader.log),
         )
     LOGGER.info("%s: run %s ended with outcome %s after %.1f s", result.topic, result.run, outcome, result.seconds)
     return result

@@ -17,7 +17,8 @@ from typing import Any, TypeVar
 from lakelog.api import cleaning, publishing, reloading, snapshots
 from lakelog.api.merge import confirm_merged
 from lakelog.api.topic import Topic
-from lakelog.errors import Conflict, Damaged, LakelogError, NotReady
+from lakelog.errors import Conflict, Damaged, LakelogError, NotReady, extend_message
+from lakelog.latest.views import find_reader_view
 from lakelog.maintenance.cleaner.findings import save_findings
 from lakelog.metadata.progress import COUNTS, read_progress
 from lakelog.metadata.tail import read_log_end
@@ -316,6 +317,8 @@ def check(work: RunContext, on_progress: ProgressCallback) -> StepResult:
         verdict = work.start_spark().check()
     work.audited = verdict.version
     error = findings.build_audit_error(verdict)
+    if error is not None and (view := find_reader_view(work.reader.log)):
+        extend_message(error, after=f"The topic has no published table, so readers of {view} already see these rows.")
     return StepResult(DONE if error is None else FAILED, verdict.to_dict(), error=error)
 
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def render_run(run: Run) -> str:
-    """Render a run's steps, its warnings and the place of its published table as HTML."""
+    """Render a run's steps, its warnings and the place of its published table or view as HTML."""
     notes = [f"Warning: {text}" for text in (*run.warnings, *format_warnings(count_append_warnings(run)))]
     if quarantined := run.counts.get("quarantined"):
         notes.append(f"Warning: {format_count(quarantined, 'record')} went to the quarantine.")
@@ -25,6 +25,8 @@ def render_run(run: Run) -> str:
         notes.append(f"Error: {run.error['message']}")
     if run.published:
         notes.append(f"Published table: {run.published['table']} ({run.published['state']})")
+    if run.view:
+        notes.append(f"View: {run.view}")
     heading = f"<p><b>{html.escape(run.topic)}</b>: {run.outcome} in {run.seconds:.1f} s</p>"
     rows = [[step.step, summarize_step(step), f"{step.seconds:.1f}"] for step in run.steps]
     steps = render_html_table(["step", "result", "seconds"], rows)

@@ -155,6 +155,7 @@ class Run(Result):
         max_staleness_ms: The topic's ``max.staleness.ms``, or None if it has no limit.
         warnings: The text of each `LakelogWarning` of the steps. Warnings about records are in the step's report.
         pause: The pause because of which the run skipped the topic, or its remaining steps.
+        view: The catalog view that readers query, if the topic has no published table.
     """
 
     _SHOWN = ("topic", "outcome", "exit_code", "seconds", "counts", "error", "pause")
@@ -185,6 +186,7 @@ class Run(Result):
     max_staleness_ms: int | None = None
     warnings: list[str] = field(default_factory=list)
     pause: Pause | None = None
+    view: str | None = None
 
     @property
     def is_idle(self) -> bool:

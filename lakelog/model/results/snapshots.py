@@ -109,6 +109,7 @@ class Restored(Result):
         suspect: The name of the first removed input. The following commands assume that it is the bad one.
         keep_out: The calls or commands that keep it out of later runs.
         bring_back: The calls or commands that bring back all other removed inputs, if some of them are lost.
+        view: The catalog view that readers query, if the topic has no published table.
     """
 
     _SHOWN = (
@@ -127,6 +128,7 @@ class Restored(Result):
         "lost",
         "keep_out",
         "bring_back",
+        "view",
         "undo",
         "warnings",
     )
@@ -159,6 +161,7 @@ class Restored(Result):
     suspect: str | None = None
     keep_out: list[str] = field(default_factory=list)
     bring_back: list[str] = field(default_factory=list)
+    view: str | None = None
 
 
 @dataclass(frozen=True)

@@ -86,6 +86,7 @@ class TopicStatus(Result):
         storage: The bytes of the ``log``, ``latest``, ``published`` and ``quarantine`` tables, if they were asked for.
         lost_files: The files whose records a restore removed, and which have left their source's directory.
         pause: Since when and why runs skip the topic, if it is paused.
+        view: The catalog view that readers query, if the topic has no published table.
     """
 
     _SHOWN = (
@@ -100,6 +101,7 @@ class TopicStatus(Result):
         "last_verdict",
         "lost_files",
         "pause",
+        "view",
     )
 
     topic: str
@@ -123,3 +125,4 @@ class TopicStatus(Result):
     storage: dict[str, TableStorage] | None = None
     pause: Pause | None = None
     lost_files: list[RemovedInput] = field(default_factory=list)
+    view: str | None = None
