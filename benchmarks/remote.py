@@ -25,9 +25,10 @@ from benchmarks.measure import read_cpu_seconds
 from benchmarks.script import start_stock_session
 from benchmarks.table import Line, show
 from lakelog import Lake
-from lakelog.storage import commit_cache, conf_requests, location
-from lakelog.storage.connect_client import ignore_repeated_close
+from lakelog.storage import commit_cache, location
 from lakelog.storage.operation_conf import ADAPTIVE, SHUFFLE_PARTITIONS, SNAPSHOT_PARTITIONS, WRITER_CONF, WRITER_TUNING
+from lakelog.storage.workarounds import conf_requests
+from lakelog.storage.workarounds.connect_client import ignore_repeated_close
 
 KEYS = 100_000
 CHANGES = 1_000
@@ -47,7 +48,7 @@ TUNED = {
     "spark.databricks.delta.merge.materializeSource": "none",
 }
 # The requests that a client waits for.
-ROUND_TRIPS = ("ExecutePlan", "AnalyzePlan", "Config")
+ROUND_TRIPS = ("ExecutePlan", "AnalyzePlan", "Config", "CloneSession")
 
 
 class Cost(NamedTuple):

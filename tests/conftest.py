@@ -209,9 +209,8 @@ def _start_connect_session(warehouse: str) -> Iterator[SparkSession]:
 def shared_session_is_active(request: pytest.FixtureRequest) -> None:
     """Give the CLI and ``local_session`` the shared session. An earlier ``createDataFrame`` can activate another."""
     if "spark" in request.fixturenames and not CONNECT:
-        from lakelog.storage.session import set_active_session
-
-        set_active_session(request.getfixturevalue("spark"))
+        session = request.getfixturevalue("spark")
+        type(session)._activeSession = session
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from lakelog.storage import conf_requests, session_conf
+from lakelog.storage import own_session, session_state
+from lakelog.storage.workarounds import conf_requests
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -93,7 +94,7 @@ def _restrict_streams(patch: pytest.MonkeyPatch, writer: Any) -> None:
 
 
 @contextlib.contextmanager
-def simulate_serverless(spark: SparkSession) -> Iterator[SparkSession]:
+def simulate_serverless(spark: SparkSession, *, allows_checkpoints: bool = False) -> Iterator[SparkSession]:
     """Apply the serverless restrictions for the duration of a block."""
     with pytest.MonkeyPatch.context() as patch:
         settings, frame, catalog = type(spark.conf), type(spark.range(1)), type(spark.catalog)
@@ -101,9 +102,11 @@ def simulate_serverless(spark: SparkSession) -> Iterator[SparkSession]:
             patch.setattr(settings, name, _restrict_conf(name, getattr(settings, name)))
         patch.setattr(conf_requests, "_request", _make_unsupported("a request for several settings"))
         # What lakelog learns of the restrictions must end with them.
-        patch.setattr(session_conf, "_states", weakref.WeakKeyDictionary())
+        patch.setattr(session_state, "_states", weakref.WeakKeyDictionary())
         for name in UNSUPPORTED_DATAFRAME_METHODS:
-            patch.setattr(frame, name, _make_unsupported(name))
+            if not (name == "localCheckpoint" and allows_checkpoints):
+                patch.setattr(frame, name, _make_unsupported(name))
+        patch.setattr(own_session, "_clone", _make_unsupported("cloneSession"))
         for name in ("cacheTable", "uncacheTable", "clearCache"):
             patch.setattr(catalog, name, _make_unsupported(name))
         # Classic PySpark needs sparkContext and _jvm, so test_conventions.py checks their use statically instead.

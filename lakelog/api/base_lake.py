@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api import adoption, copying, lake_settings, lake_snapshots, lifecycle, sql
 from lakelog.api.context import ContextAttribute
 from lakelog.api.lake_context import LakeContext
-from lakelog.api.operations import apply_session_conf
-from lakelog.api.warning_log import log_result_warnings
+from lakelog.api.operations import operation
 from lakelog.errors import InvalidRequest
 from lakelog.model.arguments import validate_settings
 from lakelog.model.display import render_html_table
@@ -26,8 +25,8 @@ from lakelog.model.snapshot_id import Keep
 from lakelog.snapshots import time_travel
 from lakelog.snapshots.plan import TRUNCATE
 from lakelog.storage.deltars.stores import require_native
-from lakelog.storage.query_errors import hide_own_query_errors
 from lakelog.storage.versions import require_supported_client, require_supported_spark
+from lakelog.storage.workarounds.query_errors import hide_own_query_errors
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -40,8 +39,6 @@ def system_clock() -> int:
     return time.time_ns() // 1_000_000
 
 
-@log_result_warnings
-@apply_session_conf
 class BaseLake:
     """Everything of `lakelog.Lake` except the methods that read lakelog.toml. Runs and sources work with this class."""
 
@@ -97,7 +94,7 @@ class BaseLake:
     @property
     def has_session(self) -> bool:
         """Whether the lake was opened with a Spark session."""
-        return self._context.session is not None
+        return self._context.user_session is not None
 
     def is_lake(self) -> bool:
         """Return whether the root contains a lake. Starts no Spark job."""
@@ -128,6 +125,7 @@ class BaseLake:
         """
         return self._context.open_registered(name)
 
+    @operation
     def create_topic(
         self,
         name: str,
@@ -185,6 +183,7 @@ class BaseLake:
             decode=decode,
         )
 
+    @operation
     def adopt(
         self,
         name: str,
@@ -236,6 +235,7 @@ class BaseLake:
             dry_run=dry_run,
         )
 
+    @operation
     def copy_topic(
         self,
         old: str,
@@ -295,6 +295,7 @@ class BaseLake:
             take_published=take_published,
         )
 
+    @operation
     def import_topic(self, directory: str | os.PathLike[str], *, name: str | None = None) -> Topic:
         """Create a topic from a directory written by `Topic.export`.
 
@@ -329,6 +330,7 @@ class BaseLake:
         self._context.require_session("import_topic")
         return lifecycle.import_topic(self._context, directory, name=name)
 
+    @operation
     def delete_topic(self, name: str, *, dry_run: bool = False) -> TopicDeleted:
         """Permanently delete a topic's tables, files and catalog views.
 
@@ -397,6 +399,7 @@ class BaseLake:
 
     # ---- snapshots ----
 
+    @operation
     def snapshot(self, name: str, *, keep: Keep = None, note: str | None = None, at: At = None) -> list[Snapshot]:
         """Take a snapshot of every topic under the same name.
 
@@ -426,6 +429,7 @@ class BaseLake:
         self._context.require_session("snapshot")
         return ResultList(lake_snapshots.snapshot_lake(self._context, name, keep=keep, note=note, at=at))
 
+    @operation
     def snapshots(self) -> list[Snapshot]:
         """List the snapshots of all topics, sorted by topic, epoch and end offsets.
 
@@ -433,6 +437,7 @@ class BaseLake:
         """
         return ResultList(lake_snapshots.list_lake_snapshots(self._context))
 
+    @operation
     def restore(
         self,
         name: str | datetime.datetime,
@@ -480,6 +485,7 @@ class BaseLake:
         """
         return lake_settings.describe_defaults(self._context)
 
+    @operation
     def configure(self, settings: Mapping[str, Any]) -> None:
         """Set lake-wide defaults. They apply to every topic that does not override them.
 
@@ -502,6 +508,7 @@ class BaseLake:
         self._context.require_session("configure")
         lake_settings.configure_lake(self._context, settings)
 
+    @operation
     def upgrade(self) -> Upgraded:
         """Upgrade the lake's tables and catalog views to the current storage format.
 

@@ -25,6 +25,7 @@ from lakelog.log.append import AppendOptions
 from lakelog.model.arguments import require_partition
 from lakelog.model.results import Appended, Position
 from lakelog.model.topic_log import TopicLog
+from lakelog.storage import own_session
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -138,10 +139,11 @@ class CommitLog:
         if self._writer is not None:
             return self._writer.append(placed, options, self._require_usable)
         context = self.topic._context
-        context.prepare_write()
-        self._require_usable(context.log)
-        gate = create_append_gate(context, whole=True, now=context.clock())
-        return append_prepared(context, placed, FileOptions(), replace(options, gate=gate))
+        with own_session.run_operation(context.session):
+            context.prepare_write()
+            self._require_usable(context.log)
+            gate = create_append_gate(context, whole=True, now=context.clock())
+            return append_prepared(context, placed, FileOptions(), replace(options, gate=gate))
 
     def _require_usable(self, log: TopicLog) -> None:
         self._require_same(log.uuid)

@@ -18,7 +18,8 @@ from lakelog.model.records import Types
 from lakelog.model.results import Pause
 from lakelog.model.retry import MAX_ATTEMPTS
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import commit_cache, reader, scratch, table_properties
+from lakelog.storage import commit_cache, own_session, reader, scratch, table_properties
+from lakelog.storage.session_state import get_user_session
 from lakelog.storage.table_properties import COMMENTS, IDENTITY, PARTITIONS, PREFIX, TYPES
 
 if TYPE_CHECKING:
@@ -37,7 +38,7 @@ class TopicContext:
         cached_end: The last known log end. It only saves reads, and is checked against the log before it is used.
     """
 
-    session: SparkSession | None
+    user_session: SparkSession | None
     root: str
     name: str
     clock: Callable[[], int]
@@ -48,9 +49,15 @@ class TopicContext:
     _defaults: Mapping[str, str] | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
+        self.user_session = self.user_session and get_user_session(self.user_session)
         self.bronze = TableRef.of(self.root, self.name, "bronze")
         self.silver = TableRef.of(self.root, self.name, "silver")
         self.refresh()
+
+    @property
+    def session(self) -> SparkSession | None:
+        """The session to work in, if there is one. During an operation, it is a clone of the user's."""
+        return self.user_session and own_session.resolve(self.user_session)
 
     @property
     def spark(self) -> SparkSession:

@@ -15,7 +15,7 @@ from lakelog.model.config import SETTINGS
 from lakelog.model.names import TableRef
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.text import choose_hint
-from lakelog.storage import frames, table_properties, tables
+from lakelog.storage import frames, own_session, table_properties, tables
 from lakelog.storage.filesystem import list_directory
 from lakelog.storage.reader import read_properties_without_spark
 from lakelog.storage.schemas import create_schema
@@ -36,8 +36,13 @@ RUNS_SCHEMA = (
 class LakeTable:
     """A lake's metadata table. Without a Spark session, it can only be read."""
 
-    session: SparkSession | None
+    user_session: SparkSession | None
     root: str
+
+    @property
+    def session(self) -> SparkSession | None:
+        """The session to work in, if there is one. During an operation, it is a clone of the user's."""
+        return self.user_session and own_session.resolve(self.user_session)
 
     @property
     def spark(self) -> SparkSession:

@@ -1,57 +1,81 @@
-"""Make each public method of `Lake` and `Topic` one operation, which applies lakelog's session settings once."""
+"""The decorator that makes a public method of `Lake` or `Topic` one operation."""
 
 from __future__ import annotations
 
+import contextlib
+import dataclasses
 import functools
-import inspect
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, cast
 
+from lakelog.api.warning_log import Method, log_warnings
 from lakelog.model.warning import warn
-from lakelog.storage import session_conf
+from lakelog.storage import own_session, session_conf
+from lakelog.storage.errors import translate_errors
 from lakelog.storage.local_spark.crashes import translate_crashes
 from lakelog.storage.operation_conf import VALUE_CONF
+from lakelog.storage.workarounds.frame_transfer import move_frame
 
-Owner = TypeVar("Owner", bound=type)
-# A query is the user's own, and a run applies the settings for each cycle. The others only read table properties.
-WITHOUT_SETTINGS = frozenset({"sql", "reading", "run", "is_lake", "topics", "topic", "refresh", "describe"})
-
-
-def apply_session_conf(owner: Owner) -> Owner:
-    """Run the public methods of a class inside `session_conf.operation`."""
-    for name, member in list(vars(owner).items()):
-        if inspect.isfunction(member) and not name.startswith("_") and name not in WITHOUT_SETTINGS:
-            setattr(owner, name, _wrap(member))
-    return owner
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, SparkSession
 
 
-def _wrap(method: Callable[..., Any]) -> Callable[..., Any]:
+def operation(method: Method) -> Method:
+    """Run a method in a clone of the user's session under lakelog's settings, and log its result's warnings.
+
+    DataFrames among the arguments move to the clone, and those in the result move to the user's session.
+    """
+
     @functools.wraps(method)
     def call(self: Any, /, *arguments: Any, **options: Any) -> Any:
         spark = self._context.session
         if spark is None:
             return method(self, *arguments, **options)
+        is_nested = own_session.is_in_scope()
         # Spark evaluates a caller's DataFrame during the operation, and it must give the rows that the caller sees.
-        has_pattern = options.get("date_format") or options.get("timestamp_format")
-        keeps = VALUE_CONF if _has_frame((*arguments, *options.values())) and not has_pattern else ()
-        with translate_crashes(), session_conf.operation(spark, keeps=keeps):
-            result = method(self, *arguments, **options)
-            if not _has_frame(result):
-                return result
-            session_conf.keep_held(spark)
-        if skipping := session_conf.list_skipping_settings(spark):
-            warn(
-                f"The Spark session has {' and '.join(skipping)} turned on, so this result silently lacks the rows of"
-                " any file that cannot be read. Turn that off before you read it."
-            )
-        return result
+        keeps = VALUE_CONF if any(map(_is_frame, (*arguments, *options.values()))) else ()
+        with translate_crashes(), own_session.run_operation(spark, keeps=keeps):
+            own = own_session.resolve(spark)
+            take = functools.partial(_map_frames, lambda frame: _take_frame(frame, own))
+            result = method(self, *map(take, arguments), **{name: take(value) for name, value in options.items()})
+            return result if is_nested else _map_frames(_return_frame, result)
 
-    return call
+    return log_warnings(cast("Method", call))
 
 
-def _has_frame(result: object) -> bool:
-    """Return whether a result is a DataFrame or has one as a field. Spark reads it only after the operation."""
+def _is_frame(value: object) -> bool:
     from pyspark.sql import DataFrame
 
-    fields = result if isinstance(result, tuple) else getattr(result, "__dict__", {}).values()
-    return any(isinstance(value, DataFrame) for value in (result, *fields))
+    return isinstance(value, DataFrame)
+
+
+def _map_frames(convert: Callable[[DataFrame], DataFrame], value: Any) -> Any:
+    """Convert a DataFrame, or those among the fields of a dataclass. Return any other value as it is."""
+    if _is_frame(value):
+        return convert(value)
+    if not dataclasses.is_dataclass(value) or isinstance(value, type):
+        return value
+    fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value) if field.init}
+    moved = {name: convert(item) for name, item in fields.items() if _is_frame(item)}
+    if all(frame is fields[name] for name, frame in moved.items()):
+        return value
+    return dataclasses.replace(value, **moved)
+
+
+def _take_frame(frame: DataFrame, spark: SparkSession) -> DataFrame:
+    from pyspark.errors import AnalysisException
+
+    # The method explains an invalid DataFrame when it opens its input.
+    with contextlib.suppress(AnalysisException):
+        return move_frame(frame, spark)
+    return frame
+
+
+def _return_frame(frame: DataFrame) -> DataFrame:
+    if skipping := session_conf.list_skipping_settings(frame.sparkSession):
+        warn(
+            f"The Spark session has {' and '.join(skipping)} turned on, so this result silently lacks the rows of"
+            " any file that cannot be read. Turn that off before you read it."
+        )
+    with translate_errors("The result"):
+        return own_session.hand_over(frame)

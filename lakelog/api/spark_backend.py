@@ -19,7 +19,7 @@ from lakelog.log import bronze, validate_position
 from lakelog.model import delta_types
 from lakelog.snapshots import time_travel
 from lakelog.snapshots.time_travel import Point
-from lakelog.storage import frames
+from lakelog.storage import frames, own_session
 from lakelog.storage.deltars.rows import Rows
 from lakelog.storage.reader import FallbackReader, open_table
 from lakelog.storage.statement import plan_once
@@ -105,9 +105,9 @@ def register_views(context: TopicContext, at: Point) -> None:
     """Register the topic's temporary views, for example ``orders``, ``orders_deleted`` and ``orders_log``."""
     live, deleted, log = views.list_view_names(context.name)
     context.refresh()
-    rows = time_travel.read_rows(context.log, at)
+    rows = own_session.hand_over(time_travel.read_rows(context.log, at))
     views.select_live(rows, context.types).createOrReplaceTempView(live)
     views.select_deleted(rows, context.types).createOrReplaceTempView(deleted)
-    bronze.read_records(context.log).createOrReplaceTempView(log)
+    own_session.hand_over(bronze.read_records(context.log)).createOrReplaceTempView(log)
     if at is None:
         derived_views.create(context.log, temporary=True)

@@ -22,11 +22,14 @@ from lakelog.model.point_in_time import At
 from lakelog.model.queries import classify_statement
 from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import time_travel
+from lakelog.storage import own_session, session_conf
 from lakelog.storage.deltars.stores import require_native
-from lakelog.storage.statement import ignore_retention_for_analysis
+from lakelog.storage.operation_conf import RESULT_CONF
+from lakelog.storage.session_state import get_user_session
+from lakelog.storage.statement import ignore_retention
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame
+    from pyspark.sql import DataFrame, SparkSession
 
 
 def run_query(context: LakeContext, query: str, *, at: At, engine: str) -> DataFrame:
@@ -49,9 +52,24 @@ def run_query(context: LakeContext, query: str, *, at: At, engine: str) -> DataF
     if request := parse_history_request(context, query, engine):
         versions = context.open_topic(request.topic).versions(limit=request.limit)
         return context.spark.createDataFrame(tabulate_versions(versions))
-    pinned = pin_query(context, query, at, engine)
-    pinned = pinned._replace(text=validate_query(context.spark, pinned.text))
-    return views.retry_with_computed_views(lambda computed_views: _query_spark(context, pinned, at, computed_views))
+    with own_session.run_operation(context.session):
+        pinned = pin_query(context, query, at, engine)
+        pinned = pinned._replace(text=validate_query(get_user_session(context.spark), pinned.text))
+        return views.retry_with_computed_views(partial(_query_spark, context, pinned, at))
+
+
+def _analyze(spark: SparkSession, statement: str, *, has_versions: bool) -> DataFrame:
+    """Analyze the user's query under the user's settings, as a DataFrame of the user's session."""
+    with session_conf.override_conf(spark, session_conf.read_users_values(spark, RESULT_CONF)):
+        if has_versions:
+            # A snapshot stays readable beyond Delta's retention. `_define_views` has already validated the version.
+            with ignore_retention(spark):
+                frame = own_session.hand_over(spark.sql(statement))
+        else:
+            frame = get_user_session(spark).sql(statement)
+        # Spark Connect analyzes lazily, so force the analysis here.
+        frame.schema  # noqa: B018
+    return frame
 
 
 def _query_spark(context: LakeContext, query: PinnedQuery, at: At, computed_views: Set[str]) -> DataFrame:
@@ -89,12 +107,8 @@ def _query_spark(context: LakeContext, query: PinnedQuery, at: At, computed_view
         raise next(iter(version_errors.values()))
     statement = views.prepend_views(definitions, query.text)
     try:
-        # A snapshot stays readable beyond Delta's retention. `_define_views` has already validated the version.
-        with ignore_retention_for_analysis(context.spark):
-            frame = context.spark.sql(statement)
-            # Spark Connect analyzes lazily, so force the analysis here.
-            frame.schema  # noqa: B018
-        return frame
+        has_versions = any(" VERSION AS OF " in select for select in definitions.values())
+        return _analyze(context.spark, statement, has_versions=has_versions)
     except AnalysisException as error:
         # Drop the position: it refers to the generated statement, not to the user's query.
         first_line = re.sub(r" *\(line \d+, pos \d+\)", "", str(error).strip().splitlines()[0])

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial, wraps
-from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, cast, overload
 
 from lakelog.api import (
     append,
@@ -38,8 +38,8 @@ from lakelog.api import (
 from lakelog.api.context import ContextAttribute, TopicContext
 from lakelog.api.discovery import Discoverable
 from lakelog.api.native_backend import NativeBackend
-from lakelog.api.operations import apply_session_conf
-from lakelog.api.warning_log import log_result_warnings
+from lakelog.api.operations import operation
+from lakelog.api.warning_log import Method, log_warnings
 from lakelog.errors import InvalidRequest, build_needs_spark_error
 from lakelog.ingest.identity import InputIdentity
 from lakelog.ingest.inputs.opening import FileOptions
@@ -108,7 +108,7 @@ from lakelog.snapshots import change_feed, time_travel, timeline
 from lakelog.snapshots.plan import KEEP, TRUNCATE
 from lakelog.snapshots.removed_inputs import find_lost_files
 from lakelog.snapshots.time_travel import Point
-from lakelog.storage.local_spark.crashes import translate_crashes
+from lakelog.storage import own_session
 
 if TYPE_CHECKING:
     import pandas
@@ -117,23 +117,17 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
 
-Method = TypeVar("Method", bound=Callable[..., Any])
-
-
-def _requires_spark(method: Method) -> Method:
-    """Raise NEEDS_SPARK before any other validation if there is no session, and SPARK_CRASHED if the JVM fails."""
+def _spark_operation(method: Method) -> Method:
+    """Make a method an `operation` that raises NEEDS_SPARK, before any other validation, if there is no session."""
 
     @wraps(method)
     def call(self: Topic, *arguments: Any, **options: Any) -> Any:
         self._require_session(method.__name__)
-        with translate_crashes():
-            return method(self, *arguments, **options)
+        return method(self, *arguments, **options)
 
-    return cast("Method", call)
+    return operation(cast("Method", call))
 
 
-@log_result_warnings
-@apply_session_conf
 class Topic(Discoverable):
     """A log of keyed records, and a table with the latest row of each key.
 
@@ -190,9 +184,9 @@ class Topic(Discoverable):
             return cast("spark_backend.SparkBackend", self._native)
         return spark_backend.SparkBackend(self._context)
 
-    def _require_session(self, operation: str) -> None:
+    def _require_session(self, method: str) -> None:
         if self._context.session is None:
-            raise build_needs_spark_error(f"topic.{operation}", self.root)
+            raise build_needs_spark_error(f"topic.{method}", self.root)
 
     @property
     def spark(self) -> SparkSession:
@@ -202,7 +196,7 @@ class Topic(Discoverable):
 
     @spark.setter
     def spark(self, session: SparkSession) -> None:
-        self._context.session = session
+        self._context.user_session = session
 
     def __eq__(self, other: object) -> bool:
         return self._context == other._context if isinstance(other, Topic) else NotImplemented
@@ -259,10 +253,12 @@ class Topic(Discoverable):
         """
         self._context.refresh()
 
+    @log_warnings
     def describe(self) -> TopicDescription:
         """Return the topic's id, types, and each setting with its effective value and origin."""
         return inspection.describe_topic(self._context)
 
+    @operation
     def status(self, *, storage: bool = False) -> TopicStatus:
         """Return record and key counts, merge and publish lag, the last quality verdict and the cleaner's backlog.
 
@@ -276,7 +272,7 @@ class Topic(Discoverable):
             result = replace(result, lost_files=find_lost_files(self.log))
         return storage_use.add_storage(self.log, result) if storage else result
 
-    @_requires_spark
+    @_spark_operation
     def pause(self, reason: str = "") -> Pause:
         """Make runs skip the topic until `resume`.
 
@@ -288,12 +284,12 @@ class Topic(Discoverable):
         """
         return pausing.pause_topic(self._context, reason)
 
-    @_requires_spark
+    @_spark_operation
     def resume(self) -> Pause:
         """End the pause, so that the next run loads what the sources have. Does nothing if there is no pause."""
         return pausing.resume_topic(self._context)
 
-    @_requires_spark
+    @_spark_operation
     def configure(self, settings: Mapping[str, Any] | None = None, *, value: str | None = None) -> TopicDescription:
         """Change settings or widen the value type.
 
@@ -317,14 +313,14 @@ class Topic(Discoverable):
         """
         return configuration.configure_topic(self._context, settings, value=value)
 
-    @_requires_spark
+    @_spark_operation
     def require_whole_for(self, lake_defaults: Mapping[str, str]) -> None:
         """Check that the topic can work under new lake-wide defaults."""
         configuration.validate_lake_defaults(self._context, lake_defaults)
 
     # ---- writing ----
 
-    @translate_crashes()
+    @operation
     def append(
         self,
         source: Any,
@@ -476,7 +472,7 @@ class Topic(Discoverable):
             problems=problems,
         )
 
-    @_requires_spark
+    @_spark_operation
     def sync(
         self,
         source: Any,
@@ -530,7 +526,7 @@ class Topic(Discoverable):
             epoch=epoch,
         )
 
-    @_requires_spark
+    @_spark_operation
     def load(
         self,
         source: str | Sequence[str],
@@ -616,10 +612,17 @@ class Topic(Discoverable):
             file_order=file_order,
         )
         return bulk_load.load_files(
-            self._context, source, files, mapping, identity=identity, chunk=chunk, on_progress=tell, problems=problems
+            self._context,
+            source,
+            files,
+            mapping,
+            identity=identity,
+            chunk=chunk,
+            on_progress=own_session.leave_scope()(tell),
+            problems=problems,
         )
 
-    @_requires_spark
+    @_spark_operation
     def merge(
         self,
         *,
@@ -671,7 +674,7 @@ class Topic(Discoverable):
             if_due=if_due,
         )
 
-    @_requires_spark
+    @_spark_operation
     def publish(self, *, overwrite: bool = False) -> Published:
         """Apply everything merged since the last publish to the table named by ``publish.table``, in one commit.
 
@@ -701,6 +704,7 @@ class Topic(Discoverable):
 
     # ---- reading the latest table ----
 
+    @operation
     def latest(self, at: Point = None, *, fresh: bool = False) -> DataFrame:
         """Return the live rows: one per partition and key, unordered.
 
@@ -725,6 +729,7 @@ class Topic(Discoverable):
         """
         return self._backend.read_latest(at, fresh=fresh, deleted=False)
 
+    @operation
     def deleted(self, at: Point = None, *, fresh: bool = False) -> DataFrame:
         """Return the tombstones with their payload, in the columns of `latest`.
 
@@ -734,6 +739,7 @@ class Topic(Discoverable):
         """
         return self._backend.read_latest(at, fresh=fresh, deleted=True)
 
+    @operation
     def get(
         self, key: Any, at: Point = None, *, fresh: bool = False, partition: int | None = None
     ) -> dict[str, Any] | None:
@@ -767,6 +773,7 @@ class Topic(Discoverable):
             )
         return rows[0] if rows else None
 
+    @operation
     def get_many(self, keys: Iterable[Any], at: Point = None, *, fresh: bool = False) -> DataFrame:
         """Return the rows of `latest` for up to 10,000 keys, unordered. See `get`.
 
@@ -780,6 +787,7 @@ class Topic(Discoverable):
         """
         return self._backend.read_keys(keys, at, fresh=fresh)
 
+    @operation
     def history(self, key: Any = None, *, fresh: bool = False, ordered: bool = False) -> DataFrame:
         """Return every value that each key has had, by the ordering rule (SCD type 2).
 
@@ -803,7 +811,7 @@ class Topic(Discoverable):
         """
         return self._backend.read_history(key, fresh=fresh, ordered=ordered)
 
-    @_requires_spark
+    @_spark_operation
     def rows(self, at: Point = None) -> DataFrame:
         """Return the latest table as stored: one row per partition and key, tombstones included, unordered.
 
@@ -827,6 +835,7 @@ class Topic(Discoverable):
         with self._backend.translate_read_errors(points):
             yield
 
+    @operation
     def to_arrow(self, at: Point = None, *, fresh: bool = False) -> pyarrow.Table:
         """Collect `latest` into an Arrow table. For the log, use ``topic.read().toArrow()``.
 
@@ -841,6 +850,7 @@ class Topic(Discoverable):
         with self.reading(at):
             return rows.toArrow()
 
+    @operation
     def to_pandas(self, at: Point = None, *, fresh: bool = False) -> pandas.DataFrame:
         """Collect `latest` into a pandas DataFrame, with nullable integer and boolean types.
 
@@ -853,6 +863,7 @@ class Topic(Discoverable):
         """
         return to_pandas(self.to_arrow(at, fresh=fresh))
 
+    @operation
     def to_polars(self, at: Point = None, *, fresh: bool = False) -> polars.DataFrame:
         """Collect `latest` into a polars DataFrame.
 
@@ -868,7 +879,7 @@ class Topic(Discoverable):
         """
         return to_polars(self.to_arrow(at, fresh=fresh))
 
-    @_requires_spark
+    @_spark_operation
     def register(self, at: Point = None) -> None:
         """Register the topic's temporary views, for example ``orders``, ``orders_deleted`` and ``orders_log``.
 
@@ -880,35 +891,41 @@ class Topic(Discoverable):
         """
         spark_backend.register_views(self._context, at)
 
+    @operation
     def require_sound(self) -> None:
         """Raise `Damaged` if the latest table was changed outside lakelog."""
         self._backend.require_sound()
 
+    @operation
     def require_whole(self) -> None:
         """Raise `Damaged` if either table is inconsistent or has lost a data file. Reads through delta-rs."""
         self._native.require_whole()
 
+    @operation
     def read_views(self, names: Sequence[str], at: Any = None) -> dict[str, Any]:
         """Return the named SQL views as `Rows`. Reads through delta-rs."""
         return self._native.read_views(names, at)
 
     # ---- reading the log ----
 
+    @operation
     def ends(self) -> dict[int, int]:
         """Return each partition's log end offset: the offset its next record will get."""
         return read_log_end(self.log).ends()
 
+    @operation
     def position(self) -> Position:
         """Return the position at the end of the log."""
         end = self._context.read_end()
         return Position(end.ends(), end.epoch, self.log.uuid)
 
+    @operation
     def start(self) -> Position:
         """Return the position at the start of the log."""
         end = self._context.read_end()
         return Position(end.starts(), end.epoch, self.log.uuid)
 
-    @_requires_spark
+    @_spark_operation
     def offset_for(self, at: str | datetime.datetime) -> Position:
         """Return the position of each partition's first record with a timestamp at or after a time.
 
@@ -928,6 +945,7 @@ class Topic(Discoverable):
     @overload
     def read(self, *, since: Position, max_records: int | None = None) -> Fetched: ...
 
+    @operation
     def read(
         self,
         partition: int | None = None,
@@ -980,7 +998,7 @@ class Topic(Discoverable):
         validate_int("limit", limit, least=0)
         return self._backend.read_records(partition, offset, limit)
 
-    @_requires_spark
+    @_spark_operation
     def follow(
         self, since: Position | None = None, *, max_records: int = 10_000, wait: float | None = None
     ) -> Iterator[Fetched]:
@@ -1004,11 +1022,11 @@ class Topic(Discoverable):
             ...     orders.commit("billing", batch.next)
         """
         position = self.start() if since is None else since
-        return read.follow(lambda at: consumers.read_since(self._context, at, max_records), position, wait)
+        return read.follow(lambda at: self.read(since=at, max_records=max_records), position, wait)
 
     # ---- consumers and exports ----
 
-    @_requires_spark
+    @_spark_operation
     def fetch(self, partition: int, offset: int, epoch: int) -> Validated:
         """Validate the fetch position of a replica of one partition, as in KIP-630.
 
@@ -1030,7 +1048,7 @@ class Topic(Discoverable):
             self.log, self._context.read_end(), partition, offset, epoch, list_snapshots
         )
 
-    @_requires_spark
+    @_spark_operation
     def validate(self, position: Position) -> Validated:
         """Check a consumer's position as `read` would, but return the outcome instead of raising an error.
 
@@ -1050,7 +1068,7 @@ class Topic(Discoverable):
         list_snapshots = partial(inspection.list_snapshot_positions, self._context)
         return validate_position.validate(self.log, self._context.read_end(), position, list_snapshots)
 
-    @_requires_spark
+    @_spark_operation
     def bootstrap(self, snapshot: Point = None) -> Bootstrap:
         """Return the starting state for a new consumer.
 
@@ -1065,7 +1083,7 @@ class Topic(Discoverable):
         """
         return state_transfer.bootstrap_consumer(self._context, snapshot)
 
-    @_requires_spark
+    @_spark_operation
     def commit(self, group: str, position: Position) -> Committed:
         """Commit a consumer group's position, replacing its previous one.
 
@@ -1088,7 +1106,7 @@ class Topic(Discoverable):
         positions.validate_group_name(group)
         return consumers.commit_position(self._context, group, position)
 
-    @_requires_spark
+    @_spark_operation
     def committed(self, group: str) -> Position | None:
         """Return a group's last committed position, even if it has expired, or None if there is none.
 
@@ -1100,7 +1118,7 @@ class Topic(Discoverable):
             (consumer.position for consumer in positions.read_groups(self.log) if consumer.group == group), None
         )
 
-    @_requires_spark
+    @_spark_operation
     def forget(self, group: str) -> bool:
         """Remove a group's position, so that it no longer holds back truncation.
 
@@ -1113,6 +1131,7 @@ class Topic(Discoverable):
         self.refresh()
         return positions.unregister(self.log, group)
 
+    @operation
     def lag(self, *, cleaning: bool = False) -> Lag:
         """Report each consumer group's lag in offsets, records and time, and whether its position is still valid.
 
@@ -1125,7 +1144,7 @@ class Topic(Discoverable):
         end = self._context.read_end()
         return read_lag(self.log, end, cleaning=cleaning, now=self.clock())
 
-    @_requires_spark
+    @_spark_operation
     def export(self, directory: str | os.PathLike[str], snapshot: Point = None) -> Exported:
         """Export a snapshot, the log after it, and the topic's types, settings and epochs as Parquet files.
 
@@ -1152,7 +1171,7 @@ class Topic(Discoverable):
 
     # ---- snapshots ----
 
-    @_requires_spark
+    @_spark_operation
     def snapshot(
         self, name: str | None = None, *, keep: Keep = None, note: str | None = None, at: Point = None
     ) -> Snapshot:
@@ -1192,6 +1211,7 @@ class Topic(Discoverable):
             check_name(name)
         return snapshots.take_snapshot(self._context, name, lifetime_ms=lifetime_ms, note=note, at=at)
 
+    @operation
     def versions(self, *, limit: int | None = None) -> ResultList[TopicVersion]:
         """List the states of the topic's rows, newest first, with their files, published versions and snapshots.
 
@@ -1207,6 +1227,7 @@ class Topic(Discoverable):
         self.refresh()
         return timeline.list_versions(self.log, limit)
 
+    @operation
     def loads(self, *, limit: int | None = None) -> list[Load]:
         """List up to ``limit`` appends in the log, newest first, with their files and the versions that merged them.
 
@@ -1219,7 +1240,7 @@ class Topic(Discoverable):
         self.refresh()
         return ResultList(loads.read_loads(self.log, limit))
 
-    @_requires_spark
+    @_spark_operation
     def revert(
         self,
         *loads: str | os.PathLike[str] | Load | Appended,
@@ -1264,6 +1285,7 @@ class Topic(Discoverable):
         result = undo.revert_inputs(self._context, loads, dry_run=dry_run, reload=reload)
         return republishing.conclude(self._context, result, publish=publish)
 
+    @operation
     def snapshots(self) -> list[Snapshot]:
         """List the topic's snapshots, sorted by epoch and then by end offsets.
 
@@ -1271,7 +1293,7 @@ class Topic(Discoverable):
         """
         return ResultList(inspection.list_snapshots(self._context))
 
-    @_requires_spark
+    @_spark_operation
     def latest_snapshot(self) -> Snapshot | None:
         """Return the newest snapshot that the log has not diverged from, or None if there is none.
 
@@ -1279,6 +1301,7 @@ class Topic(Discoverable):
         """
         return snapshots.find_latest_snapshot(self._context)
 
+    @operation
     def describe_snapshot(self, name: str) -> Snapshot:
         """Return one snapshot.
 
@@ -1290,7 +1313,7 @@ class Topic(Discoverable):
         self.refresh()
         return time_travel.find_snapshot(self.log, name).to_result(self.log.root)
 
-    @_requires_spark
+    @_spark_operation
     def delete_snapshot(self, name: str | Snapshot, *, dry_run: bool = False) -> SnapshotDeleted:
         """Delete a snapshot. Its version of the latest table stays readable for as long as Delta retains it.
 
@@ -1307,7 +1330,7 @@ class Topic(Discoverable):
         """
         return snapshots.delete_snapshot(self._context, name, dry_run=dry_run)
 
-    @_requires_spark
+    @_spark_operation
     def expire_snapshots(self, *, dry_run: bool = False) -> list[SnapshotDeleted]:
         """Delete expired snapshots.
 
@@ -1324,7 +1347,7 @@ class Topic(Discoverable):
         """
         return ResultList(snapshots.expire_snapshots(self._context, dry_run=dry_run))
 
-    @_requires_spark
+    @_spark_operation
     def changes(self, since: Point, until: Point = None) -> DataFrame:
         """Return the change feed of the latest table. Applied to ``latest(since)``, it gives ``latest(until)``.
 
@@ -1350,7 +1373,7 @@ class Topic(Discoverable):
         self.refresh()
         return change_feed.read_changes(self.log, since, until)
 
-    @_requires_spark
+    @_spark_operation
     def diff(self, before: Point, after: Point = None) -> DataFrame:
         """Return the keys that were added, changed or removed between two points.
 
@@ -1376,7 +1399,7 @@ class Topic(Discoverable):
         self.refresh()
         return time_travel.diff(self.log, before, after)
 
-    @_requires_spark
+    @_spark_operation
     def restore(
         self,
         to: Point,
@@ -1440,7 +1463,7 @@ class Topic(Discoverable):
 
     # ---- cleaning and retention ----
 
-    @_requires_spark
+    @_spark_operation
     def plan_cleaning(self, *, force: bool = False, max_bytes: int | None = None, roll_idle: bool = False) -> Cleaned:
         """Return what `clean` would do now, without writing anything.
 
@@ -1457,7 +1480,7 @@ class Topic(Discoverable):
         validate_int("max_bytes", max_bytes, least=1)
         return cleaning.plan_cleaning(self._context, force=force, max_bytes=max_bytes, roll_idle=roll_idle)
 
-    @_requires_spark
+    @_spark_operation
     def clean(
         self, *, dry_run: bool = False, force: bool = False, max_bytes: int | None = None, roll_idle: bool = False
     ) -> Cleaned:
@@ -1500,7 +1523,7 @@ class Topic(Discoverable):
         validate_int("max_bytes", max_bytes, least=1)
         return cleaning.clean_log(self._context, force=force, max_bytes=max_bytes, roll_idle=roll_idle)
 
-    @_requires_spark
+    @_spark_operation
     def roll(self) -> Rolled:
         """Close every non-empty active segment so that it can be cleaned. The next append starts a new segment.
 
@@ -1512,7 +1535,7 @@ class Topic(Discoverable):
         self._context.prepare_write()
         return Rolled(self.name, roll(self.log, lambda tail: True, now=self.clock()))
 
-    @_requires_spark
+    @_spark_operation
     def truncate(self, to_snapshot: str, *, dry_run: bool = False) -> Truncated:
         """Move each partition's log start to a snapshot's end offset and delete the records below it.
 
@@ -1536,7 +1559,7 @@ class Topic(Discoverable):
         """
         return truncation.truncate_log(self._context, to_snapshot, dry_run=dry_run)
 
-    @_requires_spark
+    @_spark_operation
     def delete_records(self, partition: int, offset: int, *, dry_run: bool = False) -> RecordsDeleted:
         """Advance a partition's log start offset and remove the records below it, like Kafka's DeleteRecords.
 
@@ -1563,7 +1586,7 @@ class Topic(Discoverable):
         validate_int("offset", offset, needed=True)
         return truncation.delete_records(self._context, partition, offset, dry_run=dry_run)
 
-    @_requires_spark
+    @_spark_operation
     def erase(self, key: Any, *, dry_run: bool = False) -> Erased:
         """Permanently remove a key, such as a person's data, and return a receipt.
 
@@ -1612,7 +1635,7 @@ class Topic(Discoverable):
         """
         return erasure.erase_key(self._context, key, dry_run=dry_run)
 
-    @_requires_spark
+    @_spark_operation
     def explain(self, key: Any, *, config: Mapping[str, Any] | None = None) -> Explained:
         """Explain a key's current row: which record won, why the others lost, and what the cleaner will do with each.
 
@@ -1632,7 +1655,7 @@ class Topic(Discoverable):
         """
         return explain.explain_key(self._context, key, config=config)
 
-    @_requires_spark
+    @_spark_operation
     def what_if(self, config: Mapping[str, Any]) -> WhatIf:
         """Count the keys whose latest record would differ under other ordering settings. The topic is not changed.
 
@@ -1652,7 +1675,7 @@ class Topic(Discoverable):
 
     # ---- maintenance ----
 
-    @_requires_spark
+    @_spark_operation
     def maintain(self) -> Maintained:
         """Expire snapshots, compact small files and vacuum the topic's tables. Readers and writers are not blocked.
 
@@ -1672,7 +1695,7 @@ class Topic(Discoverable):
         """
         return snapshots.maintain_topic(self._context)
 
-    @_requires_spark
+    @_spark_operation
     def verify(self, *, sample: float = 1.0) -> Verified:
         """Check the log and recompute the latest table, without changing either.
 
@@ -1694,7 +1717,7 @@ class Topic(Discoverable):
         validate_share("sample", sample)
         return integrity.verify_topic(self._context, sample=sample)
 
-    @_requires_spark
+    @_spark_operation
     def repair(self, *, dry_run: bool = False) -> Repaired:
         """Repair a topic whose tables were changed outside lakelog. A healthy topic is left unchanged.
 
@@ -1719,7 +1742,7 @@ class Topic(Discoverable):
 
     # ---- data quality ----
 
-    @_requires_spark
+    @_spark_operation
     def check(self, *, page: str | None = None) -> Verdict:
         """Audit the current version of the latest table with the topic's table suite, and record the verdict.
 
@@ -1750,7 +1773,7 @@ class Topic(Discoverable):
             self.write_page(page)
         return verdict
 
-    @_requires_spark
+    @_spark_operation
     def verdicts(self, *, door: str | None = None, limit: int = 100) -> list[Verdict]:
         """List the verdicts of the topic's gates and audits, newest first, with a finding for each rule.
 
@@ -1763,7 +1786,7 @@ class Topic(Discoverable):
         self.refresh()
         return ResultList(verdicts.read_verdicts(self.log, door=door, limit=limit))
 
-    @_requires_spark
+    @_spark_operation
     def write_page(self, path: str) -> None:
         """Write the 100 most recent verdicts to a local file, as a self-contained HTML page that works offline.
 
@@ -1777,7 +1800,7 @@ class Topic(Discoverable):
         """
         pages.write(path, self.name, self.verdicts())
 
-    @_requires_spark
+    @_spark_operation
     def init_suites(self, path: str | None = None) -> Initialized:
         """Generate starter suites from the topic's schema and a profile of its latest table.
 
@@ -1797,7 +1820,7 @@ class Topic(Discoverable):
         """
         return quality.init_suites(self._context, path)
 
-    @_requires_spark
+    @_spark_operation
     def quarantined(
         self,
         *,
@@ -1836,7 +1859,7 @@ class Topic(Discoverable):
         selection = Selection(rule=rule, key=key, source=source, token=token, since=since, until=until, file=file)
         return quarantine.read_quarantined(self._context, selection, closed=closed)
 
-    @_requires_spark
+    @_spark_operation
     def requeue(
         self,
         *,
@@ -1905,7 +1928,7 @@ class Topic(Discoverable):
         correction = Correction(Fix(fix or {}), corrected)
         return quarantine.requeue_records(self._context, selection, correction, overwrite=overwrite, dry_run=dry_run)
 
-    @_requires_spark
+    @_spark_operation
     def drop(
         self,
         reason: str,

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import functools
-import inspect
 import logging
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from lakelog.errors import LakelogWarning
 from lakelog.model.warning import follow_logged_warnings, redirect_warnings
@@ -17,17 +16,9 @@ from lakelog.model.warning import follow_logged_warnings, redirect_warnings
 LOGGER = logging.getLogger("lakelog")
 # A continuous run repeats a warning at most this often.
 REPEAT_SECONDS = 3600
-Owner = TypeVar("Owner", bound=type)
+Method = TypeVar("Method", bound=Callable[..., Any])
 # Set while a caller further up reports the warnings, so that none appears twice.
 _is_reported = ContextVar("is_reported", default=False)
-
-
-def log_result_warnings(owner: Owner) -> Owner:
-    """Make every public method of a class log its result's ``warnings`` or ``warning`` at WARNING."""
-    for name, member in list(vars(owner).items()):
-        if inspect.isfunction(member) and not name.startswith("_"):
-            setattr(owner, name, _wrap(member))
-    return owner
 
 
 @contextmanager
@@ -75,7 +66,9 @@ class _LinePrinter(logging.Handler):
         self._print_line(self.format(record))
 
 
-def _wrap(method: Callable[..., Any]) -> Callable[..., Any]:
+def log_warnings(method: Method) -> Method:
+    """Make a method log its result's warnings at WARNING, unless its caller reports them."""
+
     @functools.wraps(method)
     def call(*arguments: Any, **options: Any) -> Any:
         if _is_reported.get():
@@ -89,7 +82,7 @@ def _wrap(method: Callable[..., Any]) -> Callable[..., Any]:
             LOGGER.warning("%s", line)
         return result
 
-    return call
+    return cast("Method", call)
 
 
 def _list_warnings(result: object) -> list[str]:

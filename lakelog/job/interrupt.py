@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from lakelog.errors import LakelogError
 from lakelog.storage.errors import translate_python_mismatch
 from lakelog.storage.local_spark.crashes import translate_crash, translate_full_disk
+from lakelog.storage.session_state import get_user_session
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -110,7 +111,7 @@ class Signals:
 
     def register_session(self, session: SparkSession) -> None:
         """Register the session to stop on a signal, and reinstall the handlers, since Spark installs its own."""
-        self._session = session
+        self._session = get_user_session(session)
         if threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGTERM) == self._end:
             self._listen()
 

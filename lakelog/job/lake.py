@@ -12,8 +12,8 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.base_lake import BaseLake
-from lakelog.api.operations import apply_session_conf
-from lakelog.api.warning_log import log_result_warnings
+from lakelog.api.operations import operation
+from lakelog.api.warning_log import log_warnings
 from lakelog.model.results import ResultList, Run
 
 if TYPE_CHECKING:
@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from lakelog.model.declarations import Applied
 
 
-@log_result_warnings
-@apply_session_conf
 class Lake(BaseLake):
     """A collection of topics, stored under a path or in a catalog schema.
 
@@ -57,6 +55,7 @@ class Lake(BaseLake):
         Configure: describe, configure, upgrade, is_lake, has_session, spark
     """
 
+    @operation
     def init(
         self,
         topic: str,
@@ -157,6 +156,7 @@ class Lake(BaseLake):
             dry_run=dry_run,
         )
 
+    @operation
     def apply(
         self, config: str | os.PathLike[str] | Mapping[str, Any] | None = None, *, dry_run: bool = False
     ) -> Applied:
@@ -179,6 +179,7 @@ class Lake(BaseLake):
 
         return notebook.apply(self, config, dry_run=dry_run)
 
+    @log_warnings
     def run(
         self,
         config: str | os.PathLike[str] | Mapping[str, Any] | None = None,
@@ -237,6 +238,7 @@ class Lake(BaseLake):
         )
         return ResultList(notebook.run(self, config, options, stop=stop))
 
+    @operation
     def compare(
         self,
         config: str | os.PathLike[str] | Mapping[str, Any] | None = None,

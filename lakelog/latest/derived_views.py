@@ -21,7 +21,7 @@ from lakelog.model.log_state import TRUNCATE
 from lakelog.model.names import quote_identifier, quote_literal, quote_schema
 from lakelog.model.table_comments import DERIVED_MARKER, describe_view, is_derived_comment
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import tables
+from lakelog.storage import own_session, tables
 from lakelog.storage.catalog import skip_if_restricted
 
 if TYPE_CHECKING:
@@ -48,7 +48,8 @@ def create(log: TopicLog, *, temporary: bool = False) -> None:
             if is_taken(log.spark, name):
                 continue
             if temporary:
-                log.spark.sql(query).withMetadata("_offset", {"comment": DERIVED_MARKER}).createOrReplaceTempView(view)
+                rows = own_session.hand_over(log.spark.sql(query))
+                rows.withMetadata("_offset", {"comment": DERIVED_MARKER}).createOrReplaceTempView(view)
             else:
                 comment = quote_literal(describe_view(log.name, view, published_table.locate(log)))
                 log.spark.sql(f"CREATE OR REPLACE VIEW {name} COMMENT {comment} AS {query}")

@@ -24,7 +24,7 @@ from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_widening_sql
 from lakelog.storage import history, tables
-from lakelog.storage.statement import ignore_retention_for_analysis
+from lakelog.storage.statement import ignore_retention
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -105,7 +105,7 @@ def read_fresh_rows(log: TopicLog, state: TopicState) -> DataFrame:
 
 def plan_pinned_query(log: TopicLog, query: str) -> DataFrame:
     """Analyze a query over the versions in a `TopicState`, regardless of their age."""
-    with tables.translate_errors(log.name), ignore_retention_for_analysis(log.spark):
+    with tables.translate_errors(log.name), ignore_retention(log.spark):
         rows = log.spark.sql(query)
         # Force analysis, which is lazy over Spark Connect.
         rows.schema  # noqa: B018

@@ -10,7 +10,7 @@ from lakelog.metadata.pause import TOPIC_PAUSED, obey_pause, stop_if_paused
 from lakelog.model.results import Appended, Taken
 from lakelog.model.warning import log_warning
 from lakelog.sources.protocol import ProgressCallback, Source, ignore_progress
-from lakelog.storage import session_conf
+from lakelog.storage import own_session
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 
 @obey_pause()
+@own_session.open_scope()
 def append_from(
     topic: Topic, sources: Sequence[Source], *, on_progress: ProgressCallback = ignore_progress
 ) -> list[Taken]:
@@ -45,7 +46,7 @@ def append_from(
     results: list[Taken] = []
     try:
         for source in sources:
-            with session_conf.operation(topic.log.spark):
+            with own_session.run_operation(topic.log.spark):
                 results.append(source.append(topic, on_progress))
     except LakelogError as error:
         error.details = {**error.details, "sources": [result.to_dict() for result in results]}

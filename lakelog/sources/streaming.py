@@ -18,7 +18,7 @@ from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.model.mapping import RowMapping
 from lakelog.model.spark_functions import F
 from lakelog.quality import quarantine
-from lakelog.storage import frames, tables
+from lakelog.storage import frames, own_session, tables
 from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
@@ -69,6 +69,7 @@ class BatchAppender:
     partial: bool = False
     ignore_nulls: bool = False
 
+    @own_session.open_scope()
     def __call__(self, batch: DataFrame, number: int) -> None:
         """Append a batch. After an error the query stops, and it retries the batch when restarted.
 

@@ -13,10 +13,12 @@ from lakelog.model.comments import find_comments
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import list_nested_types, parse_declared_type
 from lakelog.model.spark_functions import F
-from lakelog.storage import checkpoint_scope, connect_client, filesystem, row_order, scratch
+from lakelog.storage import checkpoint_scope, filesystem, row_order, scratch
 from lakelog.storage.errors import is_unsupported
 from lakelog.storage.file_reader import create_reader
 from lakelog.storage.location import is_connect_session
+from lakelog.storage.workarounds import connect_client
+from lakelog.storage.workarounds.frame_transfer import move_frame
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession, WindowSpec
@@ -56,20 +58,13 @@ def create_local_frame(spark: SparkSession, ddl: str, rows: Sequence[tuple[Any, 
 
 
 def can_share(spark: SparkSession) -> bool:
-    """Return whether `share` can pass rows between this session and its clones."""
+    """Return whether `share` passes rows between this session and its clones without any request."""
     return not is_connect_session(spark)
 
 
 def share(frame: DataFrame, spark: SparkSession) -> DataFrame:
     """Return a checkpointed DataFrame as one of another session, whose settings then apply. Runs no Spark job."""
-    if frame.sparkSession is spark:
-        return frame
-    view = f"lakelog_{uuid.uuid4().hex}"
-    frame.createGlobalTempView(view)
-    try:
-        return spark.table(f"{spark.conf.get('spark.sql.globalTempDatabase', 'global_temp')}.{view}")
-    finally:
-        spark.catalog.dropGlobalTempView(view)
+    return move_frame(frame, spark)
 
 
 def set_columns(rows: DataFrame, columns: Mapping[str, Column]) -> DataFrame:

@@ -17,7 +17,6 @@ from lakelog.storage.commits import (
 )
 from lakelog.storage.statement import (
     ignore_retention,
-    ignore_retention_for_analysis,
     lock_for_commit,
     override_conf,
     plan_once,
@@ -44,7 +43,7 @@ def read_pinned(spark: SparkSession, table: TableRef, version: int | None) -> Da
     """
     if version is None:
         return read(spark, table)
-    with translate_errors(table), ignore_retention_for_analysis(spark):
+    with translate_errors(table), ignore_retention(spark):
         rows = spark.sql(build_version_query(table, version))
         # Force analysis, which is lazy over Spark Connect.
         rows.schema  # noqa: B018

@@ -12,18 +12,16 @@ import os
 import re
 import time
 import uuid
-import weakref
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
 from lakelog.model.names import TableRef, quote_schema, to_local_path
 from lakelog.storage.errors import get_condition
+from lakelog.storage.session_state import get_state, get_user_session
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-# Cached URI prefix of each session's default file system.
-_default_filesystems: weakref.WeakKeyDictionary[SparkSession, str] = weakref.WeakKeyDictionary()
 # A schema can be moved or created again, and its writers must then agree on the new place of their locks.
 SCHEMA_LOCATION_SECONDS = 60.0
 # The location of each schema, by its full name, and when it was looked up.
@@ -54,7 +52,7 @@ def locate_schema(spark: SparkSession, table: TableRef) -> str:
         full_name = f"{spark.catalog.currentCatalog()}.{schema}"
     else:
         # No lock depends on the answer, so it is not worth a request to notice USE CATALOG at once.
-        full_name = f"{id(spark)}.{schema}"
+        full_name = f"{id(get_user_session(spark))}.{schema}"
     location, found_at = _schema_locations.get(full_name, ("", -math.inf))
     if time.monotonic() - found_at > SCHEMA_LOCATION_SECONDS:
         # The write that follows creates a missing schema, or reports an inaccessible one.
@@ -87,9 +85,10 @@ def _has_local_driver(spark: SparkSession) -> bool:
 
 def _get_default_filesystem(spark: SparkSession) -> str:
     """Return the default file system's prefix, such as ``file:`` or ``hdfs://host:8020``. Empty if unknown."""
-    if spark not in _default_filesystems:
-        _default_filesystems[spark] = _probe_default_filesystem(spark)
-    return _default_filesystems[spark]
+    platform = get_state(spark).platform
+    if platform.default_filesystem is None:
+        platform.default_filesystem = _probe_default_filesystem(spark)
+    return platform.default_filesystem
 
 
 def _probe_default_filesystem(spark: SparkSession) -> str:

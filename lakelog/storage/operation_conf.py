@@ -1,4 +1,4 @@
-"""The session settings under which lakelog runs. `session_conf.operation` applies them, and restores the user's."""
+"""The session settings under which lakelog runs. `session_conf.operation` applies them."""
 
 from __future__ import annotations
 
@@ -93,6 +93,24 @@ IDEMPOTENT_WRITE_SETTINGS = ("spark.databricks.delta.write.txnAppId", "spark.dat
 # Delta rejects versions older than the deleted-file retention even if their files exist. lakelog turns this off for the
 # versions that it retains.
 ENFORCE_RETENTION = "spark.databricks.delta.vacuum.enforceTimeTravelWithinDeletedFileRetentionDuration"
+# A session that cannot be cloned keeps these, because another thread's query could suffer from a change for good.
+LASTING_SETTINGS = frozenset(
+    {
+        # A retry would write its rows twice.
+        *IDEMPOTENT_WRITE_SETTINGS,
+        # A new stream would store the number in its checkpoint.
+        SHUFFLE_PARTITIONS,
+        # Its commit would pass for one of lakelog's.
+        USER_METADATA,
+        # Not every reader of its table may know the codec.
+        "spark.sql.parquet.compression.codec",
+        # Delta's safeguards.
+        ENFORCE_RETENTION,
+        "spark.databricks.delta.merge.materializeSource",
+        "spark.databricks.delta.replaceWhere.constraintCheck.enabled",
+        "spark.databricks.delta.alterTable.changeColumn.checkExpressions",
+    }
+)
 # An operation reads these together with the others, which saves a request for each.
 STATEMENT_SETTINGS = (
     SHUFFLE_PARTITIONS,

@@ -1,4 +1,4 @@
-"""Find, inspect and clone the Spark session that Databricks, spark-submit or the caller provides.
+"""Find and inspect the Spark session that Databricks, spark-submit or the caller provides.
 
 `local_spark.startup` starts one where there is none. Its `local_session` is public under this module's name.
 """
@@ -9,9 +9,8 @@ import contextlib
 import os
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
-from lakelog.model.names import quote_identifier
 from lakelog.storage.local_spark import prerequisites
 from lakelog.storage.local_spark.startup import DELTA_CONF as DELTA_CONF
 from lakelog.storage.local_spark.startup import LOOPBACK as LOOPBACK
@@ -63,39 +62,6 @@ def read_store_settings(spark: SparkSession, prefixes: tuple[str, ...]) -> dict[
 def is_running() -> bool:
     """Return whether this process already has a session, or its launcher has configured one."""
     return has_launcher() or get_active_session() is not None
-
-
-def clone_session(spark: SparkSession) -> SparkSession:
-    """Return a session with a copy of the settings, views and functions, or the same one if it cannot be cloned."""
-    with contextlib.suppress(Exception):
-        session: Any = spark
-        if hasattr(session, "cloneSession"):  # Spark Connect
-            clone = cast("SparkSession", session.cloneSession())
-        else:
-            clone = type(spark)(session._sc, session._jsparkSession.cloneSession())
-        # Spark's copy is in the default catalog, where the same names mean other tables.
-        catalog = spark.catalog.currentCatalog()
-        schema = spark.catalog.currentDatabase()
-        if catalog != clone.catalog.currentCatalog():
-            clone.sql(f"USE {quote_identifier(catalog)}.{schema}".removesuffix("."))
-        return clone
-    return spark
-
-
-def release_clone(clone: SparkSession) -> None:
-    """End a Spark Connect session from `clone_session` and its queries. A classic clone holds no resources."""
-    session: Any = clone
-    # `stop` would also end a local server that the original session still uses.
-    with contextlib.suppress(Exception), contextlib.closing(session.client) as client:
-        client.release_session()
-
-
-def set_active_session(spark: SparkSession) -> None:
-    """Make ``SparkSession.active()`` return a session again. In classic PySpark, a clone in any thread displaces it."""
-    if hasattr(spark, "_activeSession"):
-        from pyspark.sql import SparkSession
-
-        SparkSession._activeSession = spark
 
 
 def collect_java_garbage(spark: SparkSession) -> None:

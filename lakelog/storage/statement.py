@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import threading
-import weakref
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.model.limits import INTERPRETED_MAX_ROWS
 from lakelog.model.names import TableRef
 from lakelog.storage import commit_cache, session_conf
-from lakelog.storage.location import is_connect_session
 from lakelog.storage.lock import table_lock
 from lakelog.storage.object_store import warn_if_single_writer
 from lakelog.storage.operation_conf import (
@@ -23,22 +21,16 @@ from lakelog.storage.operation_conf import (
     NO_CODEGEN_CONF,
     SHUFFLE_PARTITIONS,
     SMALL_BATCH,
+    USER_METADATA,
 )
 from lakelog.storage.session_conf import override_conf as override_conf
+from lakelog.storage.session_state import get_state
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame, SparkSession
+    from pyspark.sql import SparkSession
 
 # With more shuffle partitions than this, adaptive execution pays for itself by coalescing them.
 FEW_SHUFFLE_PARTITIONS = 16
-# Each Spark Connect session's original value of ENFORCE_RETENTION, or None if it was unset.
-_original_enforcement: weakref.WeakKeyDictionary[SparkSession, str | None] = weakref.WeakKeyDictionary()
-# Each session's writes are serialized, because commit metadata and writer options are session-wide settings.
-_write_locks: weakref.WeakKeyDictionary[SparkSession, threading.RLock] = weakref.WeakKeyDictionary()
-# Held while a Spark Connect session analyzes a time travel query. Acquire no other lock while holding it.
-_analysis_lock = threading.RLock()
-_write_locks_lock = threading.Lock()
-_private_sessions: weakref.WeakSet[SparkSession] = weakref.WeakSet()
 
 
 @contextlib.contextmanager
@@ -59,18 +51,31 @@ def lock_for_commit(spark: SparkSession, table: TableRef, *, creating: bool = Fa
 
 @contextlib.contextmanager
 def use_writer_conf(spark: SparkSession) -> Iterator[None]:
-    """Apply the operation's settings and unset `IDEMPOTENT_WRITE_SETTINGS`, as all Parquet writes must."""
+    """Apply the operation's settings and unset `IDEMPOTENT_WRITE_SETTINGS`, as all Parquet writes must.
+
+    Raises:
+        InvalidConfig: The session cannot be cloned, and has a setting for the user's own commits.
+    """
     with (
-        _get_write_lock(spark),
+        get_state(spark).write_lock,
         session_conf.operation(spark),
         override_conf(spark, dict.fromkeys(IDEMPOTENT_WRITE_SETTINGS)),
     ):
+        if get_state(spark).is_shared:
+            _require_no_commit_settings(spark)
         yield
 
 
-def _get_write_lock(spark: SparkSession) -> threading.RLock:
-    with _write_locks_lock:
-        return _write_locks.setdefault(spark, threading.RLock())
+def _require_no_commit_settings(spark: SparkSession) -> None:
+    """Reject the settings under which Delta would skip lakelog's commit, or lakelog would not find it."""
+    names = [name for name in (*IDEMPOTENT_WRITE_SETTINGS, USER_METADATA) if session_conf.read(spark, name)]
+    if names:
+        raise InvalidConfig(
+            f"The Spark session has {' and '.join(names)}, which would also apply to lakelog's commits, and it cannot"
+            " be cloned.",
+            effect=NOTHING_WRITTEN,
+            fix="Unset that, and use the writer options txnAppId, txnVersion and userMetadata for your own writes.",
+        )
 
 
 @contextlib.contextmanager
@@ -113,19 +118,9 @@ def scan_short_rows(spark: SparkSession, when: bool = True) -> contextlib.Abstra
     return contextlib.nullcontext()
 
 
-def mark_private(spark: SparkSession) -> None:
-    """Note that a session is lakelog's own copy, in which the user runs no queries."""
-    _private_sessions.add(spark)
-
-
 def can_narrow(spark: SparkSession) -> bool:
-    """Return whether a statement may take away the session's shuffle partitions.
-
-    A program that calls lakelog from a worker thread likely runs other queries in the same session meanwhile. Those
-    would shuffle all their rows into one task.
-    """
-    is_alone = threading.current_thread() is threading.main_thread() or spark in _private_sessions
-    return is_alone or _is_few(session_conf.read(spark, SHUFFLE_PARTITIONS))
+    """Return whether a statement may take away the session's shuffle partitions, because the user does not share it."""
+    return not get_state(spark).is_shared
 
 
 def _is_few(partitions: str | None) -> bool:
@@ -142,47 +137,11 @@ def _limit_planning(spark: SparkSession, settings: Mapping[str, str]) -> context
     return override_conf(spark, settings, is_narrow=True)
 
 
-@contextlib.contextmanager
-def ignore_retention(spark: SparkSession) -> Iterator[None]:
-    """Allow time travel beyond the table's retention. Has no effect on serverless sessions.
-
-    The override is session-wide, so it also applies to other threads.
-
-    A Spark Connect server analyzes a DataFrame again on every action, so there it lasts until the operation ends. If
-    the operation returns such a DataFrame, it is permanent. `tables.read` uses `enforce_retention` to keep the check.
-    """
-    if not is_connect_session(spark):
-        with override_conf(spark, {ENFORCE_RETENTION: "false"}):
-            yield
-        return
-    with _analysis_lock:
-        if spark not in _original_enforcement:
-            _original_enforcement[spark] = session_conf.read(spark, ENFORCE_RETENTION)
-        session_conf.hold(spark, {ENFORCE_RETENTION: "false"})
-    yield
+def ignore_retention(spark: SparkSession) -> contextlib.AbstractContextManager[None]:
+    """Allow time travel beyond the table's retention. Has no effect in a session that cannot be cloned."""
+    return override_conf(spark, {ENFORCE_RETENTION: "false"})
 
 
-def enforce_retention(rows: DataFrame) -> DataFrame:
-    """Apply Delta's retention check to a time travel read of a version that lakelog does not retain.
-
-    Over Spark Connect, this analyzes the DataFrame under the user's original setting (four requests, no Spark job).
-    Another thread that reads an old retained version at that moment can fail.
-    """
-    spark = rows.sparkSession
-    if is_connect_session(spark):
-        with (
-            _analysis_lock,
-            override_conf(
-                spark,
-                {ENFORCE_RETENTION: _original_enforcement[spark] or "true"} if spark in _original_enforcement else {},
-            ),
-        ):
-            rows.schema  # noqa: B018
-    return rows
-
-
-@contextlib.contextmanager
-def ignore_retention_for_analysis(spark: SparkSession) -> Iterator[None]:
-    """Apply `ignore_retention` for analysis only. Over Spark Connect, `enforce_retention` waits until it exits."""
-    with _analysis_lock if is_connect_session(spark) else contextlib.nullcontext(), ignore_retention(spark):
-        yield
+def enforce_retention(spark: SparkSession) -> contextlib.AbstractContextManager[None]:
+    """Apply the user's choice of Delta's retention check, to analyze a version that lakelog does not retain."""
+    return override_conf(spark, session_conf.read_users_values(spark, [ENFORCE_RETENTION]))

@@ -217,7 +217,11 @@ def read(spark: SparkSession, table: TableRef, at: int | datetime.datetime | Non
     with translate_errors(table):
         if at is None:
             return spark.read.table(table.sql())
-        return enforce_retention(spark.sql(build_version_query(table, at)))
+        with enforce_retention(spark):
+            rows = spark.sql(build_version_query(table, at))
+            # Force analysis, which is lazy over Spark Connect.
+            rows.schema  # noqa: B018
+        return rows
 
 
 def build_version_query(table: TableRef, version: int) -> str:

@@ -15,6 +15,7 @@ from lakelog.job.running.engines import Engines
 from lakelog.job.running.preparation import RunOptions
 from lakelog.job.running.steps import StepResult
 from lakelog.quality import engine, library
+from lakelog.storage import own_session
 from lakelog.storage.statement import override_conf
 from tests.quality.folders import stock, write
 from tests.tables import unpack_lake
@@ -79,36 +80,27 @@ def test_overlapping_checks_restore_the_warning_filters_and_log_levels(monkeypat
 def test_threads_neither_keep_a_temporary_setting_nor_displace_the_active_session(spark, lake):
     shared = Engines.of(lake)
     shared.parallel = 2
-    lock = threading.Lock()
     seen = []
 
     def work(own, item):
-        with lock, override_conf(spark, {"lakelog.test.setting": "temporary"}):
-            clone = own.start_spark().spark
+        clone = own.start_spark().spark
         clone.createDataFrame([], "id INT")
         seen.append(clone.conf.get("lakelog.test.setting", None))
 
-    shared.for_each("ab", work)
+    with own_session.open_scope(), override_conf(lake.spark, {"lakelog.test.setting": "temporary"}):
+        shared.for_each("ab", work)
 
     assert seen == [None, None]
     assert type(spark).active() is spark
 
 
-def test_threads_keep_their_sessions_until_a_failure(lake):
+def test_each_thread_has_a_session_of_its_own(lake):
     shared = Engines.of(lake)
     both_work = threading.Barrier(2, timeout=60)
-
-    def collect_lakes():
-        lakes = set()
-        shared.begin_run(2)
-        shared.for_each("ab", lambda own, item: (lakes.add(own.start_spark()), both_work.wait()))
-        return lakes
-
-    first = collect_lakes()
-    assert len(first) == 2
-    assert collect_lakes() == first
-    shared.allow_restart()
-    assert collect_lakes().isdisjoint(first)
+    sessions = set()
+    shared.begin_run(2)
+    shared.for_each("ab", lambda own, item: (sessions.add(own.start_spark().spark), both_work.wait()))
+    assert len(sessions - {lake.spark}) == 2
 
 
 @pytest.mark.long

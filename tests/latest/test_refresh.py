@@ -41,6 +41,8 @@ class FakeTopic(Topic):
 class FakeFrame:
     """A fake DataFrame that records the configuration it was read with."""
 
+    sparkSession = StaleContext.session
+
     def __init__(self, *read_by: Any) -> None:
         self.read_by = read_by
 

@@ -7,8 +7,8 @@ import os
 import pytest
 
 from lakelog import Lake
-from lakelog.job.running import engines
-from lakelog.storage.session import clone_session, count_cores
+from lakelog.storage import own_session
+from lakelog.storage.session import count_cores
 from tests.platforms.connect_server import connect_to
 
 
@@ -25,16 +25,18 @@ def test_topics_run_in_their_own_connect_sessions(spark, tmp_path, monkeypatch):
     os.utime(path, (1e9, 1e9))
     topic = {"key": "id INT", "value": "amount INT", "sources": [str(path.parent)]}
     config = {"topics": {"a": topic, "b": topic}}
-    clones = []
+    clones = set()
+    make_clone = own_session._clone
 
-    def record_clone(session):
-        clones.append(clone_session(session))
-        return clones[-1]
+    def record_clone(*arguments):
+        clones.add(clone := make_clone(*arguments))
+        return clone
 
-    monkeypatch.setattr(engines, "clone_session", record_clone)
+    monkeypatch.setattr(own_session, "_clone", record_clone)
     with connect_to(spark) as client:
         lake = Lake(client, str(tmp_path / "lake"))
         lake.apply(config)
         lake.run(config)
-        assert len(clones) > 2 and all(clone.client.is_closed for clone in clones)
+        assert len(clones) > 2
         assert [lake.topic(name).latest().first()["amount"] for name in "ab"] == [5, 5]
+    assert client is spark or all(clone.client.is_closed for clone in clones)

@@ -15,7 +15,7 @@ from pyspark.sql.connect.proto import base_pb2_grpc
 from pyspark.sql.connect.session import SparkSession
 
 from lakelog import Lake
-from lakelog.storage import conf_requests, connect_client
+from lakelog.storage.workarounds import conf_requests, connect_client
 
 
 class Gateway(base_pb2_grpc.SparkConnectServiceServicer):

@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog.errors import NotFound
-from lakelog.storage import history, tables
-from lakelog.storage.location import is_connect_session
+from lakelog.storage import history, own_session, tables
 from lakelog.storage.session import get_conf
 from lakelog.storage.statement import ENFORCE_RETENTION, ignore_retention
 from tests.storage.deltars.damages import create_three_versions
@@ -27,23 +26,28 @@ def test_override_lasts_until_the_last_statement_ends(spark: SparkSession, tmp_p
     second.__enter__()
     first.__exit__(None, None, None)
     kept = spark.sql(tables.build_version_query(table, 0))
-    assert kept.columns == ["n"]
+    assert [row["n"] for row in kept.collect()] == [0]
     second.__exit__(None, None, None)
 
-    assert get_conf(spark, ENFORCE_RETENTION) == (before if not is_connect_session(spark) else "false")
+    assert get_conf(spark, ENFORCE_RETENTION) == before
     with pytest.raises(NotFound, match="cannot be read any more"):
         tables.read(spark, table, 0).collect()
-    assert [row["n"] for row in kept.collect()] == [0]
 
 
 @pytest.mark.long
 def test_rejected_reads_do_not_affect_retained_versions(spark: SparkSession, tmp_path: Path) -> None:
     table = create_three_versions(tmp_path / "table")
-    kept = history.read_pinned(spark, table, 0)
+
+    def read_retained():
+        with own_session.run_operation(spark):
+            return own_session.hand_over(history.read_pinned(own_session.resolve(spark), table, 0))
+
+    kept = read_retained()
 
     def refused(_: int) -> bool:
         try:
-            tables.read(spark, table, 0).schema  # noqa: B018
+            with own_session.run_operation(spark):
+                tables.read(own_session.resolve(spark), table, 0)
         except NotFound:
             return True
         return False
@@ -51,4 +55,4 @@ def test_rejected_reads_do_not_affect_retained_versions(spark: SparkSession, tmp
     with ThreadPoolExecutor(4) as threads:
         assert all(threads.map(refused, range(40)))
     assert [row["n"] for row in (*kept.collect(), *kept.filter("n = 0").collect())] == [0, 0]
-    assert [row["n"] for row in history.read_pinned(spark, table, 0).collect()] == [0]
+    assert [row["n"] for row in read_retained().collect()] == [0]

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from lakelog.storage import own_session
 from lakelog.storage.local_spark import startup
-from lakelog.storage.session import clone_session
 from tests.sessions import create_session
 
 if TYPE_CHECKING:
@@ -73,7 +73,7 @@ def test_a_clone_resolves_names_in_the_current_catalog(spark: SparkSession) -> N
     own.conf.set(f"{prefix}.driver", "org.apache.hive.jdbc.HiveDriver")
     own.sql("USE other")
 
-    clone = clone_session(own)
-
-    assert clone is not own
-    assert clone.catalog.currentCatalog() == "other"
+    with own_session.open_scope():
+        clone = own_session.resolve(own)
+        assert clone is not own
+        assert clone.catalog.currentCatalog() == "other"

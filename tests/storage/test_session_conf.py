@@ -6,9 +6,11 @@ import pytest
 from pyspark.errors import AnalysisException
 
 from lakelog import InvalidConfig
-from lakelog.storage import conf_requests, session_conf
+from lakelog.storage import session_conf
 from lakelog.storage.operation_conf import ADAPTIVE, SHUFFLE_PARTITIONS, SNAPSHOT_PARTITIONS
-from lakelog.storage.statement import mark_private, plan_once, plan_once_if_narrow, small_statement
+from lakelog.storage.session_state import get_state
+from lakelog.storage.statement import plan_once, plan_once_if_narrow, small_statement
+from lakelog.storage.workarounds import conf_requests
 from tests.sessions import create_session
 
 CODEC = "spark.sql.parquet.compression.codec"
@@ -76,25 +78,15 @@ def test_tables_with_many_files_and_the_users_tables_get_more_tasks(stock):
 
 
 def test_a_small_statement_does_not_narrow_the_operation_of_another_thread(stock):
+    get_state(stock).is_shared = True
     other = session_conf.operation(stock)
     with ThreadPoolExecutor(1) as thread:
         with session_conf.operation(stock), plan_once(stock), small_statement(stock):
             thread.submit(other.__enter__).result()
             assert read(stock) == ["1", None, None]
-        assert read(stock, CODEC) == ["zstd"]
+        assert read(stock, SNAPSHOT_PARTITIONS) == ["1"]
         thread.submit(other.__exit__, None, None, None).result()
     assert read(stock, CODEC, SNAPSHOT_PARTITIONS) == [None, None]
-
-
-def test_a_worker_thread_does_not_narrow_the_users_own_queries(stock):
-    def read_during_statement():
-        with session_conf.operation(stock), small_statement(stock):
-            return read(stock, SHUFFLE_PARTITIONS, ADAPTIVE)
-
-    with ThreadPoolExecutor(1) as thread:
-        assert thread.submit(read_during_statement).result() == [None, None]
-        mark_private(stock)
-        assert thread.submit(read_during_statement).result() == ["1", "false"]
 
 
 def test_a_rejected_setting_is_tried_once(stock, monkeypatch):

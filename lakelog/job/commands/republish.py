@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import LakelogError
 from lakelog.job.commands.each_topic import TopicOutcomes
 from lakelog.model.text import hints_for_topic
-from lakelog.storage import session_conf
+from lakelog.storage import own_session
 from lakelog.storage.local_spark.crashes import translate_crashes
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ def republish(lake: BaseLake, change: Reverted | Restored) -> Republished:
 
     try:
         with hints_for_topic(change.topic), translate_crashes():
-            with session_conf.operation(lake._context.session):
+            with own_session.run_operation(lake._context.session):
                 return Republished(change, publish_change(lake.topic(change.topic)._context))
     except LakelogError as error:
         return Republished(change, error=error)

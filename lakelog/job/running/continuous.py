@@ -32,6 +32,7 @@ from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, INTERRUPTED, Run
 from lakelog.model.waiting import wait_in_steps
 from lakelog.sources.files.directory_watch import watch_directory
+from lakelog.storage import own_session
 from lakelog.storage.local_spark.crashes import hide_py4j_logs
 from lakelog.storage.local_spark.startup import LASTING_SESSION
 from lakelog.storage.session import collect_java_garbage, has_launcher
@@ -120,6 +121,7 @@ class ContinuousRun:
                 raise
         return self._finish(None)
 
+    @own_session.open_scope()
     def run_cycle(self) -> LakelogError | None:
         """Run the topics that are due and report them. Return an error if only a new process can continue."""
         signals = self._caller.signals
@@ -347,6 +349,7 @@ class ContinuousRun:
 
         return wait_in_steps(sleep, deadline - time.monotonic())
 
+    @own_session.open_scope()
     def _release(self) -> None:
         """Release the leases. If the lake is unreachable they expire, and the exit code must not depend on that."""
         if self._engines is not None:
@@ -365,8 +368,6 @@ class ContinuousRun:
         self._release()
         if crash is not None:
             self._record_unstarted()
-        if self._engines is not None:
-            self._engines.release_threads()
         self._write_files()
         self._caller.signals.dismiss()
         if crash is None:

@@ -18,7 +18,7 @@ from lakelog.job.interrupt import SHUTDOWN_TIMEOUT_SECONDS
 from lakelog.job.leases import lease, runs_table
 from lakelog.job.leases.holder import LeaseHolder
 from lakelog.model.waiting import wait_in_steps
-from lakelog.storage import catalog_files, session_conf
+from lakelog.storage import catalog_files, own_session, session_conf
 from lakelog.storage.deltars.stores import explain_uncoordinated, is_object_store
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.deltars.writing import find_unsupported_feature, supports_commits
@@ -26,13 +26,11 @@ from lakelog.storage.local_tables import can_skip_spark
 from lakelog.storage.lock import is_locked, table_lock
 from lakelog.storage.offered_session import offer_session
 from lakelog.storage.reader import open_table
-from lakelog.storage.session import clone_session, count_cores, release_clone, set_active_session
-from lakelog.storage.session_conf import run_foreign_query
-from lakelog.storage.statement import mark_private
+from lakelog.storage.session import count_cores
 from lakelog.storage.table_properties import FORMAT
 
 if TYPE_CHECKING:
-    from pyspark.sql import SparkSession
+    pass
 
 # The driver plans every statement, so more topics at a time would gain little even on a large cluster.
 MAX_DEFAULT_THREADS = 8
@@ -57,8 +55,6 @@ class Engines:
         self.parallel: int | None = 1
         self.is_interrupted = False
         self._open_lake = open_lake
-        self._threads: list[Engines] = []
-        self._clones: list[SparkSession] = []
         self._topics: dict[str, Topic] = {}
         self._failure: LakelogError | None = None
 
@@ -85,19 +81,24 @@ class Engines:
             for item in items:
                 work(self, item)
             return
-        self._add_threads(count)
+        threads = [self._copy() for _ in range(count)]
+        session = None if self.started is None else lease.get_session(self.started)
+        apply_job_labels = own_session.capture_job_labels(session) if session else None
         queue = deque(items)
         finished = [threading.Event() for _ in range(count)]
         failures: list[BaseException] = []
 
         def work_through(own: Engines, done: threading.Event) -> None:
             try:
-                while True:
-                    try:
-                        item = queue.popleft()
-                    except IndexError:
-                        return
-                    work(own, item)
+                if apply_job_labels:
+                    apply_job_labels()
+                with own_session.open_scope():
+                    while True:
+                        try:
+                            item = queue.popleft()
+                        except IndexError:
+                            return
+                        work(own, item)
             except BaseException as error:
                 failures.append(error)
                 queue.clear()
@@ -105,15 +106,13 @@ class Engines:
                 done.set()
 
         try:
-            for own, done in zip(self._threads, finished, strict=False):
-                own.native = self.native
-                own.allow_restart()
+            for own, done in zip(threads, finished, strict=True):
                 context = contextvars.copy_context()
                 threading.Thread(target=context.run, args=(work_through, own, done), daemon=True).start()
             for done in finished:
                 wait_in_steps(done.wait)
         except BaseException:
-            for own in self._threads:
+            for own in threads:
                 own.is_interrupted = True
             raise
         finally:
@@ -122,28 +121,8 @@ class Engines:
             deadline = time.monotonic() + SHUTDOWN_TIMEOUT_SECONDS
             for done in finished:
                 done.wait(max(0.0, deadline - time.monotonic()))
-            if self.started is not None and self.started.has_session:
-                set_active_session(self.started.spark)
         if failures:
             raise failures[0]
-
-    def _add_threads(self, count: int) -> None:
-        """Provide engines for so many threads.
-
-        They clone their sessions from one that nothing uses. A stream's appends change the settings of this one, and a
-        clone made at that moment would keep them.
-        """
-        if len(self._threads) < count:
-            unused = self._isolate()
-            if self.started is not None:
-                unused.start_spark()
-            self._threads += [unused._isolate() for _ in range(count - len(self._threads))]
-
-    def release_threads(self) -> None:
-        """End the threads' sessions, which a Spark Connect server would otherwise keep until they time out."""
-        self._threads.clear()
-        while self._clones:
-            release_clone(self._clones.pop())
 
     def _count_threads(self) -> int:
         session = None if self.started is None else lease.get_session(self.started)
@@ -167,26 +146,12 @@ class Engines:
                     return self._topics.setdefault(name, topic)
         return self._topics.setdefault(name, lake.topic(name))
 
-    def _isolate(self) -> Engines:
-        """Return engines with a session of their own, for a thread. lakelog changes settings around statements."""
-
-        def open_clone() -> BaseLake:
-            lake = self.start_spark()
-            if not lake.has_session:
-                return lake
-            # Otherwise the copy would take lakelog's numbers of partitions for the user's choice.
-            with run_foreign_query(lake.spark):
-                clone = clone_session(lake.spark)
-            if clone is not lake.spark:
-                self._clones.append(clone)
-                mark_private(clone)
-            return BaseLake(clone, lake.root, clock=lake.clock)
-
-        isolated = Engines(self.native, open_clone)
-        isolated.starting = self.starting
-        isolated._clones = self._clones
-        isolated._topics = self._topics
-        return isolated
+    def _copy(self) -> Engines:
+        """Return the engines of a thread, which starts Spark through these."""
+        own = Engines(self.native, self.start_spark)
+        own.starting = self.starting
+        own._topics = self._topics
+        return own
 
     @property
     def cheapest(self) -> BaseLake:
@@ -208,9 +173,8 @@ class Engines:
         return [name for name, held in leases.items() if held.holder != here and held.is_live(lake.clock())]
 
     def allow_restart(self) -> None:
-        """After a failure, let `start_spark` try again, and give threads new copies of the session's settings."""
+        """After a failure, let `start_spark` try again."""
         self._failure = None
-        self._threads = []
 
     def start_spark(self) -> BaseLake:
         """Return the lake on Spark. If Spark fails to start, later calls raise the same error without trying again."""

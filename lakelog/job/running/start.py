@@ -20,7 +20,7 @@ from lakelog.job.running.run import build_unstarted, execute, record, write_file
 from lakelog.job.running.run_all import RunSummary, run_all
 from lakelog.metadata.pause import obey_pause
 from lakelog.model.results import Run
-from lakelog.storage import catalog_files
+from lakelog.storage import catalog_files, own_session
 
 
 @catalog_files.reading_files()
@@ -56,8 +56,8 @@ def start_run(
         settings = read_settings()
         if options.every is not None:
             return ContinuousRun(read_settings, options, caller, lake).run()
+        cleanup.enter_context(own_session.open_scope())
         engines, requests, plans = prepare_run(settings, options, caller, caller.warn, lake=lake)
-        cleanup.callback(engines.release_threads)
         alerts.recall(settings.webhook, engines.cheapest.root, get_session(engines.cheapest))
         cleanup.enter_context(engines.apply_session_conf())
     except BaseException as caught:

@@ -6,7 +6,6 @@ import importlib.util
 import logging
 import os
 import time
-import weakref
 from collections.abc import Mapping
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -17,6 +16,7 @@ from lakelog.storage import store_settings
 from lakelog.storage.location import is_connect_session
 from lakelog.storage.object_store import LOG_STORE_PREFIXES, explain_foreign_commits, explain_unconditional_spark
 from lakelog.storage.session import read_store_settings
+from lakelog.storage.session_state import get_state
 from lakelog.storage.store_settings import S3_SCHEMES, build_storage_options, get_bucket
 from lakelog.storage.versions import find_outdated_delta_rs
 
@@ -67,7 +67,6 @@ class Connection(NamedTuple):
 
 # What the whole process uses: the settings of `use_settings`, or of the last session that reached a store.
 _access = [Access({}, UNKNOWN_WRITER)]
-_session_settings: weakref.WeakKeyDictionary[SparkSession, Mapping[str, str]] = weakref.WeakKeyDictionary()
 _connections: dict[tuple[str, frozenset[tuple[str, str]]], Connection] = {}
 _conditional_lakes: set[tuple[int, str]] = set()
 
@@ -166,9 +165,10 @@ def _connect(spark: SparkSession | None, location: str) -> Connection:
 
 
 def _get_session_settings(spark: SparkSession) -> Mapping[str, str]:
-    if spark not in _session_settings:
-        _session_settings[spark] = read_store_settings(spark, LOG_STORE_PREFIXES)
-    return _session_settings[spark]
+    platform = get_state(spark).platform
+    if platform.store_settings is None:
+        platform.store_settings = read_store_settings(spark, LOG_STORE_PREFIXES)
+    return platform.store_settings
 
 
 def _find_obstacle(location: str, settings: Mapping[str, str], *, has_session: bool) -> str:

@@ -27,7 +27,7 @@ from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.loading import append_new_files
 from lakelog.sources.jdbc.rebuild import rebuild_topic
 from lakelog.sources.kafka.resync import _delete_rows
-from lakelog.storage import session_conf
+from lakelog.storage import own_session
 from tests.properties.stateful.episode import Episode, assert_same, collect, encode
 from tests.properties.stateful.model import Message, Model, Timeline, compute_partition, starts_with
 
@@ -58,7 +58,7 @@ def operation(weight: float, when: Callable[[Episode], object] = lambda episode:
 
 def _within_run(episode):
     """Apply the session settings of a run, for a step that calls one of its parts."""
-    return session_conf.operation(episode.lake.spark)
+    return own_session.run_operation(episode.lake.spark)
 
 
 # ---- writing ----

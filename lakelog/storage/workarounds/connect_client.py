@@ -1,4 +1,7 @@
-"""Keep the finalizers of PySpark's Connect client from deadlocking a query that the garbage collector interrupts."""
+"""Keep the finalizers of PySpark's Connect client from deadlocking a query that the garbage collector interrupts.
+
+Affects: PySpark 4.1.
+"""
 
 from __future__ import annotations
 

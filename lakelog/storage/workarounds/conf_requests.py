@@ -1,6 +1,8 @@
 """Read and write several session settings. Over Spark Connect, they share a request unless one is rejected.
 
 Its protocol takes any number of settings at a time, but PySpark's public API sends one.
+
+Affects: PySpark 4.0 to 4.2.
 """
 
 from __future__ import annotations
@@ -73,9 +75,14 @@ def _request(spark: SparkSession, **operation: Any) -> Any:
 
 def _raise_unless_rejected(error: Exception) -> None:
     """Raise an error of the connection again. It says nothing about the setting, and must not be remembered."""
+    if is_connection_error(error):
+        raise error
+
+
+def is_connection_error(error: Exception) -> bool:
+    """Return whether a request failed without reaching the session."""
     from py4j.protocol import Py4JError, Py4JJavaError
 
     is_jvm_gone = isinstance(error, Py4JError) and not isinstance(error, Py4JJavaError)
     is_server_gone = any(word in str(error) for word in CONNECTION_ERRORS)
-    if isinstance(error, OSError) or is_jvm_gone or is_server_gone:
-        raise error
+    return isinstance(error, OSError) or is_jvm_gone or is_server_gone

@@ -2,6 +2,8 @@
 
 PySpark logs a failed query at ERROR, with its Java stack trace, before anyone can catch the exception. lakelog expects
 some failures, for example when it looks for a quarantine table that was never needed.
+
+Affects: PySpark 4.0 to 4.2.
 """
 
 from __future__ import annotations

@@ -1,0 +1,131 @@
+"""Run operations in a clone of the user's session, so that the user's queries never see lakelog's settings.
+
+Lakes and topics store the user's session, and pass it through `resolve` on each use. Inside a *scope*, that gives a
+clone which belongs to the thread until the scope ends. The next scope sees what the user has changed in between.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import threading
+import weakref
+from collections.abc import Callable, Collection, Iterator
+from typing import TYPE_CHECKING, NamedTuple
+
+from lakelog.storage import session_conf
+from lakelog.storage.location import is_connect_session
+from lakelog.storage.session_state import get_state, get_user_session
+from lakelog.storage.workarounds import classic_clone
+from lakelog.storage.workarounds.conf_requests import is_connection_error
+from lakelog.storage.workarounds.connect_clone import ClonePool
+from lakelog.storage.workarounds.frame_transfer import move_result
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, SparkSession
+
+
+class _Scope(NamedTuple):
+    clones: dict[SparkSession, SparkSession]
+    cleanup: contextlib.ExitStack
+
+
+class _Thread(threading.local):
+    # Not a context variable, because a thread that copies the context must not share the clones.
+    scope: _Scope | None = None
+
+
+_thread = _Thread()
+
+
+@contextlib.contextmanager
+def open_scope() -> Iterator[None]:
+    """Make `resolve` return clones in this thread, each made on first use. Inside another scope, do nothing."""
+    with contextlib.ExitStack() as cleanup, _use_scope(_thread.scope or _Scope({}, cleanup)):
+        yield
+
+
+@contextlib.contextmanager
+def leave_scope() -> Iterator[None]:
+    """Run the user's own code, such as a callback, with the user's session."""
+    with _use_scope(None):
+        yield
+
+
+@contextlib.contextmanager
+def _use_scope(scope: _Scope | None) -> Iterator[None]:
+    before = _thread.scope
+    try:
+        _thread.scope = scope
+        yield
+    finally:
+        _thread.scope = before
+
+
+def is_in_scope() -> bool:
+    """Return whether this thread is inside an operation or a run."""
+    return _thread.scope is not None
+
+
+def resolve(spark: SparkSession) -> SparkSession:
+    """Return this thread's clone of a session. Outside of a scope, or if there can be none, return the user's."""
+    user = get_user_session(spark)
+    scope = _thread.scope
+    if scope is None:
+        return user
+    if user not in scope.clones:
+        scope.clones[user] = _borrow(user, scope.cleanup)
+    return scope.clones[user]
+
+
+@contextlib.contextmanager
+def run_operation(spark: SparkSession | None, *, keeps: Collection[str] = ()) -> Iterator[None]:
+    """Open a scope, and apply `session_conf.operation` to its clone of a session."""
+    with open_scope(), session_conf.operation(spark and resolve(spark), keeps=keeps):
+        yield
+
+
+def hand_over(frame: DataFrame) -> DataFrame:
+    """Return a clone's DataFrame as one of the user's session. Call this before the operation ends."""
+    return move_result(frame, get_user_session(frame.sparkSession))
+
+
+def capture_job_labels(spark: SparkSession) -> Callable[[], None]:
+    """Return a function that gives another thread the job group and tags by which the user cancels this one's jobs."""
+    user = get_user_session(spark)
+    if not is_connect_session(user):
+        return classic_clone.capture_job_labels(user)
+    tags = set(user.getTags())
+
+    def add_tags() -> None:
+        for tag in tags:
+            user.addTag(tag)
+
+    return add_tags
+
+
+def _borrow(user: SparkSession, cleanup: contextlib.ExitStack) -> SparkSession:
+    state = get_state(user)
+    if state.platform.can_clone:
+        try:
+            clone = _clone(user, cleanup)
+        except Exception as error:
+            logging.getLogger("lakelog").debug("could not clone the session: %s", error)
+            # A classic session costs nothing to ask again, and a lost connection is no refusal.
+            state.platform.can_clone = not is_connect_session(user) or is_connection_error(error)
+        else:
+            get_state(clone).origin = weakref.ref(user)
+            get_state(clone).platform = state.platform
+            return clone
+    state.is_shared = True
+    return user
+
+
+def _clone(user: SparkSession, cleanup: contextlib.ExitStack) -> SparkSession:
+    if not is_connect_session(user):
+        return classic_clone.clone_session(user)
+    state = get_state(user)
+    with state.lock:
+        pool: ClonePool = state.pool or ClonePool()
+        state.pool = pool
+    return cleanup.enter_context(pool.borrow(user))

@@ -1,0 +1,87 @@
+"""Clone a classic session, for which PySpark has no call.
+
+Spark gives each session its own artifacts, and with them its own class loader, generated code and Python workers on
+every executor. A clone for each operation would compile and start all of those again, so ours use the user's.
+
+Affects: Spark 4.0 to 4.2.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import functools
+import weakref
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, cast
+
+from lakelog.storage.workarounds.frame_transfer import move_frame
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, SparkSession
+
+
+def clone_session(spark: SparkSession) -> SparkSession:
+    """Return a session with a copy of the settings, views, functions, tags and current schema. It needs no release."""
+    original = spark._jsparkSession
+    java = original.cloneSession()
+    # Without these, a clone is slower, and `interruptAll` misses it.
+    with contextlib.suppress(Exception):
+        _share_field(original.sessionState(), java.sessionState(), "artifactManager")
+    with contextlib.suppress(Exception):
+        _share_field(original, java, "sessionJobTag")
+    # Spark's copy is in the default catalog, where the same names mean other tables.
+    names = original.sessionState().catalogManager()
+    catalog = names.currentCatalog().name()
+    copied_names = java.sessionState().catalogManager()
+    copied_names.setCurrentCatalog(catalog)
+    if java.catalog().currentDatabase() != original.catalog().currentDatabase():
+        copied_names.setCurrentNamespace(names.currentNamespace())
+    return _wrap(spark, java)
+
+
+def _share_field(source: Any, target: Any, name: str) -> None:
+    """Give one Scala object the value of another's lazy field."""
+    # Otherwise its first use would overwrite the value.
+    getattr(target, name)()
+    field = target.getClass().getDeclaredField(name)
+    field.setAccessible(True)
+    field.set(target, getattr(source, name)())
+
+
+def _wrap(spark: SparkSession, java: Any) -> SparkSession:
+    """Build the Python object of a clone, which must never become the session of ``active()`` or ``RDD.toDF``.
+
+    PySpark's constructor and its ``createDataFrame`` would make it that for all threads.
+    """
+    clone: Any = copy.copy(spark)
+    for name in vars(spark).copy():
+        if isinstance(getattr(type(spark), name, None), functools.cached_property):
+            vars(clone).pop(name, None)
+    clone._jsparkSession = java
+    reference = weakref.ref(clone)
+
+    def create_frame(*arguments: Any, **options: Any) -> DataFrame:
+        return move_frame(spark.createDataFrame(*arguments, **options), reference() or spark)
+
+    clone.createDataFrame = create_frame
+    return cast("SparkSession", clone)
+
+
+def capture_job_labels(spark: SparkSession) -> Callable[[], None]:
+    """Return a function that gives its thread the local properties, such as the job group, and the tags of this one.
+
+    PySpark's ``inheritable_thread_target`` adds the tags anew, and ``interruptTag`` then does not find them.
+    """
+    try:
+        context = spark._jsc.sc()
+        properties = context.getLocalProperties().clone()
+        tags = spark._jsparkSession.managedJobTags().get()
+    except Exception:
+        return lambda: None
+
+    def apply_labels() -> None:
+        context.setLocalProperties(properties.clone())
+        spark._jsparkSession.managedJobTags().set(tags)
+
+    return apply_labels

@@ -1,0 +1,215 @@
+"""Keep the clones of a Spark Connect session for later operations, and tie them to that session.
+
+Each new session compiles its code and starts its Python workers again, so a clone is reused until the user's session
+changes. The server does not tell when a temporary view or function has, so we watch what the user's client sends.
+A clone also lacks the client's tags and retry policies, and neither an interrupt nor ``stop`` reaches it.
+
+Affects: PySpark 4.1 and 4.2. The client of 4.0 cannot clone a session.
+"""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import functools
+import re
+import threading
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from lakelog.model.names import quote_identifier
+from lakelog.storage.commits import LAST_COMMIT
+from lakelog.storage.operation_conf import IDEMPOTENT_WRITE_SETTINGS
+from lakelog.storage.session_state import get_state
+from lakelog.storage.workarounds.frame_transfer import VIEW_PREFIX
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+# The server ends idle sessions, so one that has waited this long is tried before it is used.
+TRUST_SECONDS = 10.0
+# These change with the user's commits, and mean nothing to an operation.
+IGNORED_SETTINGS = (LAST_COMMIT, *IDEMPOTENT_WRITE_SETTINGS)
+# SQL that may change a temporary view, a function or an artifact. A false match only costs a new clone.
+DEFINITION = re.compile(rb"(VIEW|FUNCTION|TEMPORARY|CACHE|DROP|RENAME|ADD|IMMEDIATE)\s", re.IGNORECASE)
+# What a clone's client takes from the user's: the connection, tags, policies and what it has learned of the server.
+SHARED_MEMBERS = (
+    "_internal_stub",
+    "thread_local",
+    "global_user_context_extensions",
+    "_retry_policies",
+    "_progress_handlers",
+    "_session_hooks",
+    "_plan_compression_threshold",
+    "_plan_compression_algorithm",
+)
+
+
+class _Fingerprint(NamedTuple):
+    definitions: int
+    catalog: str
+    schema: str
+    settings: dict[str, str]
+
+
+@dataclass(eq=False)
+class _Clone:
+    session: Any
+    fingerprint: _Fingerprint
+    # None while an operation uses it.
+    idle_since: float | None = None
+
+
+class ClonePool:
+    """The clones of one session: at most as many as operations have run at a time."""
+
+    def __init__(self) -> None:
+        self._lock = threading.RLock()
+        self._clones: list[_Clone] = []
+        self._definitions = 0
+        self._is_attached = False
+
+    @contextlib.contextmanager
+    def borrow(self, user: SparkSession) -> Iterator[SparkSession]:
+        """Lend a clone that matches the session. Cost: three requests, and two more for a new clone."""
+        if not hasattr(user, "cloneSession"):
+            raise NotImplementedError("This client cannot clone a session.")
+        definitions = self._definitions
+        catalog = user.catalog.currentCatalog()
+        schema = user.catalog.currentDatabase()
+        settings = {name: value for name, value in user.conf.getAll.items() if name not in IGNORED_SETTINGS}
+        fingerprint = _Fingerprint(definitions, catalog, schema, settings)
+        clone = self._take_idle(fingerprint) or self._create(user, fingerprint)
+        is_interrupted = False
+        try:
+            yield clone.session
+        except BaseException as error:
+            is_interrupted = not isinstance(error, Exception)
+            raise
+        finally:
+            # A release also ends the query that an interrupt has left running.
+            if is_interrupted or get_state(clone.session).original:
+                self._release(clone)
+            else:
+                clone.idle_since = time.monotonic()
+
+    def _take_idle(self, fingerprint: _Fingerprint) -> _Clone | None:
+        with self._lock:
+            for clone in list(self._clones):
+                if clone.idle_since is None:
+                    continue
+                is_recent = time.monotonic() - clone.idle_since < TRUST_SECONDS
+                if clone.fingerprint == fingerprint and (is_recent or _is_alive(clone.session)):
+                    clone.idle_since = None
+                    return clone
+                self._release(clone)
+        return None
+
+    def _create(self, user: Any, fingerprint: _Fingerprint) -> _Clone:
+        clone = _Clone(user.cloneSession(), fingerprint)
+        session = clone.session
+        with self._lock:
+            self._clones.append(clone)
+            if not self._is_attached:
+                self._is_attached = True
+                self._attach(user.client)
+        try:
+            _adopt(session.client, user.client)
+            # Spark's copy is in the default catalog, where the same names mean other tables.
+            if fingerprint.catalog != "spark_catalog" or "spark.sql.defaultCatalog" in fingerprint.settings:
+                session.sql(f"USE {quote_identifier(fingerprint.catalog)}.{fingerprint.schema}".removesuffix("."))
+            # Another thread may have changed a setting since the fingerprint was taken.
+            get_state(session).inherited = session.conf.getAll
+        except BaseException:
+            self._release(clone)
+            raise
+        return clone
+
+    def _release(self, clone: _Clone) -> None:
+        with contextlib.suppress(ValueError):
+            self._clones.remove(clone)
+        # `stop` would also end a local server that the user's session still needs.
+        with contextlib.suppress(Exception), contextlib.closing(clone.session.client) as client:
+            client.set_retry_policies([])
+            client.release_session()
+
+    def _release_all(self) -> None:
+        for clone in list(self._clones):
+            self._release(clone)
+
+    def _attach(self, client: Any) -> None:
+        """Wrap the methods of the user's client that concern its clones."""
+        self._watch(client, "execute_command", _is_definition)
+        self._watch(client, "to_table", _drops_view)
+        # This one registers functions and data sources.
+        self._watch(client, "_execute", lambda request: True)
+        self._watch(client, "add_artifacts", lambda path: True)
+        for name in ("interrupt_all", "interrupt_tag", "interrupt_operation"):
+            setattr(client, name, functools.partial(self._interrupt, name, getattr(client, name)))
+        release_session = client.release_session
+
+        def release_with_clones() -> None:
+            atexit.unregister(self._release_all)
+            self._release_all()
+            release_session()
+
+        client.release_session = release_with_clones
+        atexit.register(self._release_all)
+
+    def _watch(self, client: Any, name: str, is_change: Callable[[Any], bool]) -> None:
+        send = getattr(client, name)
+
+        def send_and_count(*arguments: Any, **options: Any) -> Any:
+            try:
+                return send(*arguments, **options)
+            finally:
+                if not arguments or is_change(arguments[0]):
+                    self._definitions += 1
+
+        setattr(client, name, send_and_count)
+
+    def _interrupt(self, name: str, interrupt: Callable[..., Any], *arguments: Any, **options: Any) -> list[str]:
+        interrupted = list(interrupt(*arguments, **options))
+        for clone in list(self._clones):
+            if clone.idle_since is None:
+                # The clone may have been released meanwhile.
+                with contextlib.suppress(Exception):
+                    interrupted += getattr(clone.session.client, name)(*arguments, **options)
+        return interrupted
+
+
+def _adopt(client: Any, original: Any) -> None:
+    vars(client).update({name: vars(original)[name] for name in SHARED_MEMBERS if name in vars(original)})
+    # At exit, this would retry a stopped server for ten minutes.
+    for name in ("_cleanup_ml_cache", "_on_exit"):
+        if hasattr(client, name):
+            atexit.unregister(getattr(client, name))
+
+    def close_channel() -> None:
+        # PySpark's own `close` also shuts down a thread pool that all clients share.
+        if not client.is_closed:
+            client._closed = True
+            client._channel.close()
+
+    client.close = close_channel
+
+
+def _is_alive(session: SparkSession) -> bool:
+    try:
+        session.conf.get("spark.sql.session.timeZone")
+    except Exception:
+        return False
+    return True
+
+
+def _is_definition(command: Any) -> bool:
+    if command.HasField("create_dataframe_view"):
+        return not command.create_dataframe_view.name.startswith(VIEW_PREFIX)
+    return bool(DEFINITION.search(command.sql_command.SerializeToString()))
+
+
+def _drops_view(plan: Any) -> bool:
+    name = plan.root.catalog.drop_temp_view.view_name
+    return bool(name) and not name.startswith(VIEW_PREFIX)

@@ -1,0 +1,92 @@
+"""Move a DataFrame between a session and its clones, for which PySpark has no call. Runs no Spark job.
+
+A Spark Connect server analyzes a plan again for each action, with the views, checkpoints and settings of the session
+that sends it. Only a temporary view keeps a plan as it was analyzed, and only a global one crosses sessions.
+
+Affects: PySpark 4.0 to 4.2.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import uuid
+import weakref
+from collections import deque
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from lakelog.storage.errors import is_unsupported
+from lakelog.storage.location import is_connect_session
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, SparkSession
+
+VIEW_PREFIX = "lakelog_moved_"
+
+
+class _View(NamedTuple):
+    spark: SparkSession
+    name: str
+    # The source may own a checkpoint or temporary files.
+    source: DataFrame
+
+
+# A finalizer must not send a request, so the next move drops these.
+_unused_views: deque[_View] = deque()
+
+
+def move_frame(frame: DataFrame, spark: SparkSession) -> DataFrame:
+    """Return a DataFrame as its own session has analyzed it, to be run under the settings of another."""
+    if frame.sparkSession is spark:
+        return frame
+    if not is_connect_session(spark):
+        return _rebind(frame, spark)
+    try:
+        return _move_through_views(frame, spark)
+    except Exception as error:
+        if not is_unsupported(error):
+            raise
+    return _rebind(frame, spark)
+
+
+def move_result(frame: DataFrame, spark: SparkSession) -> DataFrame:
+    """Do what `move_frame` does, but without a view if the other session can analyze the plan itself.
+
+    That is not so for time travel, which Delta's retention check may reject at any later action.
+    """
+    source: Any = frame
+    if frame.sparkSession is not spark and is_connect_session(spark):
+        with contextlib.suppress(Exception):
+            if b" VERSION AS OF " not in source._plan.plan(source.sparkSession.client).SerializeToString():
+                moved = _rebind(frame, spark)
+                moved.schema  # noqa: B018
+                return moved
+    return move_frame(frame, spark)
+
+
+def _rebind(frame: Any, spark: Any) -> DataFrame:
+    if is_connect_session(spark):
+        plan = frame._plan
+    else:
+        dataset = getattr(spark._jvm, "org.apache.spark.sql.classic.Dataset")
+        plan = dataset.ofRows(spark._jsparkSession, frame._jdf.logicalPlan())
+    moved: DataFrame = type(frame)(plan, spark)
+    return moved
+
+
+def _move_through_views(frame: DataFrame, spark: SparkSession) -> DataFrame:
+    while _unused_views:
+        # Its session may have ended.
+        with contextlib.suppress(Exception):
+            unused = _unused_views.popleft()
+            unused.spark.catalog.dropTempView(unused.name)
+    name = f"{VIEW_PREFIX}{uuid.uuid4().hex}"
+    frame.createGlobalTempView(name)
+    try:
+        schema = spark.conf.get("spark.sql.globalTempDatabase", "global_temp")
+        # Unlike the global view, this one is private and ends with its session.
+        spark.table(f"{schema}.{name}").createTempView(name)
+    finally:
+        spark.catalog.dropGlobalTempView(name)
+    moved = spark.table(name)
+    weakref.finalize(moved._plan, _unused_views.append, _View(spark, name, frame))
+    return moved

@@ -1,0 +1,224 @@
+"""Operations leave no trace in the user's session, and still see all that is in it."""
+
+import contextlib
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from pyspark.errors import AnalysisException
+
+from lakelog import InvalidConfig, Lake
+from lakelog.job.running.engines import Engines
+from lakelog.model.names import TableRef
+from lakelog.model.waiting import run_in_background
+from lakelog.storage import history, own_session, tables
+from lakelog.storage.location import is_connect_session
+from lakelog.storage.operation_conf import IDEMPOTENT_WRITE_SETTINGS, LASTING_SETTINGS, SHUFFLE_PARTITIONS
+from lakelog.storage.session_state import get_state
+from lakelog.storage.statement import lock_for_commit, small_statement
+from lakelog.storage.workarounds import connect_clone
+from tests.platforms.connect_server import connect_to
+from tests.sessions import create_session
+from tests.storage.deltars.damages import create_three_versions
+
+TIME_ZONE = "spark.sql.session.timeZone"
+over_connect = pytest.mark.parametrize("user", ["connect"], indirect=True)
+
+
+@pytest.fixture(params=["classic", "connect"])
+def user(request, spark):
+    with contextlib.ExitStack() as stack:
+        session = create_session(spark)
+        if request.param == "connect":
+            session = stack.enter_context(connect_to(session))
+        session.conf.unset(SHUFFLE_PARTITIONS)
+        # Delta adds settings of its own with a session's first query.
+        session.sql("SELECT 1").collect()
+        yield session
+
+
+@contextlib.contextmanager
+def watch_settings(session):
+    """Yield the names of the settings that a second thread sees change."""
+    before = session.conf.getAll
+    changed = set()
+
+    def compare():
+        changed.update(name for name, _ in before.items() ^ session.conf.getAll.items())
+
+    def watch(ended):
+        while not ended.wait(0.1):
+            compare()
+
+    with run_in_background(watch):
+        yield changed
+    compare()
+
+
+def call_in_thread(work):
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(work).result()
+
+
+def set_transaction(session):
+    for name in IDEMPOTENT_WRITE_SETTINGS:
+        session.conf.set(name, "1")
+
+
+def test_operations_change_no_setting_and_exchange_dataframes(user, tmp_path):
+    set_transaction(user)
+    lake = Lake(user, str(tmp_path / "lake"))
+    expired = create_three_versions(tmp_path / "expired")
+    with watch_settings(user) as changed:
+        topic = lake.create_topic("t", key="id BIGINT", value="n BIGINT")
+        user.range(2).createTempView("wanted")
+        user.sql("CREATE TEMPORARY FUNCTION twice(n BIGINT) RETURNS BIGINT RETURN 2 * n")
+        topic.append(user.table("wanted").selectExpr("id", "id + 1 AS n"), select=["id", "twice(n) AS n"])
+        fresh = topic.latest(fresh=True)
+        topic.register()
+
+    assert changed == set()
+    assert lake.spark is topic.spark is fresh.sparkSession is user
+    with pytest.raises(AnalysisException, match="deletedFileRetentionDuration"):
+        user.sql(tables.build_version_query(expired, 0)).collect()
+    user.conf.set(SHUFFLE_PARTITIONS, "1")
+    assert sorted(row["n"] for row in fresh.join(user.table("wanted"), "id").collect()) == [2, 4]
+    assert user.table("t").columns == topic.latest().union(fresh).columns
+
+
+def test_a_retry_during_a_commit_writes_no_duplicate(user, tmp_path):
+    path = str(tmp_path / "mine")
+    set_transaction(user)
+    writer = user.range(1).write.format("delta").mode("append")
+    writer.save(path)
+    table = TableRef.of(str(tmp_path), "t", "bronze")
+    with own_session.run_operation(user), lock_for_commit(own_session.resolve(user), table, creating=True):
+        call_in_thread(lambda: writer.save(path))
+    assert len(user.read.format("delta").load(path).collect()) == 1
+
+
+@pytest.mark.parametrize("can_clone", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_a_stream_that_starts_during_a_small_statement_keeps_its_partitions(user, tmp_path, can_clone):
+    get_state(user).platform.can_clone = can_clone
+    (tmp_path / "in").mkdir()
+    (tmp_path / "in" / "1.txt").write_text("a\n")
+    writer = user.readStream.text(str(tmp_path / "in")).writeStream.format("noop").trigger(availableNow=True)
+    with own_session.run_operation(user), small_statement(own_session.resolve(user)):
+        call_in_thread(lambda: writer.start(checkpointLocation=str(tmp_path / "state")).awaitTermination())
+    assert f'"{SHUFFLE_PARTITIONS}":"200"' in (tmp_path / "state/offsets/0").read_text()
+
+
+def test_a_retained_version_stays_readable_in_the_users_session(user, tmp_path):
+    table = create_three_versions(tmp_path / "table")
+    with own_session.run_operation(user):
+        rows = own_session.hand_over(history.read_pinned(own_session.resolve(user), table, 0))
+    assert [row["n"] for row in rows.union(user.range(7, 8)).collect()] == [0, 7]
+
+
+def test_each_operation_sees_what_the_user_has_changed(user):
+    def query(expression):
+        with own_session.run_operation(user):
+            return own_session.resolve(user).sql(f"SELECT {expression}").collect()[0][0]
+
+    assert query("1") == 1
+    user.conf.set(TIME_ZONE, "Asia/Tokyo")
+    assert query("current_timezone()") == "Asia/Tokyo"
+    user.sql("SELECT 2").createTempView("mine")
+    assert query("* FROM mine") == 2
+    user.sql("CREATE OR REPLACE TEMP VIEW mine AS SELECT 3")
+    assert query("* FROM mine") == 3
+    user.udf.register("four", lambda: 4, "INT")
+    assert query("typeof(four())") == "int"
+    user.catalog.dropTempView("mine")
+    with pytest.raises(AnalysisException, match="TABLE_OR_VIEW_NOT_FOUND"):
+        query("* FROM mine")
+    user.sql("CREATE SCHEMA chosen")
+    user.catalog.setCurrentDatabase("chosen")
+    assert query("current_schema()") == "chosen"
+    user.sql("DROP SCHEMA chosen")
+
+
+@pytest.mark.parametrize(
+    ("user", "way"),
+    [("classic", "tag"), ("classic", "all"), ("classic", "group"), ("connect", "tag"), ("connect", "all")],
+    indirect=["user"],
+)
+def test_the_user_cancels_the_jobs_of_all_threads(user, tmp_path, way):
+    if way == "group" and is_connect_session(user):
+        pytest.skip("Spark Connect has no job groups")
+    engines = Engines(None, lambda: Lake(user, str(tmp_path)))
+    engines.start_spark()
+    engines.parallel = 2
+    errors = []
+
+    def sleep_in_spark(own, item):
+        try:
+            own.start_spark().spark.sql("SELECT reflect('java.lang.Thread', 'sleep', 10L) FROM range(2000)").collect()
+        except Exception as error:
+            errors.append(str(error))
+
+    user.addTag("mine")
+    if way == "group":
+        user.sparkContext.setJobGroup("mine", "")
+    apply_labels = own_session.capture_job_labels(user)
+    caller = threading.Thread(target=lambda: (apply_labels(), engines.for_each("ab", sleep_in_spark)))
+    caller.start()
+    cancel = {
+        "tag": lambda: user.interruptTag("mine"),
+        "all": lambda: user.interruptAll(),
+        "group": lambda: user.sparkContext.cancelJobGroup("mine"),
+    }
+    while caller.is_alive():
+        time.sleep(0.3)
+        cancel[way]()
+    if way == "group":
+        user.sparkContext.setLocalProperty("spark.jobGroup.id", None)
+    assert ["CANCEL" in error.upper() for error in errors] == [True, True]
+
+
+def test_later_operations_compile_no_code_again(user, spark):
+    if is_connect_session(spark):
+        pytest.skip("counts classes in the JVM")
+    user.conf.set("spark.sql.codegen.factoryMode", "FALLBACK")
+    compiled = spark._jvm.org.apache.spark.metrics.source.CodegenMetrics.METRIC_COMPILATION_TIME()
+    counts = [compiled.getCount()]
+    for _ in range(2):
+        with own_session.run_operation(user):
+            own_session.resolve(user).sql("SELECT id * 31 FROM range(1)").collect()
+        counts.append(compiled.getCount())
+    assert counts[0] < counts[1] == counts[2]
+
+
+@pytest.mark.classic("stops its client")
+def test_connect_clones_are_replaced_and_released(spark, monkeypatch):
+    monkeypatch.setattr(connect_clone, "TRUST_SECONDS", 0)
+    borrow = own_session.open_scope()(own_session.resolve)
+    with connect_to(spark) as client:
+        expired = borrow(client)
+        assert borrow(client) is expired
+        expired.client.release_session()
+        outdated = borrow(client)
+        client.conf.set(TIME_ZONE, "Asia/Tokyo")
+        last = borrow(client)
+        assert [clone.is_stopped for clone in (expired, outdated, last)] == [True, True, False]
+    assert last.is_stopped
+
+
+@pytest.mark.long
+@over_connect
+def test_without_a_clone_no_lasting_setting_changes(user, tmp_path, monkeypatch):
+    monkeypatch.delattr(type(user), "cloneSession")
+    user.conf.set("spark.sql.adaptive.enabled", "true")
+    topic = Lake(user, str(tmp_path / "lake")).create_topic("t", key="id BIGINT", value="n BIGINT")
+    set_transaction(user)
+    with pytest.raises(InvalidConfig, match="txnAppId"):
+        topic.append([{"id": 1, "n": 1}])
+    for name in IDEMPOTENT_WRITE_SETTINGS:
+        user.conf.unset(name)
+
+    with watch_settings(user) as changed:
+        topic.append([{"id": 1, "n": 2}])
+        topic.merge()
+        assert [row["n"] for row in topic.latest(fresh=True).collect()] == [2]
+    assert changed and changed.isdisjoint(LASTING_SETTINGS)
