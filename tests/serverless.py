@@ -93,6 +93,23 @@ def _restrict_streams(patch: pytest.MonkeyPatch, writer: Any) -> None:
     patch.setattr(writer, "start", require_checkpoint)
 
 
+def _reject_noop(patch: pytest.MonkeyPatch, writer: Any, action: str) -> None:
+    """Fail a write to the ``noop`` format, which is not among those that the platform lists."""
+    from pyspark.errors import AnalysisException
+
+    set_format = writer.format
+
+    def reject(*_: Any, **__: Any) -> None:
+        raise AnalysisException("[UNSUPPORTED_DATA_SOURCE_WRITE] The data source noop is not supported.")
+
+    def restrict_format(self: Any, source: str) -> Any:
+        if source == "noop":
+            setattr(self, action, reject)
+        return set_format(self, source)
+
+    patch.setattr(writer, "format", restrict_format)
+
+
 @contextlib.contextmanager
 def simulate_serverless(spark: SparkSession, *, allows_checkpoints: bool = False) -> Iterator[SparkSession]:
     """Apply the serverless restrictions for the duration of a block."""
@@ -113,5 +130,8 @@ def simulate_serverless(spark: SparkSession, *, allows_checkpoints: bool = False
         patch.setattr(type(spark), "newSession", _make_unsupported("newSession"), raising=False)
         patch.setattr(frame, "rdd", property(_make_unsupported("rdd")), raising=False)
         patch.setattr(frame, "storageLevel", property(_make_unsupported("storageLevel")))
-        _restrict_streams(patch, type(spark.readStream.format("rate").load().writeStream))
+        stream_writer = type(spark.readStream.format("rate").load().writeStream)
+        _restrict_streams(patch, stream_writer)
+        _reject_noop(patch, stream_writer, "start")
+        _reject_noop(patch, type(spark.range(1).write), "save")
         yield spark

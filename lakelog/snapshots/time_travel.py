@@ -317,7 +317,9 @@ def has_matching_rows(log: TopicLog, entry: SnapshotEntry, condition: str) -> bo
 def require_readable(log: TopicLog, entry: SnapshotEntry) -> None:
     """Scan the entire snapshot, and raise `Damaged` if one of its files is missing or corrupt."""
     with translate_snapshot_errors(log, entry):
-        read_stored(log, locate(log, entry)).write.format("noop").mode("overwrite").save()
+        # Spark cannot find the last row without reading every column of every file.
+        last = F.last(F.struct("*")).cast("string")
+        read_stored(log, locate(log, entry)).agg(F.length(last)).collect()
 
 
 @contextlib.contextmanager

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.model.text import format_count, format_size
 from lakelog.model.waiting import run_in_background
+from lakelog.storage.workarounds.jvm import list_active_stages
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -54,10 +55,7 @@ def read_activity(watched: Watched) -> Activity | None:
     """Sum the progress of the active stages. Return None if there are none, or over Spark Connect."""
     try:
         spark: Any = watched() if callable(watched) else watched
-        context = spark.sparkContext
-        stages = list(
-            map(context._jsc.sc().statusStore().lastStageAttempt, context.statusTracker().getActiveStageIds())
-        )
+        stages = list_active_stages(spark)
         activity = Activity(
             finished_tasks=sum(stage.numCompleteTasks() for stage in stages),
             tasks=sum(stage.numTasks() for stage in stages),

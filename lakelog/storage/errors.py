@@ -141,8 +141,8 @@ def build_damaged_file_error(table: object, problem: str) -> Damaged:
         else ""
     )
     return Damaged(
-        f"{table}: {problem.rstrip('.')}. A file of the table is missing or corrupt. Restore it from a backup before"
-        f" continuing.{rebuild_advice}"
+        f"{table}: {problem.rstrip('.')}. A file of the table is missing or corrupt.",
+        fix=f"Restore it from a backup before continuing.{rebuild_advice}",
     )
 
 

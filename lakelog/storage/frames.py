@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 import uuid
 import weakref
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Mapping, Sequence, Set
 from typing import TYPE_CHECKING, Any
 
 from lakelog.model import limits
@@ -18,6 +17,9 @@ from lakelog.storage.errors import is_unsupported
 from lakelog.storage.file_reader import create_reader
 from lakelog.storage.location import is_connect_session
 from lakelog.storage.workarounds import connect_client
+from lakelog.storage.workarounds.checkpoints import activate_session as activate_session
+from lakelog.storage.workarounds.checkpoints import get_plan
+from lakelog.storage.workarounds.checkpoints import seal_checkpoint as seal_checkpoint
 from lakelog.storage.workarounds.frame_transfer import move_frame
 
 if TYPE_CHECKING:
@@ -165,26 +167,6 @@ def sum_columns(rows: DataFrame, **columns: Column) -> dict[str, int]:
     return {name: int(row[name]) for name in columns}
 
 
-@contextlib.contextmanager
-def activate_session(spark: SparkSession) -> Iterator[None]:
-    """Temporarily make a Spark Connect session this thread's active session. Does nothing for classic sessions.
-
-    pyspark 4.1.3 binds checkpointed DataFrames to the active session, whose server may not know them, and also uses
-    that session to parse type strings.
-    """
-    session: Any = spark
-    if not is_connect_session(session):
-        yield
-        return
-    active = type(session)._active_session
-    before = getattr(active, "session", None)
-    active.session = session
-    try:
-        yield
-    finally:
-        active.session = before
-
-
 def parse_type(spark: SparkSession, text: str, *, what: str) -> DataType:
     """Parse a type with `parse_declared_type` in this session. Runs no Spark job."""
     with activate_session(spark):
@@ -229,19 +211,6 @@ def checkpoint_lazily(frame: DataFrame, *, deserialized: bool = False, ordered: 
     return _checkpoint_to_files(frame, ordered)
 
 
-def seal_checkpoint(rows: DataFrame) -> None:
-    """Make lost blocks of an evaluated checkpoint an error, because its source might return other rows next time.
-
-    Spark does that after any job except a Spark Connect ``collect``, so only there does this run a statement.
-    """
-    if is_connect_session(rows.sparkSession) and type(rows._plan).__name__ == "CachedRemoteRelation":
-        try:
-            rows.select(F.lit(1)).limit(1).write.format("noop").mode("append").save()
-        except Exception as error:
-            if not (is_unsupported(error) or "noop" in str(error).partition("\n")[0]):
-                raise
-
-
 def _checkpoint_to_files(frame: DataFrame, ordered: bool) -> DataFrame:
     """Write rows to temporary Parquet files and read them back. The files are removed when no plan needs them."""
     spark = frame.sparkSession
@@ -261,7 +230,7 @@ def _checkpoint_to_files(frame: DataFrame, ordered: bool) -> DataFrame:
         scratch.discard(location)
         raise
     # Derived Spark Connect plans refer to this one. Classic plans live in the JVM, so their files stay until exit.
-    weakref.finalize(rows._plan if is_connect_session(spark) else spark, scratch.discard, location)
+    weakref.finalize(get_plan(rows) if is_connect_session(spark) else spark, scratch.discard, location)
     # A mounted file system may not list new files yet.
     if 0 < scratch.measure(location) <= limits.SINGLE_TASK_MAX_BYTES:
         rows = row_order.restore_partitions(rows, POSITION, 1) if ordered else rows.coalesce(1)
@@ -300,5 +269,5 @@ def _checkpoint_locally(frame: DataFrame, deserialized: bool) -> DataFrame:
                 rows = run_checkpoint(session.table(view))
             finally:
                 session.catalog.dropTempView(view)
-    connect_client.keep_plan(rows._plan)
+    connect_client.keep_plan(get_plan(rows))
     return rows  # type: ignore[no-any-return]

@@ -93,6 +93,8 @@ IDEMPOTENT_WRITE_SETTINGS = ("spark.databricks.delta.write.txnAppId", "spark.dat
 # Delta rejects versions older than the deleted-file retention even if their files exist. lakelog turns this off for the
 # versions that it retains.
 ENFORCE_RETENTION = "spark.databricks.delta.vacuum.enforceTimeTravelWithinDeletedFileRetentionDuration"
+# Without this, a Spark Connect server cuts an error short and leaves out its causes.
+ENRICH_ERRORS = "spark.sql.connect.enrichError.enabled"
 # A session that cannot be cloned keeps these, because another thread's query could suffer from a change for good.
 LASTING_SETTINGS = frozenset(
     {
@@ -118,6 +120,7 @@ STATEMENT_SETTINGS = (
     BATCH_ROWS,
     USER_METADATA,
     ENFORCE_RETENTION,
+    ENRICH_ERRORS,
     *NO_CODEGEN_CONF,
     *IDEMPOTENT_WRITE_SETTINGS,
 )

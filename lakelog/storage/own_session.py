@@ -19,6 +19,7 @@ from lakelog.storage.session_state import get_state, get_user_session
 from lakelog.storage.workarounds import classic_clone
 from lakelog.storage.workarounds.conf_requests import is_connection_error
 from lakelog.storage.workarounds.connect_clone import ClonePool
+from lakelog.storage.workarounds.error_causes import show_causes
 from lakelog.storage.workarounds.frame_transfer import move_result
 
 if TYPE_CHECKING:
@@ -75,6 +76,8 @@ def resolve(spark: SparkSession) -> SparkSession:
         return user
     if user not in scope.clones:
         scope.clones[user] = _borrow(user, scope.cleanup)
+        if is_connect_session(user):
+            show_causes(scope.clones[user], when=is_in_scope)
     return scope.clones[user]
 
 

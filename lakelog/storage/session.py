@@ -9,7 +9,7 @@ import contextlib
 import os
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from lakelog.storage.local_spark import prerequisites
 from lakelog.storage.local_spark.startup import DELTA_CONF as DELTA_CONF
@@ -18,6 +18,7 @@ from lakelog.storage.local_spark.startup import get_active_session
 from lakelog.storage.local_spark.startup import local_session as local_session
 from lakelog.storage.store_settings import HADOOP, HADOOP_PREFIXES
 from lakelog.storage.versions import require_supported_spark
+from lakelog.storage.workarounds.jvm import get_jvm, read_hadoop_conf
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -50,9 +51,9 @@ def get_launcher_session(environment: Mapping[str, str] = os.environ) -> SparkSe
 
 def read_store_settings(spark: SparkSession, prefixes: tuple[str, ...]) -> dict[str, str]:
     """Read a classic session's Hadoop settings for object stores, and its startup settings with these prefixes."""
-    hadoop = spark._jsparkSession.sessionState().newHadoopConf()
-    settings = {name: value for name, value in spark._sc.getConf().getAll() if name.startswith(prefixes)}
-    jvm: Any = spark._jvm
+    hadoop = read_hadoop_conf(spark)
+    settings = {name: value for name, value in spark.sparkContext.getConf().getAll() if name.startswith(prefixes)}
+    jvm = get_jvm(spark)
     settings[HADOOP_VERSION] = jvm.org.apache.hadoop.util.VersionInfo.getVersion()
     for prefix in HADOOP_PREFIXES:
         settings |= {HADOOP + prefix + name: value for name, value in hadoop.getPropsWithPrefix(prefix).items()}
@@ -67,7 +68,7 @@ def is_running() -> bool:
 def collect_java_garbage(spark: SparkSession) -> None:
     """Run a full garbage collection in a classic session's JVM, after which Spark deletes unused shuffle files."""
     with contextlib.suppress(Exception):
-        jvm: Any = spark._jvm
+        jvm = get_jvm(spark)
         jvm.java.lang.System.gc()
 
 
@@ -79,7 +80,7 @@ def count_cores(spark: SparkSession | None) -> int:
     if spark is None:
         return os.cpu_count() or 1
     with contextlib.suppress(Exception):
-        return int(spark._sc.defaultParallelism)
+        return int(spark.sparkContext.defaultParallelism)
     with contextlib.suppress(Exception):
         # Spark gives a range one split for each core.
         plan = spark.sql("EXPLAIN SELECT * FROM range(1000000)").collect()[0][0]

@@ -20,6 +20,7 @@ from lakelog.storage.location import is_connect_session
 from lakelog.storage.offered_session import offer_session
 from lakelog.storage.operation_conf import (
     ENFORCE_RETENTION,
+    ENRICH_ERRORS,
     FILES_PER_PARTITION,
     LASTING_SETTINGS,
     MAX_SNAPSHOT_PARTITIONS,
@@ -78,6 +79,8 @@ def _begin_operation(spark: SparkSession, state: SessionState, layer: Layer, kee
         if is_connect_session(spark):
             # The server analyzes a retained version again for each action. `tables.read` keeps the check for others.
             layer.values = {**layer.values, ENFORCE_RETENTION: "false"}
+            if state.current[ENRICH_ERRORS] is not None:
+                layer.values = {**layer.values, ENRICH_ERRORS: "true"}
         state.is_tuned = state.current[SNAPSHOT_PARTITIONS] is None
         position = len(state.layers)
     state.operations.append(layer)

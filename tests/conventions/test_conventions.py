@@ -30,21 +30,10 @@ BANNED_CALLS = {
     "toPandas": "show.frame, or collect a bounded result",
 }
 # Exceptions for the modules that first check for a classic session.
-CLASSIC = {
-    ("storage.activity", "sparkContext"),
-    ("storage.activity", "_jsc"),
-    ("storage.checkpoint_scope", "_jdf"),
-    ("storage.checkpoint_scope", "rdd"),
-    ("storage.frames", "createGlobalTempView"),
-    ("storage.stopping", "sparkContext"),
-    ("storage.stopping", "_jvm"),
-    ("storage.session", "_jvm"),
-    ("sources.kafka.compaction", "_jvm"),
-    ("storage.local_spark.class_path", "_jvm"),
-    ("storage.local_spark.startup", "_jvm"),
-    ("storage.session", "_jsparkSession"),
-    ("storage.object_store", "sparkContext"),
-}
+CLASSIC = {("storage.session", "sparkContext"), ("storage.object_store", "sparkContext")}
+WORKAROUNDS = "storage.workarounds."
+# Public, despite the underscore: members of named tuples, and the error codes of Kafka's client.
+PUBLIC_MEMBERS = {"_asdict", "_fields", "_replace", "_PARTITION_EOF", "_TIMED_OUT", "_TRANSPORT"}
 BANNED_OPTIONS = {"inferSchema": "the types the topic declares", "mergeSchema": "Topic.configure(value=…)"}
 # Exceptions for reading input files.
 ALLOWED_READ_OPTIONS = {("ingest.files.parquet", "mergeSchema")}
@@ -59,7 +48,7 @@ BANNED_KEYWORDS = {
     "continuous": "trigger(availableNow=True)",
 }
 # Modules that may change session settings, because they tolerate a session that rejects the change.
-SETTERS = ("storage.conf_requests", "storage.session", "storage.redaction")
+SETTERS = ("storage.workarounds.conf_requests", "storage.redaction")
 BANNED_NAMES = ("utils", "util", "helpers", "common", "base", "core", "manager", "misc")
 # Registry hosts and machine-specific paths, split so that this file does not match them.
 BANNED_LOCATIONS = [
@@ -83,6 +72,52 @@ def is_conf_change(node: ast.AST) -> bool:
     )
 
 
+def get_member_name(node: ast.AST) -> str:
+    """Return the name in ``x.name`` or in a call such as ``getattr(x, "name")``, or else an empty string."""
+    if isinstance(node, ast.Call) and getattr(node.func, "id", "") in ("getattr", "hasattr", "setattr"):
+        return str(node.args[1].value) if isinstance(node.args[1], ast.Constant) else ""
+    return node.attr if isinstance(node, ast.Attribute) else ""
+
+
+def test_only_workarounds_use_private_members_of_other_libraries() -> None:
+    modules = [(path, tree) for path, tree in parse_modules() if not get_module_name(path).startswith(WORKAROUNDS)]
+    known = set(PUBLIC_MEMBERS)
+    used = {}
+    for path, tree in modules:
+        for node in ast.walk(tree):
+            name = get_member_name(node)
+            if isinstance(node, ast.FunctionDef):
+                known.add(node.name)
+            elif isinstance(node, ast.Attribute) and getattr(node.value, "id", "") in ("self", "cls"):
+                known.add(name)
+            elif name.startswith("_") and not name.startswith("__"):
+                used[name] = f"{path.name}:{node.lineno}"
+    assert {name: location for name, location in used.items() if name not in known} == {}
+
+
+def test_workarounds_name_their_versions() -> None:
+    texts = {
+        path.name: ast.get_docstring(tree)
+        for path, tree in parse_modules()
+        if path.parent.name == "workarounds" and path.stem != "__init__"
+    }
+    assert texts and [name for name, text in texts.items() if "\nAffects: " not in text] == []
+
+
+def test_public_methods_are_operations() -> None:
+    # These only read table properties, or open their operations themselves.
+    exempt = {"is_lake", "topics", "topic", "refresh", "describe", "sql"}
+    undecorated = {
+        method.name
+        for _, tree in parse_modules()
+        for owner in tree.body
+        if isinstance(owner, ast.ClassDef) and owner.name in ("Lake", "BaseLake", "Topic")
+        for method in owner.body
+        if isinstance(method, ast.FunctionDef) and not method.name.startswith("_") and not method.decorator_list
+    }
+    assert undecorated == exempt
+
+
 def test_no_banned_calls() -> None:
     violations = []
     for path, tree in parse_modules():
@@ -93,6 +128,7 @@ def test_no_banned_calls() -> None:
                 and node.attr in BANNED_CALLS
                 and ast.unparse(node) != "functools.cache"
                 and (get_module_name(path), node.attr) not in CLASSIC
+                and not get_module_name(path).startswith(WORKAROUNDS)
             ):
                 violations.append(f"{location} .{node.attr}: use {BANNED_CALLS[node.attr]}")
             elif is_conf_change(node) and get_module_name(path) not in SETTERS:

@@ -6,15 +6,22 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from pyspark.errors import AnalysisException
+from pyspark.errors import AnalysisException, PySparkException
 
 from lakelog import InvalidConfig, Lake
+from lakelog.job.leases.lease import LEASE_TAKEN
 from lakelog.job.running.engines import Engines
 from lakelog.model.names import TableRef
 from lakelog.model.waiting import run_in_background
 from lakelog.storage import history, own_session, tables
+from lakelog.storage.errors import has_error_marker
 from lakelog.storage.location import is_connect_session
-from lakelog.storage.operation_conf import IDEMPOTENT_WRITE_SETTINGS, LASTING_SETTINGS, SHUFFLE_PARTITIONS
+from lakelog.storage.operation_conf import (
+    ENRICH_ERRORS,
+    IDEMPOTENT_WRITE_SETTINGS,
+    LASTING_SETTINGS,
+    SHUFFLE_PARTITIONS,
+)
 from lakelog.storage.session_state import get_state
 from lakelog.storage.statement import lock_for_commit, small_statement
 from lakelog.storage.workarounds import connect_clone
@@ -222,3 +229,20 @@ def test_without_a_clone_no_lasting_setting_changes(user, tmp_path, monkeypatch)
         topic.merge()
         assert [row["n"] for row in topic.latest(fresh=True).collect()] == [2]
     assert changed and changed.isdisjoint(LASTING_SETTINGS)
+
+
+@over_connect
+@pytest.mark.parametrize("can_clone", [True, False])
+def test_a_failed_guard_is_recognized_where_the_server_hides_causes(user, tmp_path, can_clone):
+    def is_recognized(session):
+        rows = session.range(0, 2, 1, 1).selectExpr(f"if(id = 1, raise_error('{LEASE_TAKEN}'), id) AS id")
+        with pytest.raises(PySparkException) as failure:
+            rows.write.mode("overwrite").parquet(str(tmp_path / "out"))
+        return has_error_marker(failure.value, LEASE_TAKEN)
+
+    get_state(user).platform.can_clone = can_clone
+    user.conf.set("spark.sql.connect.serverStacktrace.enabled", "false")
+    user.conf.set(ENRICH_ERRORS, "false")
+    with own_session.run_operation(user):
+        assert is_recognized(own_session.resolve(user))
+    assert not is_recognized(user)

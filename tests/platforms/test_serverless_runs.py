@@ -11,7 +11,7 @@ from lakelog.job.commands.self_test import DERBY_DRIVER
 from lakelog.publishing import target
 from lakelog.sources.jdbc.connection import JdbcConnection
 from lakelog.sources.jdbc.source import JdbcSource
-from lakelog.storage import commit_cache, tables
+from lakelog.storage import commit_cache, frames, tables
 from tests.conftest import CONNECT, QUICK
 from tests.job.catalogs import Orders, count_started_jobs, create_schema
 from tests.job.runs import run
@@ -83,3 +83,29 @@ def test_adopt_a_table_and_replicate_a_database_into_it(serverless, scratch, tmp
 
     assert report.error is None
     assert sorted(map(tuple, spark.table(table).collect())) == [(2, 21), (3, 30)]
+
+
+@pytest.mark.long
+def test_runs_and_a_restore_where_local_checkpoints_are_allowed(client, clock, tmp_path):
+    with create_schema(client) as schema, simulate_serverless(client, allows_checkpoints=True):
+        orders = Orders.create(Lake(client, schema, clock=clock), tmp_path / "in")
+        orders.deliver("1.csv", {1: "new"})
+        orders.run()
+        orders.topic.snapshot("good")
+        orders.deliver("2.csv", {1: "wrong"})
+        orders.run()
+        assert orders.read_published() == {1: "wrong"}
+        orders.topic.restore("good", publish=True)
+        assert orders.read_published() == {1: "new"}
+
+
+@pytest.mark.classic("inspects the checkpoint in the JVM")
+def test_a_checkpoint_is_sealed_without_the_noop_format(spark, client):
+    with simulate_serverless(client, allows_checkpoints=True):
+        rows = frames.checkpoint_lazily(client.range(4))
+        rows.collect()
+        stored = spark._jsc.getPersistentRDDs()
+        blocks = stored[max(stored)]
+        assert not blocks.isCheckpointed()
+        frames.seal_checkpoint(rows)
+        assert blocks.isCheckpointed()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidConfig, InvalidRequest, LakelogError
+from lakelog.storage.workarounds.error_causes import get_stack_trace
 
 DATABASE_ERROR = re.compile(r"\b\w*(?:SQL\w*|Communications|Sql\w*)Exception\)?:? ([^\n]{1,300})")
 MISSING_DRIVER = re.compile(r"ClassNotFoundException|No suitable driver")
@@ -97,5 +98,5 @@ def translate_reason(database: str, reason: str) -> LakelogError:
 
 def describe_error(error: BaseException) -> str:
     """Return an error with its Java causes, which PySpark leaves out of its message."""
-    stack = getattr(error, "_stackTrace", None) or getattr(error, "_stacktrace", None) or ""
+    stack = get_stack_trace(error)
     return f"{error}\n{stack}"

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.sources.kafka import reader as kafka_reader
 from lakelog.sources.kafka.reader import Connection, TopicSpans
+from lakelog.storage.workarounds.jvm import get_jvm
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -64,7 +65,7 @@ def fetch_cleanups(spark: SparkSession, connection: Connection, topics: Collecti
     configuration, the result is `UNKNOWN_CLEANUP`.
     """
     try:
-        return _describe_topics(spark._jvm, connection, topics) if topics else {}
+        return _describe_topics(get_jvm(spark), connection, topics) if topics else {}
     except Exception as error:
         logging.getLogger("lakelog").debug("%s: cannot read the topic settings: %s", connection, type(error).__name__)
         return dict.fromkeys(topics, UNKNOWN_CLEANUP)

@@ -28,7 +28,7 @@ from lakelog.errors import (
 from lakelog.model.spark_functions import F
 from lakelog.model.waiting import wait_in_steps
 from lakelog.storage import filesystem, frames, scratch
-from lakelog.storage.errors import is_unsupported
+from lakelog.storage.errors import get_condition, is_unsupported
 from lakelog.storage.local_spark.startup import SHARES_CONSUMERS
 from lakelog.storage.session import get_conf
 
@@ -140,18 +140,22 @@ def _fetch_ends(spark: SparkSession, connection: Connection, topics: Mapping[str
 
 
 def _report_end_offsets(stream: DataFrame) -> Any:
-    """Run a stream once and return its end offsets. Use the scratch space if temporary checkpoints are rejected."""
+    """Run a stream once and return its end offsets.
+
+    Use the scratch space if the platform rejects temporary checkpoints or the ``noop`` format.
+    """
     spark = stream.sparkSession
     writer = stream.writeStream.format("noop").trigger(availableNow=True)
     with contextlib.ExitStack() as cleanup:
         try:
             query = writer.start()
         except Exception as error:
-            if not is_unsupported(error):
+            if not (is_unsupported(error) or get_condition(error).startswith("UNSUPPORTED_")):
                 raise
             directory = scratch.allocate(spark)
             cleanup.callback(scratch.discard, filesystem.resolve_client_location(spark, directory))
-            query = writer.option("checkpointLocation", directory).start()
+            writer = stream.select("offset").writeStream.format("parquet").trigger(availableNow=True)
+            query = writer.option("checkpointLocation", f"{directory}/checkpoint").start(f"{directory}/offsets")
         wait_in_steps(cast(Any, query).awaitTermination)  # It takes fractions of a second, despite its annotation.
         progress = query.lastProgress
     offsets = None if progress is None else json.loads(progress.json)["sources"][0]["endOffset"]

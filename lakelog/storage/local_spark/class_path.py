@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from lakelog.model.names import quote_literal
+from lakelog.storage.workarounds.jvm import get_jvm
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -25,7 +26,7 @@ def add_jar(spark: SparkSession, jar: Path) -> None:
     """
     library = jar.name.rpartition("-")[0]
     is_added = any(f"/{library}-" in row[0] for row in spark.sql("LIST JARS").collect())
-    jvm: Any = spark._jvm
+    jvm = get_jvm(spark)
     loader = jvm.java.lang.Thread.currentThread().getContextClassLoader()
     while loader is not None and not is_added:
         if loader.getClass().getName() == APPLICATION_LOADER:

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import contextlib
-import logging
 import re
 import subprocess
-import sys
 import traceback
 from collections.abc import Iterator
-from typing import Any
 
 from lakelog.errors import LakelogError, NotReady
 from lakelog.model.text import choose_hint
+from lakelog.storage.workarounds.jvm import get_jvm_process
+from lakelog.storage.workarounds.jvm import hide_py4j_logs as hide_py4j_logs
 
 STOPPED = re.compile(r"because SparkContext was shut down|Cannot call methods on a stopped SparkContext")
 # The operating system's words, which Python, Java and delta-rs all pass on.
@@ -79,29 +78,6 @@ def translate_crashes() -> Iterator[None]:
         raise crash from None
 
 
-@contextlib.contextmanager
-def hide_py4j_logs() -> Iterator[None]:
-    """Drop the tracebacks that Py4J and PySpark's accumulator server print when they lose the JVM."""
-    server = getattr(getattr(_get_context_class(), "_active_spark_context", None), "_accumulatorServer", None)
-
-    def handle_error(request: Any, address: Any) -> None:
-        if server is not None and not isinstance(sys.exc_info()[1], (EOFError, ConnectionError)):
-            type(server).handle_error(server, request, address)
-
-    if server is not None:
-        # This stays in place, because the server's thread may notice the loss after the block has ended.
-        server.handle_error = handle_error
-
-    def is_wanted(record: logging.LogRecord) -> bool:
-        return "py4j" not in record.pathname
-
-    logging.getLogger().addFilter(is_wanted)
-    try:
-        yield
-    finally:
-        logging.getLogger().removeFilter(is_wanted)
-
-
 def _is_disconnect(error: BaseException) -> bool:
     if isinstance(error, ConnectionError):
         modules = (frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__))
@@ -111,17 +87,8 @@ def _is_disconnect(error: BaseException) -> bool:
     return is_unanswered or type(error).__name__ == "Py4JNetworkError"
 
 
-def _get_context_class() -> Any:
-    return getattr(sys.modules.get("pyspark"), "SparkContext", None)
-
-
-def _get_jvm_process() -> Any:
-    """Return the JVM's `Popen` if this process started it, and otherwise None."""
-    return getattr(getattr(_get_context_class(), "_gateway", None), "proc", None)
-
-
 def _has_jvm_exited() -> bool:
-    process = _get_jvm_process()
+    process = get_jvm_process()
     with contextlib.suppress(subprocess.TimeoutExpired):
         return process is not None and process.wait(1) is not None
     return False
@@ -129,5 +96,5 @@ def _has_jvm_exited() -> bool:
 
 def _find_driver_memory() -> str | None:
     """Return the heap setting from the JVM's command line, which is still known after it has died."""
-    arguments = getattr(_get_jvm_process(), "args", ())
+    arguments = getattr(get_jvm_process(), "args", ())
     return next((argument for argument in arguments if argument.startswith("spark.driver.memory=")), None)

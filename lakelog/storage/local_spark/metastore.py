@@ -11,6 +11,7 @@ from pathlib import Path
 from lakelog.errors import NotReady
 from lakelog.model.names import resolve_folder
 from lakelog.model.warning import log_warning
+from lakelog.storage.workarounds.error_causes import get_stack_trace
 
 DATABASE_DIRECTORY = "metastore_db"
 WAREHOUSE_DIRECTORY = "spark-warehouse"
@@ -80,7 +81,7 @@ def translate_unopened(error: BaseException, table: object) -> NotReady | None:
     if not UNOPENED.search(str(error)):
         return None
     # PySpark leaves the Java stack trace out of the message. Its classic and Connect errors spell the name differently.
-    trace = getattr(error, "_stackTrace", None) or getattr(error, "_stacktrace", None) or str(error)
+    trace = get_stack_trace(error) or str(error)
     causes = re.findall(r"^Caused by: (.+)", trace, re.MULTILINE) or str(error).splitlines()[:1]
     cause = causes[-1].strip().rstrip(".")
     if NOT_ATTEMPTED in cause:
