@@ -7,6 +7,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from lakelog.storage.session_state import get_user_session
+from lakelog.storage import own_session
 from lakelog.api.lake_table import TOPIC_PROPERTY_PREFIX, LakeTable
 from lakelog.api.topic import Topic
 from lakelog.errors import Damaged, InvalidRequest, LakelogError, TopicNotFound, build_needs_spark_error
@@ -14,7 +16,7 @@ from lakelog.model.config import did_you_mean
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.text import choose_hint
 from lakelog.storage import table_properties
-from lakelog.storage.connect_client import ignore_repeated_close
+from lakelog.storage.workarounds.connect_client import ignore_repeated_close
 from lakelog.storage.filesystem import list_directory
 
 if TYPE_CHECKING:
@@ -25,14 +27,20 @@ if TYPE_CHECKING:
 class LakeContext:
     """A lake's root, clock and metadata table. Topics open through Spark if there is a session, else delta-rs."""
 
-    session: SparkSession | None
+    user_session: SparkSession | None
     root: str
     clock: Callable[[], int]
 
     def __post_init__(self) -> None:
-        self.table = LakeTable(self.session, self.root)
-        if self.session is not None:
-            ignore_repeated_close(self.session)
+        self.user_session = self.user_session and get_user_session(self.user_session)
+        self.table = LakeTable(self.user_session, self.root)
+        if self.user_session is not None:
+            ignore_repeated_close(self.user_session)
+
+    @property
+    def session(self) -> SparkSession | None:
+        """The session to work in, if there is one. During an operation, it is a clone of the user's."""
+        return self.user_session and own_session.resolve(self.user_session)
 
     @property
     def spark(self) -> SparkSession:

@@ -18,7 +18,7 @@ from lakelog.model.text import choose_hint, format_count, hints_for_topic
 from lakelog.sources.append import append_from
 from lakelog.sources.jdbc.comparison import Comparison
 from lakelog.sources.jdbc.source import JdbcSource
-from lakelog.storage import session_conf
+from lakelog.storage import own_session
 
 # A stream that is behind gets this many waits to deliver the suspected keys.
 MAX_WAITS = 10
@@ -36,7 +36,7 @@ def compare_topics(
         raise InvalidRequest(f"{choose_hint('settle=', '--settle ')}{options.settle:g}: must be 0 or more seconds.")
     if options.confirm and not options.repair:
         raise InvalidRequest(choose_hint("confirm requires repair=True.", "--confirm requires --repair."))
-    with session_conf.operation(lake._context.session):
+    with own_session.run_operation(lake._context.session):
         return _Comparer(lake, settings, options, say).compare(
             lake.topics() if topic is None else [topic], topic is None
         )

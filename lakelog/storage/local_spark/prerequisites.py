@@ -18,7 +18,7 @@ from pathlib import Path
 
 from lakelog.errors import NotReady
 from lakelog.model.text import Diagnosis
-from lakelog.storage.query_errors import QUERY_LOGGERS
+from lakelog.storage.workarounds.query_errors import QUERY_LOGGERS
 from lakelog.storage.versions import build_delta_coordinates, require_supported_spark
 
 JAVA_MAJORS = (17, 21)
