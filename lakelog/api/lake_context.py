@@ -7,17 +7,16 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from lakelog.storage.session_state import get_user_session
-from lakelog.storage import own_session
 from lakelog.api.lake_table import TOPIC_PROPERTY_PREFIX, LakeTable
 from lakelog.api.topic import Topic
 from lakelog.errors import Damaged, InvalidRequest, LakelogError, TopicNotFound, build_needs_spark_error
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.text import choose_hint
-from lakelog.storage import table_properties
-from lakelog.storage.workarounds.connect_client import ignore_repeated_close
+from lakelog.storage import own_session, table_properties
 from lakelog.storage.filesystem import list_directory
+from lakelog.storage.session_state import get_user_session
+from lakelog.storage.workarounds.connect_client import ignore_repeated_close
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

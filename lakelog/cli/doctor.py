@@ -27,8 +27,8 @@ from lakelog.storage.local_spark.startup import can_archive_classes
 from lakelog.storage.location import is_connect_session
 from lakelog.storage.object_store import LOG_STORE_PREFIXES, S3_SCHEMES
 from lakelog.storage.session import get_launcher_session, has_launcher, is_running, read_store_settings
-from lakelog.storage.stopping import stop_session
 from lakelog.storage.versions import TESTED_VERSIONS, require_supported_spark
+from lakelog.storage.workarounds.stopping import stop_session
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

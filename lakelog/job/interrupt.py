@@ -149,14 +149,14 @@ class Signals:
             return
         self.received = number
         if self._session is not None:
-            from lakelog.storage.stopping import cancel, stop_session
+            from lakelog.storage.workarounds.stopping import cancel, stop_session
 
             if not self.ends_session and number == signal.SIGINT:
                 cancel(self._session)
             else:
                 stop_session(self._session, patience=SHUTDOWN_TIMEOUT_SECONDS)
         elif not self.ends_session and number == signal.SIGINT:
-            from lakelog.storage.stopping import abort_startup
+            from lakelog.storage.workarounds.stopping import abort_startup
 
             abort_startup()
         # Start the timer only now, so that it cannot interrupt the shutdown above, which kills a hung JVM.

@@ -156,7 +156,7 @@ def test_signal_in_finalizer_is_repeated(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_shutdown_and_report_are_not_interrupted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Both may take longer than the interval at which a running command is interrupted again."""
     from lakelog.job import interrupt
-    from lakelog.storage import stopping
+    from lakelog.storage.workarounds import stopping
 
     monkeypatch.setattr(interrupt, "REPEAT_SECONDS", 0.1)
     signals, events = interrupt.Signals(), []

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING
 
-from lakelog.storage import stopping
+from lakelog.storage.workarounds import stopping
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

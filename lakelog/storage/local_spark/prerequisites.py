@@ -18,8 +18,8 @@ from pathlib import Path
 
 from lakelog.errors import NotReady
 from lakelog.model.text import Diagnosis
-from lakelog.storage.workarounds.query_errors import QUERY_LOGGERS
 from lakelog.storage.versions import build_delta_coordinates, require_supported_spark
+from lakelog.storage.workarounds.query_errors import disable_query_error_logging as disable_query_error_logging
 
 JAVA_MAJORS = (17, 21)
 KAFKA_JAR = "org.apache.spark:spark-sql-kafka-0-10_2.13:{version}"
@@ -330,11 +330,3 @@ def _resolve(coordinates: str, work: Path) -> list[Path]:
             is_missing="not found" in reason,
         )
     return jars
-
-
-def disable_query_error_logging() -> None:
-    """Stop PySpark from logging query errors to stderr as JSON in addition to raising them."""
-    from pyspark.logger import PySparkLogger
-
-    for name in QUERY_LOGGERS:
-        PySparkLogger.getLogger(name).disabled = True

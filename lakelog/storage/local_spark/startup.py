@@ -11,7 +11,7 @@ import tempfile
 import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from lakelog.errors import NotReady
 from lakelog.storage.local_spark import log_store, prerequisites
@@ -27,6 +27,7 @@ from lakelog.storage.local_spark.prerequisites import (
 )
 from lakelog.storage.operation_conf import BATCH_ROWS, SMALL_BATCH
 from lakelog.storage.store_settings import DEFAULT_REGION, HADOOP, S3_SCHEMES, build_s3_conf
+from lakelog.storage.workarounds.jvm_lookups import cache_jvm_lookups
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -84,9 +85,6 @@ LASTING_SESSION = {
 PAGE_MEGABYTES = 4
 MAX_PAGES = 8192
 LAUNCHER_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto"
-# The JVM classes that build columns. PySpark looks up the class (searching all jars) and the member for every column,
-# which accounts for over a third of the Py4J calls in an append.
-CACHED_JVM_CLASSES = ("functions", "org.apache.spark.sql.functions", "PythonUtils", "PythonSQLUtils")
 LOG4J = """rootLogger.level = error
 rootLogger.appenderRef.stderr.ref = console
 appender.console.type = Console
@@ -304,7 +302,7 @@ def local_session(
             builder = SparkSession.builder.appName(app).master(master)
             for name, value in settings.items():
                 builder = builder.config(name, value)
-            return _cache_jvm_lookups(builder.getOrCreate())
+            return cache_jvm_lookups(builder.getOrCreate())
     except Exception as error:
         raise NotReady(
             f"Spark did not start: {_describe_startup_failure(error, log_path, log_offset)}",
@@ -333,25 +331,6 @@ def build_s3_defaults(config: Mapping[str, str]) -> dict[str, str]:
     defaults["spark.sql.streaming.checkpointFileManagerClass"] = log_store.choose_checkpoint_manager(store)
     missing = [scheme for scheme in ("s3", "s3a") if chosen.keys().isdisjoint(("class", f"{scheme}.impl"))]
     return defaults | {f"spark.delta.logStore.{scheme}.impl": store for scheme in missing}
-
-
-class _CachedJavaClass:
-    """A proxy for a Java class that caches member lookups."""
-
-    def __init__(self, java_class: Any) -> None:
-        self._java_class = java_class
-
-    def __getattr__(self, name: str) -> Any:
-        member = getattr(self._java_class, name)
-        setattr(self, name, member)
-        return member
-
-
-def _cache_jvm_lookups(spark: SparkSession) -> SparkSession:
-    """Cache Py4J lookups for the classes in `CACHED_JVM_CLASSES`, and return the session."""
-    for name in CACHED_JVM_CLASSES:
-        setattr(spark._jvm, name, _CachedJavaClass(getattr(spark._jvm, name)))
-    return spark
 
 
 def _build_page_conf(memory: str) -> dict[str, str]:

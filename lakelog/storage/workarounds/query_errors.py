@@ -25,3 +25,11 @@ def hide_own_query_errors() -> None:
 def _is_from_user(record: logging.LogRecord) -> bool:
     modules = (str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_stack(None))
     return not any(module.startswith("lakelog.") and module != __name__ for module in modules)
+
+
+def disable_query_error_logging() -> None:
+    """Stop PySpark from logging query errors to stderr as JSON in addition to raising them."""
+    from pyspark.logger import PySparkLogger
+
+    for name in QUERY_LOGGERS:
+        PySparkLogger.getLogger(name).disabled = True

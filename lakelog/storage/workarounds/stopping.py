@@ -1,4 +1,9 @@
-"""Cancel and stop a Spark session."""
+"""Cancel and stop a Spark session from a signal handler.
+
+PySpark leaves its JVM running after ``stop``, and an interrupted Py4J call leaves its reply in the connection.
+
+Affects: PySpark 4.0 to 4.2.
+"""
 
 from __future__ import annotations
 
