@@ -187,12 +187,14 @@ def test_the_user_cancels_the_jobs_of_all_threads(user, tmp_path, way):
 def test_later_operations_compile_no_code_again(user, spark):
     if is_connect_session(spark):
         pytest.skip("counts classes in the JVM")
+    user.conf.set("spark.sql.codegen.wholeStage", "true")
     user.conf.set("spark.sql.codegen.factoryMode", "FALLBACK")
+    query = f"SELECT id * {id(user)} FROM range(1)"
     compiled = spark._jvm.org.apache.spark.metrics.source.CodegenMetrics.METRIC_COMPILATION_TIME()
     counts = [compiled.getCount()]
     for _ in range(2):
         with own_session.run_operation(user):
-            own_session.resolve(user).sql("SELECT id * 31 FROM range(1)").collect()
+            own_session.resolve(user).sql(query).collect()
         counts.append(compiled.getCount())
     assert counts[0] < counts[1] == counts[2]
 
@@ -237,7 +239,7 @@ def test_a_failed_guard_is_recognized_where_the_server_hides_causes(user, tmp_pa
     def is_recognized(session):
         rows = session.range(0, 2, 1, 1).selectExpr(f"if(id = 1, raise_error('{LEASE_TAKEN}'), id) AS id")
         with pytest.raises(PySparkException) as failure:
-            rows.write.mode("overwrite").parquet(str(tmp_path / "out"))
+            rows.write.format("delta").mode("append").save(str(tmp_path / "out"))
         return has_error_marker(failure.value, LEASE_TAKEN)
 
     get_state(user).platform.can_clone = can_clone
