@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import logging
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from typing import Any, TypeVar, cast
@@ -87,21 +87,7 @@ def log_warnings(method: Method) -> Method:
 
 def _list_warnings(result: object) -> list[str]:
     """List the warnings of a result or a list of results, each starting with its topic."""
-    from lakelog.model.results import Result, Run, format_warnings
-    from lakelog.model.results.run_display import count_append_warnings
+    from lakelog.model.results import Result
 
-    if isinstance(result, list):
-        return [line for item in result for line in _list_warnings(item)]
-    if isinstance(result, Run):
-        # It has issued those in its ``warnings`` already.
-        return [f"{result.topic}: {line}" for line in format_warnings(count_append_warnings(result))]
-    if not isinstance(result, Result):
-        return []
-    warnings = getattr(result, "warnings", None) or list(filter(None, [getattr(result, "warning", None)]))
-    # A verdict has a method in place of the field.
-    warnings = warnings() if callable(warnings) else warnings
-    if isinstance(warnings, Mapping):
-        is_counted = all(isinstance(value, int) for value in warnings.values())
-        warnings = format_warnings(warnings) if is_counted else list(warnings.values())
-    prefix = f"{topic}: " if (topic := getattr(result, "topic", None)) else ""
-    return [prefix + line.removeprefix(prefix) for line in warnings]
+    results = result if isinstance(result, list) else [result]
+    return [line for item in results if isinstance(item, Result) for line in item._list_warnings()]

@@ -27,7 +27,7 @@ def check_rule_changed(log: TopicLog, name: str) -> dict[str, str]:
     if state.empty or state.rule == log.rule:
         return {}
     warning = (
-        f"{name}: the latest table was built with the rule {state.rule}, but the topic now uses {log.rule}. Merges"
+        f"The latest table was built with the rule {state.rule}, but the topic now uses {log.rule}. Merges"
         f" will fail until you run {rebuild_hint(name)} once."
     )
     return {"compaction.strategy": warning}

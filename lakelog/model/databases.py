@@ -8,6 +8,7 @@ from typing import Any
 from lakelog.errors import GateFailed, LakelogError
 from lakelog.model.hints import compare_hint
 from lakelog.model.results import Result
+from lakelog.model.results.result import label_lines
 from lakelog.model.text import format_count
 
 
@@ -73,3 +74,6 @@ class Compared(Result):
         advice = f"Run {compare_hint(self.topic, 'repair')}." if self.repaired is None else "See the warnings."
         message = f"{self.topic} differs from {self.source} in {format_count(count, 'key')}. {advice}"
         return GateFailed(message, name="SOURCE_DIFFERS") if count else None
+
+    def _list_warnings(self) -> list[str]:
+        return label_lines(self.topic, self.warnings)

@@ -215,15 +215,22 @@ def _describe_loss(log: TopicLog, entry: SnapshotEntry) -> str | None:
     if control_rows is None:
         delete = choose_hint(f"delete_snapshot({name!r})", f"`lakelog snapshot delete {log.name} {name}`")
         return (
-            f"{log.name}: the snapshot {name} is lost: its files were removed, for example by a VACUUM outside"
+            f"The snapshot {name} is lost: its files were removed, for example by a VACUUM outside"
             f" lakelog. Recover them from a backup, or remove the snapshot with {delete}."
         )
     if copy is None:
         try:
             require_matching_progress(log.name, entry, control_rows)
-        except NotFound as error:
-            return str(error)
+        except NotFound:
+            return f"The {_describe_recreation(entry)}"
     return None
+
+
+def _describe_recreation(entry: SnapshotEntry) -> str:
+    return (
+        f"snapshot {entry.name or entry.id.text} is lost: the latest table was recreated, so its version"
+        f" {entry.version} now holds different data. Delete the snapshot and take a new one."
+    )
 
 
 @contextlib.contextmanager
@@ -343,8 +350,7 @@ def require_matching_progress(topic: str, entry: SnapshotEntry, control_rows: Se
     ends = {row["partition"]: row["offset"] + 1 for row in control_rows}
     if ends != dict(entry.id.ends) or max((row["epoch"] for row in control_rows), default=None) != entry.id.epoch:
         raise NotFound(
-            f"{topic}: the snapshot {entry.name or entry.id.text} is lost: the latest table was recreated, so its"
-            f" version {entry.version} now holds different data. Delete the snapshot and take a new one.",
+            f"{topic}: the {_describe_recreation(entry)}",
             name="SNAPSHOT_NOT_FOUND",
             expected=entry.id.text,
             version=entry.version,

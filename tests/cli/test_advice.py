@@ -190,7 +190,7 @@ def test_advice_is_followed(here: Path, cli: Cli, spark: SparkSession) -> None:
         topic.merge()
 
     changed = cli("topic configure orders --config compaction.strategy=timestamp")
-    warning = "Warning: orders: the latest table was built with the rule offset, but the topic now uses timestamp."
+    warning = "Warning: The latest table was built with the rule offset, but the topic now uses timestamp."
     assert warning in changed.err
     assert "`lakelog merge orders --rebuild` once." in changed.err
     follow(cli, "merge orders")

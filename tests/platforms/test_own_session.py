@@ -40,6 +40,7 @@ def user(request, spark):
         if request.param == "connect":
             session = stack.enter_context(connect_to(session))
         session.conf.unset(SHUFFLE_PARTITIONS)
+        session.conf.set("spark.sql.artifact.isolation.enabled", "true")
         # Delta adds settings of its own with a session's first query.
         session.sql("SELECT 1").collect()
         yield session

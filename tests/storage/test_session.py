@@ -9,6 +9,7 @@ import pytest
 
 from lakelog.storage import own_session
 from lakelog.storage.local_spark import startup
+from tests.platforms.connect_server import connect_to
 from tests.sessions import create_session
 
 if TYPE_CHECKING:
@@ -65,8 +66,13 @@ def test_jvm_log_is_rotated(tmp_path: Path) -> None:
 
 
 def test_a_clone_resolves_names_in_the_current_catalog(spark: SparkSession) -> None:
+    check_current_catalog(create_session(spark))
+    with connect_to(create_session(spark)) as client:
+        check_current_catalog(client)
+
+
+def check_current_catalog(own: SparkSession) -> None:
     """The catalog is only selected, so it connects to nothing."""
-    own = create_session(spark)
     prefix = "spark.sql.catalog.other"
     own.conf.set(prefix, "org.apache.spark.sql.execution.datasources.v2.jdbc.JDBCTableCatalog")
     own.conf.set(f"{prefix}.url", "jdbc:unused")

@@ -6,7 +6,7 @@ import datetime
 from dataclasses import dataclass, field
 from typing import Any
 
-from lakelog.model.results.result import Result, RuleName
+from lakelog.model.results.result import Result, RuleName, format_warnings, label_lines
 
 # Outcomes of a rule or a verdict.
 PASSED = "passed"
@@ -92,6 +92,9 @@ class Verdict(Result):
             if finding.outcome == FAILED and finding.severity != "critical"
         }
 
+    def _list_warnings(self) -> list[str]:
+        return label_lines(self.topic, format_warnings(self.warnings()))
+
 
 @dataclass(frozen=True)
 class Requeued(Result):
@@ -109,6 +112,9 @@ class Requeued(Result):
     dry_run: bool = False
     overwritten: list[str] = field(default_factory=list)
     warnings: dict[str, int] = field(default_factory=dict)
+
+    def _list_warnings(self) -> list[str]:
+        return label_lines(self.topic, format_warnings(self.warnings))
 
 
 @dataclass(frozen=True)

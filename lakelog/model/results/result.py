@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar, TypeVar
 
 from lakelog.model.display import format_cell, format_value, render_html_table, select_fields
@@ -40,6 +40,11 @@ def format_warnings(warnings: Mapping[str, int]) -> list[str]:
         else:
             lines.append(f"{warning} ({records})" if count else warning)
     return lines
+
+
+def label_lines(topic: str, lines: Iterable[str]) -> list[str]:
+    """Start each line with a topic's name."""
+    return [f"{topic}: {line}" for line in lines]
 
 
 class Result:
@@ -78,6 +83,10 @@ class Result:
     def to_json(self) -> str:
         """Serialize as one line of JSON."""
         return json.dumps(self.to_dict(), default=str)
+
+    def _list_warnings(self) -> list[str]:
+        """List the warnings to log for a Python caller, each starting with its topic."""
+        return []
 
 
 Item = TypeVar("Item", bound=Result)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-from lakelog.model.results.result import Result
+from lakelog.model.results.result import Result, label_lines
 
 
 @dataclass(frozen=True)
@@ -24,6 +24,9 @@ class TopicDescription(Result):
     silver: str
     config: list[dict[str, Any]]
     warnings: dict[str, str]
+
+    def _list_warnings(self) -> list[str]:
+        return label_lines(self.topic, self.warnings.values())
 
 
 @dataclass(frozen=True)
@@ -74,6 +77,9 @@ class Verified(Result):
         """Whether no problem was found."""
         return not self.problems
 
+    def _list_warnings(self) -> list[str]:
+        return label_lines(self.topic, self.warnings)
+
 
 @dataclass(frozen=True)
 class Repaired(Result):
@@ -99,6 +105,9 @@ class Repaired(Result):
     version: int | None
     dry_run: bool = False
     warnings: list[str] = field(default_factory=list)
+
+    def _list_warnings(self) -> list[str]:
+        return label_lines(self.topic, self.warnings)
 
 
 @dataclass(frozen=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-from lakelog.model.results.result import Result
+from lakelog.model.results.result import Result, format_warnings, label_lines
 
 
 @dataclass(frozen=True)
@@ -37,6 +37,9 @@ class Appended(Result):
     warnings: dict[str, int] = field(default_factory=dict)
     run: str | None = None
 
+    def _list_warnings(self) -> list[str]:
+        return label_lines(self.topic, format_warnings(self.warnings))
+
 
 @dataclass(frozen=True)
 class Synced(Result):
@@ -66,6 +69,9 @@ class Synced(Result):
     late: int
     erased: int = 0
 
+    def _list_warnings(self) -> list[str]:
+        return label_lines(self.topic, format_warnings(self.warnings))
+
 
 @dataclass(frozen=True)
 class Loaded(Result):
@@ -89,6 +95,9 @@ class Loaded(Result):
     version: int | None = None
     warnings: dict[str, int] = field(default_factory=dict)
     run: str | None = None
+
+    def _list_warnings(self) -> list[str]:
+        return label_lines(self.topic, format_warnings(self.warnings))
 
 
 @dataclass(frozen=True)

@@ -1,7 +1,7 @@
 """Clone a classic session, for which PySpark has no call.
 
-Spark gives each session its own artifacts, and with them its own class loader, generated code and Python workers on
-every executor. A clone for each operation would compile and start all of those again, so ours use the user's.
+With artifact isolation, each session has its own class loader, generated code and Python workers on every executor.
+A clone for each operation would compile and start all of those again, so ours use the artifacts of the user's session.
 
 Affects: Spark 4.0 to 4.2.
 """
@@ -15,6 +15,7 @@ import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, cast
 
+from lakelog.model.names import quote_identifier
 from lakelog.storage.workarounds.frame_transfer import move_frame
 
 if TYPE_CHECKING:
@@ -31,12 +32,10 @@ def clone_session(spark: SparkSession) -> SparkSession:
     with contextlib.suppress(Exception):
         _share_field(original, java, "sessionJobTag")
     # Spark's copy is in the default catalog, where the same names mean other tables.
-    names = original.sessionState().catalogManager()
-    catalog = names.currentCatalog().name()
-    copied_names = java.sessionState().catalogManager()
-    copied_names.setCurrentCatalog(catalog)
-    if java.catalog().currentDatabase() != original.catalog().currentDatabase():
-        copied_names.setCurrentNamespace(names.currentNamespace())
+    catalog = original.catalog().currentCatalog()
+    schema = original.catalog().currentDatabase()
+    if (catalog, schema) != (java.catalog().currentCatalog(), java.catalog().currentDatabase()):
+        java.sql(f"USE {quote_identifier(catalog)}.{schema}".removesuffix("."))
     return _wrap(spark, java)
 
 

@@ -51,7 +51,6 @@ class _Fingerprint(NamedTuple):
     definitions: int
     catalog: str
     schema: str
-    settings: dict[str, str]
 
 
 @dataclass(eq=False)
@@ -73,15 +72,12 @@ class ClonePool:
 
     @contextlib.contextmanager
     def borrow(self, user: SparkSession) -> Iterator[SparkSession]:
-        """Lend a clone that matches the session. Cost: three requests, and two more for a new clone."""
+        """Lend a clone that matches the session. Cost: two requests, or three for a first clone."""
         if not hasattr(user, "cloneSession"):
             raise NotImplementedError("This client cannot clone a session.")
         definitions = self._definitions
-        catalog = user.catalog.currentCatalog()
-        schema = user.catalog.currentDatabase()
-        settings = {name: value for name, value in user.conf.getAll.items() if name not in IGNORED_SETTINGS}
-        fingerprint = _Fingerprint(definitions, catalog, schema, settings)
-        clone = self._take_idle(fingerprint) or self._create(user, fingerprint)
+        fingerprint = _Fingerprint(definitions, *_read_namespace(user))
+        clone = self._take_idle(user, fingerprint) or self._create(user, fingerprint)
         is_interrupted = False
         try:
             yield clone.session
@@ -95,13 +91,18 @@ class ClonePool:
             else:
                 clone.idle_since = time.monotonic()
 
-    def _take_idle(self, fingerprint: _Fingerprint) -> _Clone | None:
+    def _take_idle(self, user: SparkSession, fingerprint: _Fingerprint) -> _Clone | None:
+        if not self._clones:
+            return None
+        settings = user.conf.getAll
         with self._lock:
             for clone in list(self._clones):
                 if clone.idle_since is None:
                     continue
                 is_recent = time.monotonic() - clone.idle_since < TRUST_SECONDS
-                if clone.fingerprint == fingerprint and (is_recent or _is_alive(clone.session)):
+                inherited = get_state(clone.session).inherited or {}
+                has_same_settings = all(name in IGNORED_SETTINGS for name, _ in settings.items() ^ inherited.items())
+                if clone.fingerprint == fingerprint and has_same_settings and (is_recent or _is_alive(clone.session)):
                     clone.idle_since = None
                     return clone
                 self._release(clone)
@@ -117,11 +118,12 @@ class ClonePool:
                 self._attach(user.client)
         try:
             _adopt(session.client, user.client)
+            vars(session)["version"] = user.version
+            settings = session.conf.getAll
+            get_state(session).inherited = settings
             # Spark's copy is in the default catalog, where the same names mean other tables.
-            if fingerprint.catalog != "spark_catalog" or "spark.sql.defaultCatalog" in fingerprint.settings:
+            if fingerprint.catalog != "spark_catalog" or "spark.sql.defaultCatalog" in settings:
                 session.sql(f"USE {quote_identifier(fingerprint.catalog)}.{fingerprint.schema}".removesuffix("."))
-            # Another thread may have changed a setting since the fingerprint was taken.
-            get_state(session).inherited = session.conf.getAll
         except BaseException:
             self._release(clone)
             raise
@@ -194,6 +196,14 @@ def _adopt(client: Any, original: Any) -> None:
             client._channel.close()
 
     client.close = close_channel
+
+
+def _read_namespace(session: Any) -> tuple[str, str]:
+    """Read the current catalog and schema in one request. ``sql`` would take two."""
+    from pyspark.sql.connect import dataframe, plan
+
+    catalog, schema = dataframe.DataFrame(plan.SQL("SHOW CURRENT NAMESPACE"), session).collect()[0]
+    return catalog, schema
 
 
 def _is_alive(session: SparkSession) -> bool:
