@@ -178,7 +178,7 @@ def test_warnings_of_verify(expect, spark):
     topic.append([{"key": {"id": 1}, "value": {"item": "nut"}, "partition": 1}])
     topic.merge()
     vacuum_everything(spark, topic.silver)
-    expect("verify t", "1 key in more than one partition", "the snapshot monday is lost")
+    expect("verify t", "1 key in more than one partition", "The snapshot monday is lost")
 
 
 @pytest.mark.long

@@ -21,7 +21,7 @@ def test_vacuumed_snapshot_is_reported(lake, monkeypatch, capsys, tmp_path):
     DeltaTable(topic.silver.path).vacuum(retention_hours=0, enforce_retention_duration=False, dry_run=False)
     verified = topic.verify()
     (warning,) = verified.warnings
-    assert verified.ok and "the snapshot old is lost: its files were removed" in warning
+    assert verified.ok and "The snapshot old is lost: its files were removed" in warning
     for dry_run in (True, False):
         repaired = topic.repair(dry_run=dry_run)
         assert (repaired.problems, repaired.warnings) == ([], [warning])

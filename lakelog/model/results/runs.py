@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import Any, TypedDict
 
 from lakelog.model.results.pauses import Pause
-from lakelog.model.results.result import Result, RuleName
-from lakelog.model.results.run_display import render_run
+from lakelog.model.results.result import Result, RuleName, format_warnings, label_lines
+from lakelog.model.results.run_display import count_append_warnings, render_run
 
 # Outcomes of a step or a run, in addition to `FAILED`.
 DONE = "done"
@@ -203,3 +203,7 @@ class Run(Result):
     @classmethod
     def _render_list(cls, results: Sequence[Run]) -> str:
         return "".join(map(render_run, results))
+
+    def _list_warnings(self) -> list[str]:
+        # The run has issued those in its ``warnings`` already.
+        return label_lines(self.topic, format_warnings(count_append_warnings(self)))

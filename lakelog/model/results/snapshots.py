@@ -6,7 +6,7 @@ import datetime
 from dataclasses import dataclass, field
 
 from lakelog.model.results.publishing import Published
-from lakelog.model.results.result import Result
+from lakelog.model.results.result import Result, label_lines
 
 
 @dataclass(frozen=True)
@@ -56,6 +56,9 @@ class SnapshotDeleted(Result):
     name: str | None
     dry_run: bool
     warning: str | None = None
+
+    def _list_warnings(self) -> list[str]:
+        return label_lines(self.topic, filter(None, [self.warning]))
 
 
 @dataclass(frozen=True)
@@ -162,6 +165,9 @@ class Restored(Result):
     keep_out: list[str] = field(default_factory=list)
     bring_back: list[str] = field(default_factory=list)
     view: str | None = None
+
+    def _list_warnings(self) -> list[str]:
+        return label_lines(self.topic, self.warnings)
 
 
 @dataclass(frozen=True)

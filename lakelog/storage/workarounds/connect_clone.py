@@ -199,10 +199,11 @@ def _adopt(client: Any, original: Any) -> None:
 
 
 def _read_namespace(session: Any) -> tuple[str, str]:
-    """Read the current catalog and schema in one request. ``sql`` would take two."""
+    """Read the current catalog and schema with one request and no job. ``sql`` would take two."""
     from pyspark.sql.connect import dataframe, plan
 
-    catalog, schema = dataframe.DataFrame(plan.SQL("SHOW CURRENT NAMESPACE"), session).collect()[0]
+    query = plan.SQL("SELECT current_catalog(), current_schema() FROM VALUES (1)")
+    catalog, schema = dataframe.DataFrame(query, session).collect()[0]
     return catalog, schema
 
 
