@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from lakelog import Lake, NotReady, Refused
+from lakelog import Damaged, Lake, NotReady, Refused
 from lakelog.log import guard
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.names import TableRef
+from lakelog.snapshots import time_travel
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import TableSource
 from lakelog.sources.kafka import reader as kafka
@@ -110,3 +111,19 @@ def test_idle_table_source_and_stale_guard(lake, spark, tmp_path):
         assert [row["key"] for row in rows.collect()] == ["b"]
         assert guard.insert(topic.log, rows, stale.tails, None, now=0, count=1, user_metadata="{}") is None
     assert tables.read_latest_version(spark, topic.bronze) == 1
+
+
+@pytest.mark.long
+def test_a_snapshot_is_scanned_without_the_noop_format(lake, spark):
+    topic = lake.create_topic("t", key="id INT", value="tags MAP<STRING, INT>")
+    topic.append([{"id": 1, "tags": {"a": 1}}])
+    topic.merge()
+    topic.snapshot("kept")
+    entry = time_travel.find_snapshot(topic.log, "kept")
+    with simulate_serverless(spark):
+        time_travel.require_readable(topic.log, entry)
+        for file in Path(topic.silver.path).glob("bucket=0/*.parquet"):
+            # The footer stays intact.
+            file.write_bytes(b"PAR1" + bytes(20) + file.read_bytes()[24:])
+        with pytest.raises(Damaged, match="kept"):
+            time_travel.require_readable(topic.log, entry)

@@ -154,8 +154,8 @@ def _report_end_offsets(stream: DataFrame) -> Any:
                 raise
             directory = scratch.allocate(spark)
             cleanup.callback(scratch.discard, filesystem.resolve_client_location(spark, directory))
-            writer = stream.select("offset").writeStream.format("parquet").trigger(availableNow=True)
-            query = writer.option("checkpointLocation", f"{directory}/checkpoint").start(f"{directory}/offsets")
+            writer = stream.selectExpr("1 AS seen").writeStream.format("parquet").trigger(availableNow=True)
+            query = writer.option("checkpointLocation", f"{directory}/checkpoint").start(f"{directory}/rows")
         wait_in_steps(cast(Any, query).awaitTermination)  # It takes fractions of a second, despite its annotation.
         progress = query.lastProgress
     offsets = None if progress is None else json.loads(progress.json)["sources"][0]["endOffset"]

@@ -22,7 +22,8 @@ def get_stack_trace(error: BaseException) -> str:
 
 def show_causes(spark: SparkSession, when: Callable[[], bool]) -> None:
     """Make a Spark Connect session's errors include their causes while a condition holds. Safe to repeat."""
-    client: Any = spark.client
+    session: Any = spark
+    client = session.client
     is_shown: Any = getattr(client, "_display_server_stack_trace", None)
     if is_shown is not None and "_display_server_stack_trace" not in vars(client):
         client._display_server_stack_trace = lambda: when() or is_shown()
