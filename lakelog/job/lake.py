@@ -96,7 +96,8 @@ class Lake(BaseLake):
             decode: The format of messages, such as ``"debezium"``, as in `Topic.append`.
             where: Load only the rows that match this SQL condition.
             settings: Topic settings, such as ``{"quality.suites": "./expectations"}``. A repeated call applies them
-                too, and keeps those that it leaves out.
+                too, and keeps those that it leaves out. In a catalog, ``{"publish.table": False}`` leaves out the
+                published table, and readers query the topic's view.
             deletion_vectors: Write only the changed rows of the latest and the published table. Not every Delta
                 reader supports this.
             yes: Accept what the data suggests for the key, the order, the deletes and ``sync``, where they are left
