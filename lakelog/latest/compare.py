@@ -11,7 +11,6 @@ from lakelog.latest.fold import RankedRange
 from lakelog.latest.key_ranges import KeyField, find_ranges, list_key_fields
 from lakelog.metadata.progress import COUNTS, format_rebuild_advice
 from lakelog.model.json_values import to_json_value
-from lakelog.model.limits import INTERPRETED_MAX_ROWS
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
@@ -77,7 +76,7 @@ def compare(log: TopicLog, ranked: RankedRange, at: int | None) -> ChangeSet:
     Cost: one narrow scan of the records' key ranges with a broadcast join, and one small aggregation.
     Late-after-delete records add one small Spark job.
     """
-    with tables.translate_errors(log.silver), plan_once(log.spark, ranked.size <= INTERPRETED_MAX_ROWS):
+    with tables.translate_errors(log.silver), plan_once(log.spark, ranked.shuffles_little):
         if at is None:
             return summarize_changes(log, ranked, add_null_stored_columns(ranked))
         with scan_short_rows(log.spark, ranked.has_short_keys):

@@ -19,7 +19,7 @@ from lakelog.model.records import Types, build_size_sql, sum_header_bytes
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames
-from lakelog.storage.statement import small_statement
+from lakelog.storage.statement import plan_once, small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -64,6 +64,11 @@ class RankedRange:
         return {side: int(self._summary[side] or 0) for side in ("key", "value")}
 
     @property
+    def shuffles_little(self) -> bool:
+        """Whether the rows are in one task, and join the latest table without a shuffle of it."""
+        return self.size <= SINGLE_TASK_MAX_RECORDS and self.octets["key"] <= BROADCAST_MAX_BYTES
+
+    @property
     def has_short_keys(self) -> bool:
         """Whether thousands of keys like the winners' take little memory."""
         return self.octets["key"] <= SHORT_KEY_BYTES * self.size
@@ -103,7 +108,7 @@ def rank_range(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int],
     size = sum(end - start[index] for index, end in ends.items())
     rows = read_with_versions(log, start, ends, at)
     if size <= SINGLE_TASK_MAX_RECORDS:
-        with small_statement(log.spark, size):
+        with small_statement(log.spark, size), plan_once(log.spark):
             return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, rows.coalesce(1))), size)
     if log.rule.versioned:
         return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, rows), ordered=False), size)
@@ -153,4 +158,6 @@ def add_ranks(log: TopicLog, rows: DataFrame) -> DataFrame:
     if not log.rule.versioned:
         return rows.select("*", F.max("rank").over(by_key).alias("best"))
     before = F.max("rank").over(ordered.rowsBetween(Window.unboundedPreceding, -1))
-    return rows.select("*", before.alias("before"), F.max("rank").over(by_key).alias("best"))
+    # With the same order, Spark computes both in one pass.
+    best = F.max("rank").over(ordered.rowsBetween(Window.unboundedPreceding, Window.unboundedFollowing))
+    return rows.select("*", before.alias("before"), best.alias("best"))

@@ -377,8 +377,8 @@ def find_batches_ending_at(log: TopicLog, offsets: Mapping[int, int], at: int) -
     """
     if not offsets:
         return {}
-    trusted = commit_cache.get_trusted(log.table, at)
-    known = {} if trusted is None else trusted.values.get(EARLIER_BATCHES, {})
+    newest = commit_cache.find_in_run(log.table, at)
+    known = {} if newest is None else newest.values.get(EARLIER_BATCHES, {})
     if all(place in known for place in offsets.items()):
         return {index: known[index, offset] for index, offset in offsets.items()}
     rows = open_log(log, at).select(

@@ -14,6 +14,7 @@ from lakelog.errors import NOTHING_WRITTEN, OUTCOME_UNKNOWN, Damaged, NotFound, 
 from lakelog.log.tokens import TOKEN_PARTITION, Token
 from lakelog.metadata.log_rows import STATE_SEGMENT, any_of, read_log_rows
 from lakelog.model.hints import repair_hint
+from lakelog.model.limits import SINGLE_TASK_MAX_RECORDS
 from lakelog.model.names import TableRef, quote_identifier, quote_literal
 from lakelog.model.segments import OffsetAssignment, Tail
 from lakelog.model.spark_functions import F
@@ -21,7 +22,7 @@ from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import commit_file, commits, table_properties, tables
 from lakelog.storage.errors import LOG_GONE, get_condition, has_error_marker, summarize_error
-from lakelog.storage.statement import lock_for_commit, small_statement
+from lakelog.storage.statement import lock_for_commit, plan_once, small_statement
 from lakelog.storage.table_properties import IDENTITY
 
 if TYPE_CHECKING:
@@ -154,6 +155,7 @@ def insert(
             lock_for_commit(spark, table),
             tables.translate_errors(table),
             small_statement(spark, count),
+            plan_once(spark, count <= SINGLE_TASK_MAX_RECORDS),
         ):
             # A mounted file system may cache a directory as missing, so confirm through the table properties.
             if (

@@ -291,12 +291,12 @@ def add_entries(
 
 def _is_known_to_be_new(log: TopicLog, source: str, new: Sequence[LedgerEntry]) -> bool:
     """Return whether this run has read the source's entries, and none has the name and revision of a new one."""
-    trusted = commit_cache.get_trusted(log.table)
-    return trusted is not None and any(
+    newest = commit_cache.find_in_run(log.table)
+    return newest is not None and any(
         isinstance(key, _CacheKey)
         and source in key.sources
         and all(entry.name not in entries or entries[entry.name].revision < entry.revision for entry in new)
-        for key, entries in list(trusted.values.items())
+        for key, entries in list(newest.values.items())
     )
 
 

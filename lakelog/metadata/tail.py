@@ -167,8 +167,8 @@ def read_log_end(
         return known
     hints = {int(index): int(end) for index, end in metadata.get("ends", {}).items()}
     session_conf.expect_files(log.spark, sum(hints.values()) // RECORDS_PER_FILE)
-    trusted = commit_cache.get_trusted(log.table, version) if len(wanted) == log.partitions else None
-    rows = bronze.at_version(version) if pin or commit_cache.get_trusted(log.table) else bronze
+    cached = commit_cache.find_in_run(log.table, version) if len(wanted) == log.partitions else None
+    rows = bronze.at_version(version) if pin or cached or commit_cache.get_trusted(log.table) else bronze
 
     def read() -> LogEnd:
         tails = _read_tails(rows, wanted, hints)
@@ -177,7 +177,7 @@ def read_log_end(
             tails |= _read_tails(rows, below_hint, {})
         return LogEnd(version, tails, hints, commit_id, commit_cache.get_file_if_latest(log.spark, log.table, version))
 
-    return read() if trusted is None else trusted.recall(LOG_END, read)
+    return read() if cached is None else cached.recall(LOG_END, read)
 
 
 def group_by_end_offset(hints: Mapping[int, int], most: int = 16) -> list[tuple[int, list[int]]]:

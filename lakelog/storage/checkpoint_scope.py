@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, NamedTuple
 
+from lakelog.storage.workarounds.checkpoints import release_checkpoint
+
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
@@ -32,18 +34,39 @@ def open_scope(*, replicas: int, release: bool) -> Iterator[None]:
     scope = _Scope(max(replicas, get_replicas()), [])
     token = _current.set(scope)
     try:
-        yield
-    except BaseException as error:
-        # After an interrupt, the connection to Java may still have a reply pending.
-        release = release and isinstance(error, Exception)
-        raise
+        with _release_afterwards(scope.checkpoints if release else []):
+            yield
     finally:
         _current.reset(token)
         for checkpoint in scope.checkpoints:
-            if release:
-                _release(checkpoint)
-            else:
-                add(checkpoint)
+            add(checkpoint)
+
+
+@contextlib.contextmanager
+def take_over() -> Iterator[None]:
+    """Take the checkpoints that the current scope has so far, and free them after a block that may outlast it."""
+    scope = _current.get()
+    taken = []
+    if scope is not None:
+        taken = list(scope.checkpoints)
+        scope.checkpoints.clear()
+    with _release_afterwards(taken):
+        yield
+
+
+@contextlib.contextmanager
+def _release_afterwards(checkpoints: list[DataFrame]) -> Iterator[None]:
+    """Free and remove the checkpoints that the list has when the block ends."""
+    is_interrupted = False
+    try:
+        yield
+    except BaseException as error:
+        # After an interrupt, the connection to Java may still have a reply pending.
+        is_interrupted = not isinstance(error, Exception)
+        raise
+    finally:
+        while checkpoints and not is_interrupted:
+            release_checkpoint(checkpoints.pop())
 
 
 def get_replicas() -> int:
@@ -56,10 +79,3 @@ def add(checkpoint: DataFrame) -> None:
     """Add a classic session's checkpoint to the current scope. Spark Connect has no call that frees the blocks."""
     if (scope := _current.get()) is not None:
         scope.checkpoints.append(checkpoint)
-
-
-def _release(checkpoint: DataFrame) -> None:
-    # `DataFrame.unpersist` does not reach a checkpoint. Where this call is not allowed, garbage collection frees it.
-    with contextlib.suppress(Exception):
-        blocks = checkpoint._jdf.queryExecution().logical().rdd()
-        blocks.context().unpersistRDD(blocks.id(), False)

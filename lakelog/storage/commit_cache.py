@@ -180,13 +180,13 @@ def _get_undated(table: TableRef) -> CachedCommit | None:
     return trust.commit
 
 
-def find_in_run(table: TableRef, version: int) -> CachedCommit | None:
-    """Return the commit ``version`` of a table that the current run watches, if that is the newest."""
+def find_in_run(table: TableRef, version: int | None = None) -> CachedCommit | None:
+    """Return the newest commit of a table that the current run watches, if it is known and is ``version``."""
     run = _current_run.get()
     if run is None or table not in run.local:
         return get_trusted(table, version)
     newest = find_newest(None, table)
-    return newest if newest is not None and newest.version == version else None
+    return newest if newest is not None and version in (None, newest.version) else None
 
 
 def recall_in_run(table: TableRef, version: int, key: Hashable, read: Callable[[], T], *, lasting: bool = False) -> T:
@@ -197,13 +197,13 @@ def recall_in_run(table: TableRef, version: int, key: Hashable, read: Callable[[
 
 def recall_history(table: TableRef, limit: int, read: Callable[[], list[Any]]) -> list[Any]:
     """Return the newest commits of a table. For a watched table, ``read`` also shows which commit is the newest."""
-    if not _is_watched(table):
-        return read()
-    newest = get_trusted(table)
+    newest = find_in_run(table)
     if newest is not None and newest.history and len(newest.history) >= min(limit, newest.version + 1):
         return list(newest.history[:limit])
     rows = read()
     if newest is None or newest.version != rows[0]["version"]:
+        if not _is_watched(table):
+            return rows
         newest = _set_newest(table, int(rows[0]["version"]), _identify(rows[0]))
     if len(rows) > len(newest.history):
         newest.history = rows[:MAX_HISTORY]
@@ -258,7 +258,7 @@ def add_own_commit(spark: SparkSession, table: TableRef, version: int, row: Any 
     identity = commit_file.get_if_latest(spark, table, version) or (None if row is None else _identify(row))
     if identity is None:
         return
-    history = () if row is None or not is_trusted else [row, *parent.history][:MAX_HISTORY]
+    history = () if row is None else [row, *parent.history][:MAX_HISTORY]
     parent.parent = None
     _commits[table] = commit = CachedCommit(version, identity, history, parent=parent)
     if is_trusted and (run := _current_run.get()) is not None:

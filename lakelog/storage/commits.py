@@ -131,7 +131,9 @@ def _read_last_commit(spark: SparkSession, table: TableRef, tag: str) -> Written
     info = commit_file.read_commit_info(spark, table, int(version))
     if info is None or info.get("userMetadata") != tag or info.get("operation") == COMPACTION:
         return None
-    commit_cache.add_own_commit(spark, table, int(version))
+    # The row spares the run's publish a query of the history.
+    row = commit_file.read_latest_commit(spark, table) if commit_file.is_local(spark, table) else None
+    commit_cache.add_own_commit(spark, table, int(version), row if row and row["version"] == int(version) else None)
     return WrittenVersion.from_metrics(int(version), info.get("operationMetrics"))
 
 

@@ -31,7 +31,7 @@ BANNED_CALLS = {
 }
 # Exceptions for the modules that first check for a classic session.
 CLASSIC = {("storage.session", "sparkContext"), ("storage.object_store", "sparkContext")}
-WORKAROUNDS = ("storage.workarounds.", "storage.checkpoint_scope")
+WORKAROUNDS = "storage.workarounds."
 # Public, despite the underscore: members of named tuples, and the error codes of Kafka's client.
 PUBLIC_MEMBERS = {"_asdict", "_fields", "_replace", "_PARTITION_EOF", "_TIMED_OUT", "_TRANSPORT"}
 BANNED_OPTIONS = {"inferSchema": "the types the topic declares", "mergeSchema": "Topic.configure(value=…)"}
