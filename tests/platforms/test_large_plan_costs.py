@@ -33,9 +33,9 @@ def deliver(folder, version, keys):
 @pytest.mark.parametrize(
     ("is_remote", "table", "budget"),
     [
-        (False, "orders_published", 44),
+        (False, "orders_published", 48),
         pytest.param(False, "orders", 38, marks=pytest.mark.long),
-        pytest.param(True, "orders_published", 52, marks=pytest.mark.long),
+        pytest.param(True, "orders_published", 54, marks=pytest.mark.long),
     ],
 )
 def test_run_of_a_new_process_stays_within_its_budget(spark, tmp_path, monkeypatch, is_remote, table, budget):
@@ -45,8 +45,8 @@ def test_run_of_a_new_process_stays_within_its_budget(spark, tmp_path, monkeypat
     scheduler = spark._jsc.sc().dagScheduler()
     schema = f"shop_{uuid.uuid4().hex}"
     settings = {"deletion.vectors": True, "publish.table": table != "orders"}
-    # Too many records for a small statement.
-    changed = [*range(1, KEYS, 2)] * 11
+    # Too many records for a small statement. The last key is new.
+    changed = [*range(1, KEYS + 2, 2)] * 11
 
     with connect_to(spark) if is_remote else contextlib.nullcontext(spark) as session:
         session.sql(f"CREATE SCHEMA {schema}")
@@ -68,6 +68,6 @@ def test_run_of_a_new_process_stays_within_its_budget(spark, tmp_path, monkeypat
         rows = sorted(session.table(f"{schema}.{table}").select("id", "version").collect())
         session.sql(f"DROP SCHEMA {schema} CASCADE")
 
-    print("JOBS", jobs)
-    assert rows == [(key, 2 * (key % 2)) for key in range(KEYS) if key % 10 != 5]
+    print(jobs)
+    assert rows == [(key, 2 * (key % 2)) for key in [*range(KEYS), KEYS + 1] if key % 10 != 5]
     assert jobs <= budget

@@ -17,6 +17,9 @@ from lakelog.metadata.segments import APPENDED_SEGMENTS, CHECKPOINTS
 from lakelog.model.cleaning_policy import Segment
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import commit_cache
+from lakelog.storage.catalog_files import locate
+from lakelog.storage.commit_file import is_local
+from lakelog.storage.local_tables import can_skip_spark
 
 # Every report would repeat them, so a log with more segments is read instead.
 MAX_SEGMENTS = 256
@@ -24,8 +27,10 @@ MAX_SEGMENTS = 256
 
 def save_findings(log: TopicLog, bronze_version: int, silver_version: int | None) -> dict[str, Any] | None:
     """Return the findings at these versions as JSON values, or None if reading them again is the better choice."""
-    bronze = commit_cache.get_trusted(log.table, bronze_version)
-    silver = commit_cache.get_trusted(log.silver, silver_version)
+    if is_local(log.spark, log.table) and can_skip_spark(log.spark, locate(log.spark, log.table)):
+        return None
+    bronze = commit_cache.find_in_run(log.table, bronze_version)
+    silver = commit_cache.find_in_run(log.silver, silver_version)
     if bronze is None or silver is None:
         return None
     try:
