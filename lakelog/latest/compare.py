@@ -16,7 +16,7 @@ from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, history, tables
 from lakelog.storage.local_tables import scan_files
-from lakelog.storage.statement import plan_once, scan_short_rows
+from lakelog.storage.statement import plan_once, scan_short_rows, small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
@@ -81,7 +81,8 @@ def compare(log: TopicLog, ranked: RankedRange, at: int | None) -> ChangeSet:
             return summarize_changes(log, ranked, add_null_stored_columns(ranked))
         with scan_short_rows(log.spark, ranked.has_short_keys):
             rows = frames.checkpoint_lazily(_join_stored_rows(log, ranked, at), ordered=False)
-        return summarize_changes(log, ranked, rows)
+        with small_statement(log.spark, ranked.size if ranked.shuffles_little else None):
+            return summarize_changes(log, ranked, rows)
 
 
 def summarize_changes(log: TopicLog, ranked: RankedRange, rows: DataFrame, *, has_files: bool = False) -> ChangeSet:

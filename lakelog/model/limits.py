@@ -1,7 +1,8 @@
 """The sizes up to which Spark gets a cheaper plan. They affect speed and memory, never results."""
 
-# Statements over at most this many records run without code generation.
-INTERPRETED_MAX_ROWS = 10_000
+# Statements over at most this many records run without code generation. Spark caches 100 generated classes by
+# default, and a run has more, so it compiles each of them in every run.
+INTERPRETED_MAX_ROWS = 20_000
 # A merge or a publish does so only if its table also has at most that many rows, and this many bytes.
 INTERPRETED_MAX_BYTES = 256 << 10
 

@@ -46,7 +46,7 @@ def test_run_of_a_new_process_stays_within_its_budget(spark, tmp_path, monkeypat
     schema = f"shop_{uuid.uuid4().hex}"
     settings = {"deletion.vectors": True, "publish.table": table != "orders"}
     # Too many records for a small statement. The last key is new.
-    changed = [*range(1, KEYS + 2, 2)] * 11
+    changed = [*range(1, KEYS + 2, 2)] * 21
 
     with connect_to(spark) if is_remote else contextlib.nullcontext(spark) as session:
         session.sql(f"CREATE SCHEMA {schema}")

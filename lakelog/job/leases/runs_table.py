@@ -92,7 +92,8 @@ def append(spark: SparkSession | None, table: TableRef, rows: Sequence[tuple[Any
     """Append rows in one commit. Retry after a conflict with a change to the topic list or a lake default."""
     if spark is not None:
         frame = frames.create_local_frame(spark, RUNS_SCHEMA, rows).coalesce(1)
-        retry_on_conflict(table, lambda: tables.append(frame, table))
+        with small_statement(spark):
+            retry_on_conflict(table, lambda: tables.append(frame, table))
         return
 
     def write() -> None:
