@@ -68,7 +68,7 @@ def test_statement_completeness(text: str, whole: bool) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "duckdb", "spark"),
+    ("text", "duckdb", "in_spark"),
     [
         ("SELECT 1; SELECT 2;", ["SELECT 1;", "SELECT 2;"], None),
         ("SELECT ';'; status", ["SELECT ';';", "status"], None),
@@ -79,8 +79,8 @@ def test_statement_completeness(text: str, whole: bool) -> None:
         ("SELECT x LIKE'a';;; -- two\nSELECT 2", ["SELECT x LIKE'a';", "SELECT 2"], None),
     ],
 )
-def test_splitting_follows_dialect(text: str, duckdb: list[str], spark: list[str] | None) -> None:
-    for engine, wanted in (("duckdb", duckdb), ("spark", spark or duckdb)):
+def test_splitting_follows_dialect(text: str, duckdb: list[str], in_spark: list[str] | None) -> None:
+    for engine, wanted in (("duckdb", duckdb), ("spark", in_spark or duckdb)):
         assert [
             statement.strip()
             for _, statement in split_statements(text.splitlines(), VERBS, lambda engine=engine: engine)

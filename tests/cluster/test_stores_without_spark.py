@@ -388,14 +388,14 @@ def test_store_that_ignores_the_condition_is_left_to_spark(root: str, proxy: Pro
 
 
 @pytest.mark.parametrize(
-    "spark",
+    "conf",
     [
         {"spark.delta.logStore.s3a.impl": "io.delta.storage.S3DynamoDBLogStore"},
         {"spark.hadoop.fs.s3a.encryption.algorithm": "SSE-KMS"},
     ],
 )
-def test_settings_that_only_spark_follows_cause_no_request(proxy: Proxy, spark: dict[str, str]) -> None:
-    assert not Settings(root=f"s3://{BUCKET}/lake", spark=spark).connect_store()
+def test_settings_that_only_spark_follows_cause_no_request(proxy: Proxy, conf: dict[str, str]) -> None:
+    assert not Settings(root=f"s3://{BUCKET}/lake", spark=conf).connect_store()
     assert proxy.requests == []
 
 
