@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from pyspark.errors import AnalysisException, PySparkException
 
-from lakelog import InvalidConfig, Lake
+from lakelog import BatchAppender, InvalidConfig, Lake
 from lakelog.job.leases.lease import LEASE_TAKEN
 from lakelog.job.running.engines import Engines
 from lakelog.model.names import TableRef
@@ -249,3 +249,16 @@ def test_a_failed_guard_is_recognized_where_the_server_hides_causes(user, tmp_pa
     with own_session.run_operation(user):
         assert is_recognized(own_session.resolve(user))
     assert not is_recognized(user)
+
+
+@pytest.mark.long
+def test_the_batches_of_a_stream_are_appended(lake, spark, tmp_path):
+    topic = lake.create_topic("t", key="id INT", value="n INT")
+    (tmp_path / "in").mkdir()
+    for key in (1, 2):
+        (tmp_path / "in" / f"{key}.csv").write_text(f"{key},5\n")
+    checkpoint = str(tmp_path / "checkpoint")
+    rows = spark.readStream.option("maxFilesPerTrigger", 1).csv(str(tmp_path / "in"), schema="id INT, n INT")
+    writer = rows.writeStream.foreachBatch(BatchAppender(lake.root, "t", checkpoint)).trigger(availableNow=True)
+    writer.start(checkpointLocation=checkpoint).awaitTermination()
+    assert sorted(row["id"] for row in topic.latest(fresh=True).collect()) == [1, 2]
