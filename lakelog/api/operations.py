@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import functools
 from collections.abc import Callable
@@ -11,13 +10,12 @@ from typing import TYPE_CHECKING, Any, cast
 from lakelog.api.warning_log import Method, log_warnings
 from lakelog.model.warning import warn
 from lakelog.storage import own_session, session_conf
-from lakelog.storage.errors import translate_errors
 from lakelog.storage.local_spark.crashes import translate_crashes
 from lakelog.storage.operation_conf import VALUE_CONF
 from lakelog.storage.workarounds.frame_transfer import move_frame
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame, SparkSession
+    from pyspark.sql import DataFrame
 
 
 def operation(method: Method) -> Method:
@@ -36,7 +34,7 @@ def operation(method: Method) -> Method:
         keeps = VALUE_CONF if any(map(_is_frame, (*arguments, *options.values()))) else ()
         with translate_crashes(), own_session.run_operation(spark, keeps=keeps):
             own = own_session.resolve(spark)
-            take = functools.partial(_map_frames, lambda frame: _take_frame(frame, own))
+            take = functools.partial(_map_frames, lambda frame: move_frame(frame, own))
             result = method(self, *map(take, arguments), **{name: take(value) for name, value in options.items()})
             return result if is_nested else _map_frames(_return_frame, result)
 
@@ -62,20 +60,10 @@ def _map_frames(convert: Callable[[DataFrame], DataFrame], value: Any) -> Any:
     return dataclasses.replace(value, **moved)
 
 
-def _take_frame(frame: DataFrame, spark: SparkSession) -> DataFrame:
-    from pyspark.errors import AnalysisException
-
-    # The method explains an invalid DataFrame when it opens its input.
-    with contextlib.suppress(AnalysisException):
-        return move_frame(frame, spark)
-    return frame
-
-
 def _return_frame(frame: DataFrame) -> DataFrame:
     if skipping := session_conf.list_skipping_settings(frame.sparkSession):
         warn(
             f"The Spark session has {' and '.join(skipping)} turned on, so this result silently lacks the rows of"
             " any file that cannot be read. Turn that off before you read it."
         )
-    with translate_errors("The result"):
-        return own_session.hand_over(frame)
+    return own_session.hand_over(frame)

@@ -11,9 +11,15 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog.errors import InvalidRequest, NotFound
+from lakelog.storage.workarounds.frame_transfer import VIEW_PREFIX
 
 if TYPE_CHECKING:
     from lakelog import Lake
+
+
+def list_views(spark) -> set[str]:
+    """Leave out the views through which a Spark Connect DataFrame reads a fixed version."""
+    return {row.viewName for row in spark.sql("SHOW VIEWS").collect() if not row.viewName.startswith(VIEW_PREFIX)}
 
 
 @pytest.mark.long
@@ -24,7 +30,7 @@ def test_session_views_are_preserved(lake: Lake) -> None:
     topic.merge()
     for name in ("orders", "orders_deleted", "orders_log", "mine"):
         spark.sql(f"SELECT 'caller' AS value, '{name}' AS key").createOrReplaceTempView(name)
-    before = {row.viewName for row in spark.sql("SHOW VIEWS").collect()}
+    before = list_views(spark)
     try:
         frame = lake.sql("SELECT value FROM orders")
         assert frame.collect()[0].value == "lake"
@@ -52,7 +58,7 @@ def test_session_views_are_preserved(lake: Lake) -> None:
         lake.delete_topic("orders")
         for name in ("orders", "orders_deleted", "orders_log", "mine"):
             assert spark.table(name).collect()[0].value == "caller"
-        assert {row.viewName for row in spark.sql("SHOW VIEWS").collect()} == before
+        assert list_views(spark) == before
     finally:
         for name in before:
             spark.catalog.dropTempView(name)

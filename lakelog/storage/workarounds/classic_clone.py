@@ -36,7 +36,10 @@ def clone_session(spark: SparkSession) -> SparkSession:
     schema = original.catalog().currentDatabase()
     if (catalog, schema) != (java.catalog().currentCatalog(), java.catalog().currentDatabase()):
         java.sql(f"USE {quote_identifier(catalog)}.{schema}".removesuffix("."))
-    return _wrap(spark, java)
+    clone = _wrap(spark, java)
+    # On a platform with other Java classes, fail here, where the caller can still do without a clone.
+    move_frame(clone.range(0), spark)
+    return clone
 
 
 def _share_field(source: Any, target: Any, name: str) -> None:

@@ -14,7 +14,6 @@ import weakref
 from collections import deque
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from lakelog.storage.errors import is_unsupported
 from lakelog.storage.location import is_connect_session
 
 if TYPE_CHECKING:
@@ -36,15 +35,14 @@ _unused_views: deque[_View] = deque()
 
 def move_frame(frame: DataFrame, spark: SparkSession) -> DataFrame:
     """Return a DataFrame as its own session has analyzed it, to be run under the settings of another."""
+    from pyspark.errors import PySparkException
+
     if frame.sparkSession is spark:
         return frame
-    if not is_connect_session(spark):
-        return _rebind(frame, spark)
-    try:
-        return _move_through_views(frame, spark)
-    except Exception as error:
-        if not is_unsupported(error):
-            raise
+    if is_connect_session(spark):
+        # The platform may reject global views. An invalid DataFrame fails again where it is read, which explains why.
+        with contextlib.suppress(PySparkException):
+            return _move_through_views(frame, spark)
     return _rebind(frame, spark)
 
 
