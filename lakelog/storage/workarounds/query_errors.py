@@ -24,7 +24,8 @@ def hide_own_query_errors() -> None:
 
 def _is_from_user(record: logging.LogRecord) -> bool:
     modules = (str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_stack(None))
-    return not any(module.startswith("lakelog.") and module != __name__ for module in modules)
+    # The user's own queries pass through this package too: this filter, and the wrappers of a Connect client.
+    return not any(module.startswith("lakelog.") and not module.startswith(f"{__package__}.") for module in modules)
 
 
 def disable_query_error_logging() -> None:
