@@ -17,6 +17,7 @@ from lakelog.storage import own_session, table_properties
 from lakelog.storage.filesystem import list_directory
 from lakelog.storage.session_state import get_user_session
 from lakelog.storage.workarounds.connect_client import ignore_repeated_close
+from lakelog.storage.workarounds.frame_transfer import keep_sql_arguments
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -35,6 +36,7 @@ class LakeContext:
         self.table = LakeTable(self.user_session, self.root)
         if self.user_session is not None:
             ignore_repeated_close(self.user_session)
+            keep_sql_arguments(self.user_session)
 
     @property
     def session(self) -> SparkSession | None:

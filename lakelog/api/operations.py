@@ -12,7 +12,7 @@ from lakelog.model.warning import warn
 from lakelog.storage import own_session, session_conf
 from lakelog.storage.local_spark.crashes import translate_crashes
 from lakelog.storage.operation_conf import VALUE_CONF
-from lakelog.storage.workarounds.frame_transfer import move_frame
+from lakelog.storage.workarounds.frame_transfer import move_frame, move_result
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -34,11 +34,17 @@ def operation(method: Method) -> Method:
         keeps = VALUE_CONF if any(map(_is_frame, (*arguments, *options.values()))) else ()
         with translate_crashes(), own_session.run_operation(spark, keeps=keeps):
             own = own_session.resolve(spark)
-            take = functools.partial(_map_frames, lambda frame: move_frame(frame, own))
+            # A view would hide the `_metadata` column of a DataFrame's files.
+            move = move_result if _reads_file_metadata(options) else move_frame
+            take = functools.partial(_map_frames, lambda frame: move(frame, own))
             result = method(self, *map(take, arguments), **{name: take(value) for name, value in options.items()})
             return result if is_nested else _map_frames(_return_frame, result)
 
     return log_warnings(cast("Method", call))
+
+
+def _reads_file_metadata(options: dict[str, Any]) -> bool:
+    return any("_metadata" in str(options.get(name)).lower() for name in ("select", "where", "delete_when"))
 
 
 def _is_frame(value: object) -> bool:

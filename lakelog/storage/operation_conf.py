@@ -90,6 +90,8 @@ USER_METADATA = "spark.databricks.delta.commitInfo.userMetadata"
 NO_CODEGEN_CONF = {"spark.sql.codegen.wholeStage": "false", "spark.sql.codegen.factoryMode": "NO_CODEGEN"}
 # With these set, Delta silently skips a repeated transaction version. The caller's values must not affect our writes.
 IDEMPOTENT_WRITE_SETTINGS = ("spark.databricks.delta.write.txnAppId", "spark.databricks.delta.write.txnVersion")
+# Under the user's values of these, Delta would skip lakelog's commit, or lakelog would not find it.
+COMMIT_SETTINGS = (*IDEMPOTENT_WRITE_SETTINGS, USER_METADATA)
 # Delta rejects versions older than the deleted-file retention even if their files exist. lakelog turns this off for the
 # versions that it retains.
 ENFORCE_RETENTION = "spark.databricks.delta.vacuum.enforceTimeTravelWithinDeletedFileRetentionDuration"

@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.storage import session_conf
 from lakelog.storage.location import is_connect_session
+from lakelog.storage.operation_conf import COMMIT_SETTINGS
 from lakelog.storage.session_state import get_state, get_user_session
-from lakelog.storage.workarounds import classic_clone
+from lakelog.storage.workarounds import classic_clone, conf_requests
 from lakelog.storage.workarounds.conf_requests import is_connection_error
 from lakelog.storage.workarounds.connect_clone import ClonePool
 from lakelog.storage.workarounds.error_causes import show_causes
@@ -109,26 +110,50 @@ def capture_job_labels(spark: SparkSession) -> Callable[[], None]:
 
 def _borrow(user: SparkSession, cleanup: contextlib.ExitStack) -> SparkSession:
     state = get_state(user)
-    if state.platform.can_clone:
-        try:
-            clone = _clone(user, cleanup)
-        except Exception as error:
-            logging.getLogger("lakelog").debug("could not clone the session: %s", error)
-            # A classic session costs nothing to ask again, and a lost connection is no refusal.
-            state.platform.can_clone = not is_connect_session(user) or is_connection_error(error)
-        else:
-            get_state(clone).origin = weakref.ref(user)
-            get_state(clone).platform = state.platform
-            return clone
-    state.is_shared = True
-    return user
+    clone = _try_clone(user, cleanup) or _try_substitute(user, cleanup)
+    if clone is None:
+        state.is_shared = True
+        return user
+    get_state(clone).origin = weakref.ref(user)
+    get_state(clone).platform = state.platform
+    return clone
+
+
+def _try_clone(user: SparkSession, cleanup: contextlib.ExitStack) -> SparkSession | None:
+    platform = get_state(user).platform
+    if not platform.can_clone:
+        return None
+    try:
+        return _clone(user, cleanup)
+    except Exception as error:
+        logging.getLogger("lakelog").debug("could not clone the session: %s", error)
+        # A classic session costs nothing to ask again, and a lost connection is no refusal.
+        platform.can_clone = not is_connect_session(user) or is_connection_error(error)
+        return None
 
 
 def _clone(user: SparkSession, cleanup: contextlib.ExitStack) -> SparkSession:
-    if not is_connect_session(user):
-        return classic_clone.clone_session(user)
+    if is_connect_session(user):
+        return cleanup.enter_context(_get_pool(user).borrow(user))
+    return classic_clone.clone_session(user)
+
+
+def _try_substitute(user: SparkSession, cleanup: contextlib.ExitStack) -> SparkSession | None:
+    """Return a new session if lakelog cannot commit in the user's. It lacks the temporary views and functions."""
+    platform = get_state(user).platform
+    if platform.can_clone or not is_connect_session(user):
+        return None
+    try:
+        if any(conf_requests.read(user, [name for name in COMMIT_SETTINGS if name not in platform.hidden]).values()):
+            return cleanup.enter_context(_get_pool(user).borrow(user, can_clone=False))
+    except Exception as error:
+        logging.getLogger("lakelog").debug("could not open another session: %s", error)
+    return None
+
+
+def _get_pool(user: SparkSession) -> ClonePool:
     state = get_state(user)
     with state.lock:
         pool: ClonePool = state.pool or ClonePool()
         state.pool = pool
-    return cleanup.enter_context(pool.borrow(user))
+    return pool

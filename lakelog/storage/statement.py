@@ -15,13 +15,13 @@ from lakelog.storage.object_store import warn_if_single_writer
 from lakelog.storage.operation_conf import (
     ADAPTIVE,
     BATCH_ROWS,
+    COMMIT_SETTINGS,
     DEFAULT_BATCH,
     ENFORCE_RETENTION,
     IDEMPOTENT_WRITE_SETTINGS,
     NO_CODEGEN_CONF,
     SHUFFLE_PARTITIONS,
     SMALL_BATCH,
-    USER_METADATA,
 )
 from lakelog.storage.session_conf import override_conf as override_conf
 from lakelog.storage.session_state import get_state
@@ -68,7 +68,7 @@ def use_writer_conf(spark: SparkSession) -> Iterator[None]:
 
 def _require_no_commit_settings(spark: SparkSession) -> None:
     """Reject the settings under which Delta would skip lakelog's commit, or lakelog would not find it."""
-    names = [name for name in (*IDEMPOTENT_WRITE_SETTINGS, USER_METADATA) if session_conf.read(spark, name)]
+    names = [name for name in COMMIT_SETTINGS if session_conf.read(spark, name)]
     if names:
         raise InvalidConfig(
             f"The Spark session has {' and '.join(names)}, which would also apply to lakelog's commits, and it cannot"

@@ -1,9 +1,11 @@
 """Operations leave no trace in the user's session, and still see all that is in it."""
 
 import contextlib
+import gc
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 from pyspark.errors import AnalysisException, PySparkException
@@ -21,10 +23,12 @@ from lakelog.storage.operation_conf import (
     IDEMPOTENT_WRITE_SETTINGS,
     LASTING_SETTINGS,
     SHUFFLE_PARTITIONS,
+    USER_METADATA,
 )
 from lakelog.storage.session_state import get_state
 from lakelog.storage.statement import lock_for_commit, small_statement
 from lakelog.storage.workarounds import connect_clone
+from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to
 from tests.sessions import create_session
 from tests.storage.deltars.damages import create_three_versions
@@ -222,7 +226,8 @@ def test_without_a_clone_no_lasting_setting_changes(user, tmp_path, monkeypatch)
     user.conf.set("spark.sql.adaptive.enabled", "true")
     topic = Lake(user, str(tmp_path / "lake")).create_topic("t", key="id BIGINT", value="n BIGINT")
     set_transaction(user)
-    with pytest.raises(InvalidConfig, match="txnAppId"):
+    refusal = mock.patch.object(connect_clone, "_open_session", side_effect=NotImplementedError)
+    with refusal, pytest.raises(InvalidConfig, match="txnAppId"):
         topic.append([{"id": 1, "n": 1}])
     for name in IDEMPOTENT_WRITE_SETTINGS:
         user.conf.unset(name)
@@ -262,3 +267,128 @@ def test_the_batches_of_a_stream_are_appended(lake, spark, tmp_path):
     writer = rows.writeStream.foreachBatch(BatchAppender(lake.root, "t", checkpoint)).trigger(availableNow=True)
     writer.start(checkpointLocation=checkpoint).awaitTermination()
     assert sorted(row["id"] for row in topic.latest(fresh=True).collect()) == [1, 2]
+
+
+def create_topic(user, tmp_path):
+    return Lake(user, str(tmp_path / "lake")).create_topic("t", key="id BIGINT", value="n STRING")
+
+
+def collect(rows):
+    return dict(rows.select("id", "n").collect())
+
+
+@over_connect
+def test_a_session_without_clones_writes_with_and_without_commit_settings(user, tmp_path, monkeypatch):
+    monkeypatch.delattr(type(user), "cloneSession", raising=False)
+    topic = create_topic(user, tmp_path)
+    topic.append([{"id": 0, "n": "shared"}])
+    set_transaction(user)
+    user.conf.set(USER_METADATA, "nightly")
+    user.conf.set(TIME_ZONE, "Asia/Tokyo")
+    user.range(3).createTempView("mine")
+    with create_schema(user) as schema:
+        user.catalog.setCurrentDatabase(schema)
+        with watch_settings(user) as changed:
+            topic.append(user.table("mine").filter("id = 1"), select=["id", "current_timezone() AS n"])
+            topic.append(user.table("mine").filter("id = 2"), select=["id", "current_schema() AS n"])
+        assert changed == set()
+        user.conf.set(SHUFFLE_PARTITIONS, "1")
+        joined = Lake(user, topic.root).sql("SELECT * FROM t_fresh JOIN mine USING (id)")
+        assert collect(joined) == {0: "shared", 1: "Asia/Tokyo", 2: schema}
+
+
+@pytest.mark.long
+def test_cached_dataframes_stay_cached_and_keep_their_rows(user, tmp_path):
+    user.conf.set(SHUFFLE_PARTITIONS, "1")
+    topic = create_topic(user, tmp_path)
+    source = user.range(2).selectExpr("id", "reflect('java.util.UUID', 'randomUUID') AS n").cache()
+    seen = collect(source)
+    topic.append(source)
+    fresh = topic.latest(fresh=True).cache()
+    assert collect(fresh) == seen
+    topic.latest(fresh=True).createTempView("kept")
+    user.catalog.cacheTable("kept")
+    gc.collect()
+    topic.latest(fresh=True)
+    for frame in (source, fresh, user.table("kept")):
+        assert frame.storageLevel.useMemory
+    user.catalog.clearCache()
+
+
+@pytest.mark.long
+@over_connect
+def test_a_result_stays_readable_as_long_as_anything_reads_it(user, tmp_path):
+    user.conf.set(SHUFFLE_PARTITIONS, "1")
+    topic = create_topic(user, tmp_path)
+    topic.append([{"id": 1, "n": "a"}])
+    query = user.sql("SELECT * FROM {rows}", rows=topic.latest(fresh=True)).filter("id = 1")
+    topic.latest(fresh=True).createTempView("kept")
+    gc.collect()
+    last = topic.latest(fresh=True)
+    assert collect(query) == collect(user.table("kept")) == collect(last) == {1: "a"}
+    del query, last
+    gc.collect()
+    topic.latest(fresh=True)
+    assert user.sql("SHOW VIEWS LIKE 'lakelog_moved_*'").count() == 1
+
+
+@pytest.mark.long
+def test_mappings_and_queries_read_sql_variables(user, tmp_path):
+    user.conf.set(SHUFFLE_PARTITIONS, "1")
+    user.sql("DECLARE VARIABLE wanted INT DEFAULT 1")
+    user.sql("DECLARE VARIABLE run_date DATE DEFAULT DATE'2020-01-02'")
+    topic = create_topic(user, tmp_path)
+    topic.append([{"id": key, "n": "a"} for key in range(3)], where="id = wanted")
+    user.sql("SET VAR wanted = 2")
+    topic.append(user.range(3), where="id = wanted", select=["id", "string(session.run_date) AS n"])
+    user.sql("SET VAR wanted = 3")
+    rows = Lake(user, topic.root).sql("SELECT * FROM t_fresh WHERE id < wanted")
+    assert collect(rows) == {1: "a", 2: "2020-01-02"}
+
+
+@pytest.mark.long
+@over_connect
+def test_a_mapping_reads_the_file_metadata_of_a_dataframe(user, tmp_path):
+    topic = create_topic(user, tmp_path)
+    (tmp_path / "a.csv").write_text("1\n")
+    topic.append(user.read.csv(str(tmp_path / "a.csv"), "id BIGINT"), select=["id", "_metadata.file_name AS n"])
+    assert topic.get({"id": 1}, fresh=True)["n"] == "a.csv"
+
+
+@pytest.mark.long
+@over_connect
+def test_a_clone_sees_the_new_files_of_a_parquet_table(user, tmp_path):
+    @own_session.open_scope()
+    def count_rows():
+        return len(own_session.resolve(user).table(table).collect())
+
+    with create_schema(user) as schema:
+        table = f"{schema}.lookup"
+        user.range(1).write.saveAsTable(table, "parquet", path=str(tmp_path / "lookup"))
+        assert count_rows() == 1
+        user.sql(f"INSERT INTO {table} VALUES (1)")
+        assert count_rows() == 2
+        user.range(1).write.insertInto(table)
+        assert count_rows() == 3
+        user.range(1).write.parquet(str(tmp_path / "lookup"), mode="append")
+        user.catalog.refreshTable(table)
+        assert count_rows() == 4
+
+
+@pytest.mark.long
+@pytest.mark.classic("asks the server's JVM")
+@over_connect
+def test_the_users_session_is_not_idle_during_an_operation(user, spark, monkeypatch):
+    monkeypatch.setattr(connect_clone, "KEEP_ALIVE_SECONDS", 0.1)
+    service = getattr(getattr(spark._jvm.org.apache.spark.sql.connect.service, "SparkConnectService$"), "MODULE$")
+
+    def read_last_access():
+        sessions = service.sessionManager().listActiveSessions()
+        infos = map(sessions.apply, range(sessions.size()))
+        return next(info.lastAccessTimeMs() for info in infos if info.sessionId() == user.session_id)
+
+    with own_session.run_operation(user):
+        time.sleep(0.5)
+        before = read_last_access()
+        time.sleep(2)
+        assert read_last_access() > before

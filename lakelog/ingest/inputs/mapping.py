@@ -57,6 +57,7 @@ from lakelog.model.widening import add_fields, build_struct, widen_column
 from lakelog.storage import frames
 from lakelog.storage.error_conditions import has_condition
 from lakelog.storage.errors import summarize_error
+from lakelog.storage.workarounds.variables import analyze_with_variables
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
@@ -234,7 +235,8 @@ def _analyze(table: TabularInput, option: str, expression: str) -> StructType:
     from pyspark.sql.types import StructType
 
     try:
-        return StructType(table.rows.selectExpr(SRC, expression).schema.fields[1:])
+        selected = analyze_with_variables(table.rows.sparkSession, lambda: table.rows.selectExpr(SRC, expression))
+        return StructType(selected.schema.fields[1:])
     except AnalysisException as error:
         # Spark's suggestions would include internal columns.
         reason = _summarize(error).partition(" Did you mean")[0]
@@ -297,7 +299,7 @@ def _find_unresolved(table: TabularInput, expression: str, paths: list[tuple[str
     from pyspark.errors import AnalysisException
 
     try:
-        table.rows.selectExpr(expression).schema  # noqa: B018
+        analyze_with_variables(table.rows.sparkSession, lambda: table.rows.selectExpr(expression))
     except AnalysisException as error:
         message = summarize_error(error)
         # The unresolved name is the first one that Spark quotes. Its suggestions follow.

@@ -31,6 +31,10 @@ def clone_session(spark: SparkSession) -> SparkSession:
         _share_field(original.sessionState(), java.sessionState(), "artifactManager")
     with contextlib.suppress(Exception):
         _share_field(original, java, "sessionJobTag")
+    # Spark does not copy SQL variables.
+    with contextlib.suppress(Exception):
+        managers = [session.sessionState().catalogManager() for session in (original, java)]
+        _share_field(managers[0], managers[1], "tempVariableManager")
     # Spark's copy is in the default catalog, where the same names mean other tables.
     catalog = original.catalog().currentCatalog()
     schema = original.catalog().currentDatabase()
@@ -43,8 +47,8 @@ def clone_session(spark: SparkSession) -> SparkSession:
 
 
 def _share_field(source: Any, target: Any, name: str) -> None:
-    """Give one Scala object the value of another's lazy field."""
-    # Otherwise its first use would overwrite the value.
+    """Give one Scala object the value of another's field."""
+    # Otherwise the first use of a lazy field would overwrite the value.
     getattr(target, name)()
     field = target.getClass().getDeclaredField(name)
     field.setAccessible(True)

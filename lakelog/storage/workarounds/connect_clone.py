@@ -1,16 +1,17 @@
 """Keep the clones of a Spark Connect session for later operations, and tie them to that session.
 
 Each new session compiles its code and starts its Python workers again, so a clone is reused until the user's session
-changes. The server does not tell when a temporary view or function has, so we watch what the user's client sends.
+changes. The server does not tell when a view, function, variable or table has, so we watch the user's requests.
 A clone also lacks the client's tags and retry policies, and neither an interrupt nor ``stop`` reaches it.
 
-Affects: PySpark 4.1 and 4.2. The client of 4.0 cannot clone a session.
+Affects: PySpark 4.0 to 4.2. The client of 4.0 cannot clone a session, but can open a new one with the same settings.
 """
 
 from __future__ import annotations
 
 import atexit
 import contextlib
+import copy
 import functools
 import re
 import threading
@@ -20,9 +21,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.model.names import quote_identifier
+from lakelog.model.waiting import run_in_background
 from lakelog.storage.commits import LAST_COMMIT
 from lakelog.storage.operation_conf import IDEMPOTENT_WRITE_SETTINGS
 from lakelog.storage.session_state import get_state
+from lakelog.storage.workarounds import conf_requests
 from lakelog.storage.workarounds.frame_transfer import VIEW_PREFIX
 
 if TYPE_CHECKING:
@@ -30,10 +33,18 @@ if TYPE_CHECKING:
 
 # The server ends idle sessions, so one that has waited this long is tried before it is used.
 TRUST_SECONDS = 10.0
+# The user's session is idle while its clone works, so it gets a request this often.
+KEEP_ALIVE_SECONDS = 60.0
 # These change with the user's commits, and mean nothing to an operation.
 IGNORED_SETTINGS = (LAST_COMMIT, *IDEMPOTENT_WRITE_SETTINGS)
-# SQL that may change a temporary view, a function or an artifact. A false match only costs a new clone.
-DEFINITION = re.compile(rb"(VIEW|FUNCTION|TEMPORARY|CACHE|DROP|RENAME|ADD|IMMEDIATE)\s", re.IGNORECASE)
+# SQL that may change a temporary view, function, variable or artifact, or a table whose list of files each session
+# caches, such as a Parquet table. A false match only costs a new clone.
+DEFINITION = re.compile(
+    rb"(VIEW|FUNCTION|TEMPORARY|CACHE|DROP|ADD|IMMEDIATE|DECLARE|VAR|VARIABLE"
+    rb"|ALTER|INSERT|LOAD|REFRESH|REPAIR|TRUNCATE)\s",
+    re.IGNORECASE,
+)
+REFRESHING_CALLS = ("refresh_table", "refresh_by_path", "recover_partitions")
 # What a clone's client takes from the user's: the connection, tags, policies and what it has learned of the server.
 SHARED_MEMBERS = (
     "_internal_stub",
@@ -71,16 +82,20 @@ class ClonePool:
         self._is_attached = False
 
     @contextlib.contextmanager
-    def borrow(self, user: SparkSession) -> Iterator[SparkSession]:
-        """Lend a clone that matches the session. Cost: two requests, or three for a first clone."""
-        if not hasattr(user, "cloneSession"):
+    def borrow(self, user: SparkSession, *, can_clone: bool = True) -> Iterator[SparkSession]:
+        """Lend a clone that matches the session. Cost: two requests, or three for a first clone.
+
+        Without ``can_clone``, it is a new session that has only the settings and the current schema.
+        """
+        if can_clone and not hasattr(user, "cloneSession"):
             raise NotImplementedError("This client cannot clone a session.")
         definitions = self._definitions
         fingerprint = _Fingerprint(definitions, *_read_namespace(user))
-        clone = self._take_idle(user, fingerprint) or self._create(user, fingerprint)
+        clone = self._take_idle(user, fingerprint) or self._create(user, fingerprint, can_clone=can_clone)
         is_interrupted = False
         try:
-            yield clone.session
+            with run_in_background(functools.partial(_keep_alive, user)):
+                yield clone.session
         except BaseException as error:
             is_interrupted = not isinstance(error, Exception)
             raise
@@ -108,8 +123,8 @@ class ClonePool:
                 self._release(clone)
         return None
 
-    def _create(self, user: Any, fingerprint: _Fingerprint) -> _Clone:
-        clone = _Clone(user.cloneSession(), fingerprint)
+    def _create(self, user: Any, fingerprint: _Fingerprint, *, can_clone: bool) -> _Clone:
+        clone = _Clone(user.cloneSession() if can_clone else _open_session(user), fingerprint)
         session = clone.session
         with self._lock:
             self._clones.append(clone)
@@ -119,10 +134,12 @@ class ClonePool:
         try:
             _adopt(session.client, user.client)
             vars(session)["version"] = user.version
+            if not can_clone:
+                _copy_settings(user, session)
             settings = session.conf.getAll
             get_state(session).inherited = settings
             # Spark's copy is in the default catalog, where the same names mean other tables.
-            if fingerprint.catalog != "spark_catalog" or "spark.sql.defaultCatalog" in settings:
+            if not can_clone or fingerprint.catalog != "spark_catalog" or "spark.sql.defaultCatalog" in settings:
                 session.sql(f"USE {quote_identifier(fingerprint.catalog)}.{fingerprint.schema}".removesuffix("."))
         except BaseException:
             self._release(clone)
@@ -144,7 +161,7 @@ class ClonePool:
     def _attach(self, client: Any) -> None:
         """Wrap the methods of the user's client that concern its clones."""
         self._watch(client, "execute_command", _is_definition)
-        self._watch(client, "to_table", _drops_view)
+        self._watch(client, "to_table", _changes_catalog)
         # This one registers functions and data sources.
         self._watch(client, "_execute", lambda request: True)
         self._watch(client, "add_artifacts", lambda path: True)
@@ -182,6 +199,22 @@ class ClonePool:
         return interrupted
 
 
+def _open_session(user: Any) -> Any:
+    connection = copy.copy(user.client._builder)
+    connection._params = {name: value for name, value in connection._params.items() if name != "session_id"}
+    session = type(user)(connection, userId=user.client._user_id)
+    if session.session_id == user.session_id:
+        raise NotImplementedError("This connection is tied to one session.")
+    return session
+
+
+def _copy_settings(source: SparkSession, target: SparkSession) -> None:
+    wanted = source.conf.getAll
+    differing = {name for name, _ in wanted.items() ^ target.conf.getAll.items()}.difference(IGNORED_SETTINGS)
+    if rejected := conf_requests.write(target, {name: wanted.get(name) for name in differing}):
+        raise NotImplementedError(f"A new session does not accept {', '.join(rejected)}.")
+
+
 def _adopt(client: Any, original: Any) -> None:
     vars(client).update({name: vars(original)[name] for name in SHARED_MEMBERS if name in vars(original)})
     # At exit, this would retry a stopped server for ten minutes.
@@ -215,12 +248,21 @@ def _is_alive(session: SparkSession) -> bool:
     return True
 
 
+def _keep_alive(session: SparkSession, ended: threading.Event) -> None:
+    while not ended.wait(KEEP_ALIVE_SECONDS):
+        _is_alive(session)
+
+
 def _is_definition(command: Any) -> bool:
+    if command.write_operation.HasField("table") or command.HasField("write_operation_v2"):
+        return True
     if command.HasField("create_dataframe_view"):
         return not command.create_dataframe_view.name.startswith(VIEW_PREFIX)
     return bool(DEFINITION.search(command.sql_command.SerializeToString()))
 
 
-def _drops_view(plan: Any) -> bool:
+def _changes_catalog(plan: Any) -> bool:
+    if plan.root.catalog.WhichOneof("cat_type") in REFRESHING_CALLS:
+        return True
     name = plan.root.catalog.drop_temp_view.view_name
     return bool(name) and not name.startswith(VIEW_PREFIX)

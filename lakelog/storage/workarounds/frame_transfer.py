@@ -9,6 +9,7 @@ Affects: PySpark 4.0 to 4.2.
 from __future__ import annotations
 
 import contextlib
+import functools
 import uuid
 import weakref
 from collections import deque
@@ -78,7 +79,9 @@ def _move_through_views(frame: DataFrame, spark: SparkSession) -> DataFrame:
             unused = _unused_views.popleft()
             unused.spark.catalog.dropTempView(unused.name)
     name = f"{VIEW_PREFIX}{uuid.uuid4().hex}"
-    frame.createGlobalTempView(name)
+    # Dropping a view uncaches every DataFrame with the same plan. A filter on each side makes that plan unique.
+    always = f"'{name}' IS NOT NULL"
+    frame.filter(always).createGlobalTempView(name)
     try:
         schema = spark.conf.get("spark.sql.globalTempDatabase", "global_temp")
         # Unlike the global view, this one is private and ends with its session.
@@ -87,4 +90,20 @@ def _move_through_views(frame: DataFrame, spark: SparkSession) -> DataFrame:
         spark.catalog.dropGlobalTempView(name)
     moved = spark.table(name)
     weakref.finalize(moved._plan, _unused_views.append, _View(spark, name, frame))
-    return moved
+    return moved.filter(always)
+
+
+def keep_sql_arguments(spark: Any) -> None:
+    """Make the result of ``sql("… {rows}", rows=moved)`` refer to its arguments, so that their views stay."""
+    if not is_connect_session(spark):
+        return
+    reference: Any = weakref.ref(spark)
+    session_class = type(spark)
+
+    @functools.wraps(session_class.sql)
+    def sql(*arguments: Any, **options: Any) -> Any:
+        result = session_class.sql(reference(), *arguments, **options)
+        result._plan.lakelog_arguments = options
+        return result
+
+    vars(spark).setdefault("sql", sql)
