@@ -26,7 +26,7 @@ from lakelog.storage.operation_conf import (
     USER_METADATA,
 )
 from lakelog.storage.session_state import get_state
-from lakelog.storage.statement import lock_for_commit, small_statement
+from lakelog.storage.statement import lock_for_commit, override_conf, small_statement
 from lakelog.storage.workarounds import connect_clone
 from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to
@@ -392,3 +392,16 @@ def test_the_users_session_is_not_idle_during_an_operation(user, spark, monkeypa
         before = read_last_access()
         time.sleep(2)
         assert read_last_access() > before
+
+
+def test_deltas_catalog_uses_the_settings_of_the_clone(user, tmp_path):
+    table = f"delta.`{tmp_path / 'table'}`"
+    default = {"spark.databricks.delta.properties.defaults.checkpointInterval": "7"}
+    with own_session.run_operation(user), override_conf(own_session.resolve(user), default):
+        clone = own_session.resolve(user)
+        clone.sql(f"CREATE TABLE {table} (id INT) USING delta")
+    assert dict(user.sql(f"SHOW TBLPROPERTIES {table}").collect())["delta.checkpointInterval"] == "7"
+    if not is_connect_session(user):
+        java = clone._jsparkSession
+        assert java.sessionState().catalogManager().catalog("spark_catalog").spark().equals(java)
+        assert not java.getActiveSession().contains(java)

@@ -12,7 +12,7 @@ import contextlib
 import copy
 import functools
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.model.names import quote_identifier
@@ -38,12 +38,30 @@ def clone_session(spark: SparkSession) -> SparkSession:
     # Spark's copy is in the default catalog, where the same names mean other tables.
     catalog = original.catalog().currentCatalog()
     schema = original.catalog().currentDatabase()
-    if (catalog, schema) != (java.catalog().currentCatalog(), java.catalog().currentDatabase()):
+    # Delta's catalog keeps the session that is active when it loads, and takes all settings from that one.
+    with _activate(java):
+        java.sessionState().catalogManager().catalog("spark_catalog")
+        cloned = (java.catalog().currentCatalog(), java.catalog().currentDatabase())
+    if cloned != (catalog, schema):
         java.sql(f"USE {quote_identifier(catalog)}.{schema}".removesuffix("."))
     clone = _wrap(spark, java)
     # On a platform with other Java classes, fail here, where the caller can still do without a clone.
     move_frame(clone.range(0), spark)
     return clone
+
+
+@contextlib.contextmanager
+def _activate(java: Any) -> Iterator[None]:
+    """Make a session the active one of this thread in the JVM."""
+    before = java.getActiveSession()
+    try:
+        java.setActiveSession(java)
+        yield
+    finally:
+        if before.isDefined():
+            java.setActiveSession(before.get())
+        else:
+            java.clearActiveSession()
 
 
 def _share_field(source: Any, target: Any, name: str) -> None:
