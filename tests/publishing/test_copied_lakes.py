@@ -9,8 +9,8 @@ import pytest
 
 from lakelog import Lake, Refused
 from lakelog.publishing.ownership import find_owned
-from lakelog.storage import location
 from lakelog.storage.home import Home, Relation
+from lakelog.storage.session_state import get_state
 from tests.job import catalogs
 from tests.platforms.connect_server import connect_to
 from tests.publishing.tables import create_customers, create_published, put, read_published
@@ -38,7 +38,7 @@ def test_a_copy_is_told_from_a_move_and_from_another_spelling(stored, tmp_path):
 
 
 def test_a_root_on_a_cluster_may_be_spelled_with_its_scheme(spark, monkeypatch):
-    monkeypatch.setitem(location._default_filesystems, spark, "dbfs:")
+    monkeypatch.setattr(get_state(spark).platform, "default_filesystem", "dbfs:")
     home = Home.at("/mnt/lake")
     for spelling in ("dbfs:/mnt/lake", "dbfs:///mnt/lake/"):
         assert home.relate(spark, spelling) is Relation.SAME

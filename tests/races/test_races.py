@@ -105,7 +105,6 @@ def test_delta_conflicts_serialize_writers_without_lock(lake: Lake, monkeypatch:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     for module in (statement, append_module):
         monkeypatch.setattr(module, "table_lock", lambda *_, **__: contextlib.nullcontext())
-    monkeypatch.setattr(statement, "_get_write_lock", contextlib.nullcontext)
     start, met, conflicts = threading.Barrier(writers), threading.local(), []
     write, insert = guard._write_rows, guard.insert
 
