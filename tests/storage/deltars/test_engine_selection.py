@@ -51,9 +51,9 @@ READING = (
 )
 
 
-@pytest.mark.parametrize(("root", "spark", "auto", "why"), ROOTS)
-def test_root_determines_engine(root: str, spark: dict[str, str], auto: str, why: str) -> None:
-    settings = Settings(root=root, spark=spark)
+@pytest.mark.parametrize(("root", "conf", "auto", "why"), ROOTS)
+def test_root_determines_engine(root: str, conf: dict[str, str], auto: str, why: str) -> None:
+    settings = Settings(root=root, spark=conf)
     assert choose_engine(settings, "auto") == auto
     assert choose_engine(settings, "spark") == "spark"
     if not why:
