@@ -6,6 +6,7 @@ with it. A table that has those, or columns of its own, is altered in place. `pl
 
 from __future__ import annotations
 
+import contextlib
 import json
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
@@ -32,7 +33,7 @@ from lakelog.publishing.definition import DECLARED_TYPE, DEFAULT, Definition
 from lakelog.publishing.ownership import Predecessor, list_time_columns
 from lakelog.publishing.state import Cursor
 from lakelog.publishing.target import SETTING, TIME_SETTING
-from lakelog.storage import table_properties, tables
+from lakelog.storage import own_session, table_properties, tables
 from lakelog.storage.catalog import skip_if_restricted
 from lakelog.storage.commits import build_tag_conf, create_commit_tag
 from lakelog.storage.statement import lock_for_commit, override_conf, small_statement
@@ -272,12 +273,17 @@ def alter(definition: Definition, alteration: Alteration) -> None:
     if not alteration.widened:
         evolution.apply(spark, table, alteration.changes)
         return
+    has_constraints = any(definition.list_constraints_on(*change.path) for change in alteration.changes)
     borrows = not any(feature.startswith("typeWidening") for feature in definition.features)
     if borrows:
         table_properties.change(spark, table, {TYPE_WIDENING: "true", BORROWED_WIDENING: "true"})
     try:
-        with lock_for_commit(spark, table), override_conf(spark, KEEP_CONSTRAINTS_CONF):
-            evolution.apply(spark, table, alteration.changes)
+        with (
+            own_session.isolate(spark) if has_constraints else contextlib.nullcontext(spark) as session,
+            lock_for_commit(session, table),
+            override_conf(session, KEEP_CONSTRAINTS_CONF),
+        ):
+            evolution.apply(session, table, alteration.changes)
     except Exception:
         return_widening(Definition.read(spark, table))
         raise

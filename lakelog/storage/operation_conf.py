@@ -108,8 +108,7 @@ LASTING_SETTINGS = frozenset(
         USER_METADATA,
         # Not every reader of its table may know the codec.
         "spark.sql.parquet.compression.codec",
-        # Delta's safeguards.
-        ENFORCE_RETENTION,
+        # Delta's safeguards for writes.
         "spark.databricks.delta.merge.materializeSource",
         "spark.databricks.delta.replaceWhere.constraintCheck.enabled",
         "spark.databricks.delta.alterTable.changeColumn.checkExpressions",

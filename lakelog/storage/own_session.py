@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.storage import session_conf
 from lakelog.storage.location import is_connect_session
-from lakelog.storage.operation_conf import COMMIT_SETTINGS
+from lakelog.storage.operation_conf import COMMIT_SETTINGS, ENFORCE_RETENTION
 from lakelog.storage.session_state import get_state, get_user_session
 from lakelog.storage.workarounds import classic_clone, conf_requests
 from lakelog.storage.workarounds.conf_requests import is_connection_error
 from lakelog.storage.workarounds.connect_clone import ClonePool
 from lakelog.storage.workarounds.error_causes import show_causes
-from lakelog.storage.workarounds.frame_transfer import move_result
+from lakelog.storage.workarounds.frame_transfer import keep_versions, move_result
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -91,7 +91,23 @@ def run_operation(spark: SparkSession | None, *, keeps: Collection[str] = ()) ->
 
 def hand_over(frame: DataFrame) -> DataFrame:
     """Return a clone's DataFrame as one of the user's session. Call this before the operation ends."""
-    return move_result(frame, get_user_session(frame.sparkSession))
+    user = get_user_session(frame.sparkSession)
+    if (
+        frame.sparkSession is user
+        and is_connect_session(user)
+        and session_conf.read(user, ENFORCE_RETENTION) == "false"
+    ):
+        # There is no clone, and the check returns when the operation ends.
+        return keep_versions(frame)
+    return move_result(frame, user)
+
+
+@contextlib.contextmanager
+def isolate(spark: SparkSession) -> Iterator[SparkSession]:
+    """Yield a session in which `LASTING_SETTINGS` may change, if there can be one. It may lack temporary views."""
+    with contextlib.ExitStack() as cleanup:
+        needs_another = get_state(spark).is_shared and is_connect_session(spark)
+        yield (_try_new_session(spark, cleanup) if needs_another else None) or spark
 
 
 def capture_job_labels(spark: SparkSession) -> Callable[[], None]:
@@ -143,9 +159,13 @@ def _try_substitute(user: SparkSession, cleanup: contextlib.ExitStack) -> SparkS
     platform = get_state(user).platform
     if platform.can_clone or not is_connect_session(user):
         return None
+    settings = conf_requests.read(user, [name for name in COMMIT_SETTINGS if name not in platform.hidden])
+    return _try_new_session(user, cleanup) if any(settings.values()) else None
+
+
+def _try_new_session(user: SparkSession, cleanup: contextlib.ExitStack) -> SparkSession | None:
     try:
-        if any(conf_requests.read(user, [name for name in COMMIT_SETTINGS if name not in platform.hidden]).values()):
-            return cleanup.enter_context(_get_pool(user).borrow(user, can_clone=False))
+        return cleanup.enter_context(_get_pool(user).borrow(user, can_clone=False))
     except Exception as error:
         logging.getLogger("lakelog").debug("could not open another session: %s", error)
     return None

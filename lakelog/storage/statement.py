@@ -138,7 +138,7 @@ def _limit_planning(spark: SparkSession, settings: Mapping[str, str]) -> context
 
 
 def ignore_retention(spark: SparkSession) -> contextlib.AbstractContextManager[None]:
-    """Allow time travel beyond the table's retention. Has no effect in a session that cannot be cloned."""
+    """Allow time travel beyond the table's retention. Has no effect on serverless sessions."""
     return override_conf(spark, {ENFORCE_RETENTION: "false"})
 
 

@@ -121,11 +121,33 @@ def test_a_stream_that_starts_during_a_small_statement_keeps_its_partitions(user
     assert f'"{SHUFFLE_PARTITIONS}":"200"' in (tmp_path / "state/offsets/0").read_text()
 
 
-def test_a_retained_version_stays_readable_in_the_users_session(user, tmp_path):
+@pytest.mark.long
+@over_connect
+def test_without_a_clone_a_constrained_column_is_widened(user, tmp_path):
+    get_state(user).platform.can_clone = False
+    user.conf.set(SHUFFLE_PARTITIONS, "1")
+    lake = Lake(user, str(tmp_path / "lake"))
+    topic = lake.create_topic("t", key="id BIGINT", value="n INT", config={"publish.table": True})
+    table = f"delta.`{topic.publish().table}`"
+    user.sql(f"ALTER TABLE {table} ADD CONSTRAINT positive CHECK (n > 0)")
+    topic.configure(value="n BIGINT")
+    topic.append([{"id": 1, "n": 2**40}])
+    topic.merge()
+    with watch_settings(user) as changed:
+        topic.publish()
+    assert user.table(table).collect() == [(1, 2**40)]
+    assert changed.isdisjoint(LASTING_SETTINGS)
+
+
+@pytest.mark.parametrize("can_clone", [True, False])
+def test_a_retained_version_stays_readable_in_the_users_session(user, tmp_path, can_clone):
+    get_state(user).platform.can_clone = can_clone
     table = create_three_versions(tmp_path / "table")
     with own_session.run_operation(user):
         rows = own_session.hand_over(history.read_pinned(own_session.resolve(user), table, 0))
     assert [row["n"] for row in rows.union(user.range(7, 8)).collect()] == [0, 7]
+    with pytest.raises(AnalysisException, match="deletedFileRetentionDuration"):
+        user.sql(tables.build_version_query(table, 0)).collect()
 
 
 def test_each_operation_sees_what_the_user_has_changed(user):

@@ -52,14 +52,25 @@ def move_result(frame: DataFrame, spark: SparkSession) -> DataFrame:
 
     That is not so for time travel, which Delta's retention check may reject at any later action.
     """
-    source: Any = frame
     if frame.sparkSession is not spark and is_connect_session(spark):
         with contextlib.suppress(Exception):
-            if b" VERSION AS OF " not in source._plan.plan(source.sparkSession.client).SerializeToString():
+            if not _has_time_travel(frame):
                 moved = _rebind(frame, spark)
                 moved.schema  # noqa: B018
                 return moved
     return move_frame(frame, spark)
+
+
+def keep_versions(frame: DataFrame) -> DataFrame:
+    """Keep a Spark Connect DataFrame in its session, but spare its time travel any further retention check."""
+    with contextlib.suppress(Exception):
+        if _has_time_travel(frame):
+            return _move_through_views(frame, frame.sparkSession)
+    return frame
+
+
+def _has_time_travel(frame: Any) -> bool:
+    return b" VERSION AS OF " in frame._plan.plan(frame.sparkSession.client).SerializeToString()
 
 
 def _rebind(frame: Any, spark: Any) -> DataFrame:
