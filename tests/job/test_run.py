@@ -161,7 +161,7 @@ def test_audit_error_names_blocking_rules(
         7,
     )
     monkeypatch.setattr(steps.suite_loader, "load_gate_suite", lambda log, door: door)
-    topic: Any = SimpleNamespace(name="orders", log=None, check=lambda: verdict)
+    topic: Any = SimpleNamespace(name="orders", log=SimpleNamespace(root="/lake"), check=lambda: verdict)
     checked = steps.check(steps.RunContext(topic, []), lambda done, of: None)
     assert checked.error is not None
     assert (checked.outcome, checked.error.name, checked.error.exit_code) == ("failed", name, 3)

@@ -8,7 +8,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.lake_table import LakeTable
@@ -28,9 +28,6 @@ from lakelog.storage.offered_session import offer_session
 from lakelog.storage.reader import open_table
 from lakelog.storage.session import count_cores
 from lakelog.storage.table_properties import FORMAT
-
-if TYPE_CHECKING:
-    pass
 
 # The driver plans every statement, so more topics at a time would gain little even on a large cluster.
 MAX_DEFAULT_THREADS = 8
