@@ -95,7 +95,7 @@ def _wrap(spark: SparkSession, java: Any) -> SparkSession:
 def capture_job_labels(spark: SparkSession) -> Callable[[], None]:
     """Return a function that gives its thread the local properties, such as the job group, and the tags of this one.
 
-    PySpark's ``inheritable_thread_target`` adds the tags anew, and ``interruptTag`` then does not find them.
+    PySpark's ``inheritable_thread_target`` adds the tags again, and ``interruptTag`` then does not find them.
     """
     try:
         context = spark._jsc.sc()
