@@ -20,7 +20,6 @@ from lakelog.storage.workarounds import connect_client
 from lakelog.storage.workarounds.checkpoints import activate_session as activate_session
 from lakelog.storage.workarounds.checkpoints import get_plan
 from lakelog.storage.workarounds.checkpoints import seal_checkpoint as seal_checkpoint
-from lakelog.storage.workarounds.frame_transfer import move_frame
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession, WindowSpec
@@ -62,11 +61,6 @@ def create_local_frame(spark: SparkSession, ddl: str, rows: Sequence[tuple[Any, 
 def can_share(spark: SparkSession) -> bool:
     """Return whether `share` passes rows between this session and its clones without any request."""
     return not is_connect_session(spark)
-
-
-def share(frame: DataFrame, spark: SparkSession) -> DataFrame:
-    """Return a checkpointed DataFrame as one of another session, whose settings then apply. Runs no Spark job."""
-    return move_frame(frame, spark)
 
 
 def set_columns(rows: DataFrame, columns: Mapping[str, Column]) -> DataFrame:

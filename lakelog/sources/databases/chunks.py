@@ -13,6 +13,7 @@ from lakelog.ingest.messages.spark_decoder import ship_decoder
 from lakelog.model.records import HEADERS, build_schema
 from lakelog.model.spark_functions import F
 from lakelog.storage import frames, tables
+from lakelog.storage.workarounds.frame_transfer import move_frame
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, Row, SparkSession
@@ -70,7 +71,7 @@ class Chunk:
         columns = ["topic", "block", "line AS offset", "value"]
         if not self._messages.files:
             columns += ["partition", "key", "headers", "timestamp_millis(kafka_ms) AS timestamp"]
-        rows = frames.share(self._rows, spark).filter("types IS NULL").filter(condition).selectExpr(*columns)
+        rows = move_frame(self._rows, spark).filter("types IS NULL").filter(condition).selectExpr(*columns)
         decoding = self._messages.decoding
         # Avro is already JSON.
         decoding = replace(decoding, settings={**settings, **decoding.settings}, readers={})

@@ -10,6 +10,7 @@ from lakelog.ingest.messages.spark_decoder import ship_decoder
 from lakelog.model import limits
 from lakelog.model.spark_functions import F
 from lakelog.storage import frames
+from lakelog.storage.workarounds.frame_transfer import move_frame
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -48,7 +49,7 @@ class Chunk(NamedTuple):
 
     def select(self, spark: SparkSession, relation: int, position: int) -> DataFrame:
         """Return a table's changes from a position on, in order."""
-        rows = frames.share(self.rows, spark)
+        rows = move_frame(self.rows, spark)
         return rows.filter(f"relation = {relation} AND operation != '{pgoutput.END}' AND position >= {position}")
 
 
