@@ -61,6 +61,10 @@ class LakelogError(Exception):
         self.details: Mapping[str, Any] = details
         self._set_parts(message, effect, fix)
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle the state. By default, the constructor would get only the message, and some subclasses need more."""
+        return _create_error, (type(self), self.args), vars(self)
+
     def _set_parts(self, problem: str, effect: str, fix: str) -> None:
         self._problem = problem
         self._effect = effect
@@ -85,6 +89,10 @@ class LakelogError(Exception):
     def to_dict(self) -> dict[str, Any]:
         """Return the error as ``--json`` and the jobs print it."""
         return {"error": self.name, "message": str(self), "retry": self.retryable, **self.details}
+
+
+def _create_error(kind: type[LakelogError], args: tuple[Any, ...]) -> LakelogError:
+    return kind.__new__(kind, *args)
 
 
 def edit_message(error: LakelogError, edit: Callable[[str], str]) -> None:

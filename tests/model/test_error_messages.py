@@ -1,10 +1,21 @@
 """The parts of an error's message, and additions to it."""
 
 import pickle
+import signal
 
 import pytest
 
-from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, NotFound, Refused, edit_message, extend_message
+from lakelog.errors import (
+    NOTHING_WRITTEN,
+    ExpectedOffsetMismatch,
+    InvalidRecords,
+    InvalidRequest,
+    NotFound,
+    Refused,
+    edit_message,
+    extend_message,
+)
+from lakelog.job.interrupt import Interrupted
 
 
 def test_quoted_value_is_not_taken_for_a_part():
@@ -45,3 +56,17 @@ def test_parts_follow_changes_to_the_message():
 
     assert str(error) == "Line 3: orders has no key. Nothing was written. Alter orders. Then retry."
     assert (error.problem, error.fix) == ("Line 3: orders has no key.", "Alter orders. Then retry.")
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        InvalidRecords("Too large.", name="MESSAGE_TOO_LARGE", problems=[{"record": 1, "reason": "x"}], count=1),
+        ExpectedOffsetMismatch("Moved.", partition=0, record=1, expected=2, actual=3, duplicate_of=None, fix="Read."),
+        Interrupted(signal.SIGTERM),
+    ],
+)
+def test_error_with_its_own_arguments_can_leave_a_worker_process(error):
+    copied = pickle.loads(pickle.dumps(error))
+
+    assert (type(copied), str(copied), vars(copied)) == (type(error), str(error), vars(error))
