@@ -105,7 +105,9 @@ def append(
                 paths, format=form, **inputs, expected_offset=expected, token=token, epoch=epoch, problems=listed
             )
     if files == ["-"]:
-        warnings = {warning.replace(paths[0], STDIN): count for warning, count in result.warnings.items()}
+        # Only a warning that names the file is replaced, because a `RuleName` must keep its class.
+        renamed = {warning: warning.replace(paths[0], STDIN) for warning in result.warnings if paths[0] in warning}
+        warnings = {renamed.get(warning, warning): count for warning, count in result.warnings.items()}
         result = replace(result, warnings=warnings)
     return call.print_result(result, output.print_appended)
 

@@ -103,6 +103,16 @@ def test_warnings_about_appended_files(expect):
 
 
 @pytest.mark.long
+def test_rule_that_standard_input_fails(expect, cli, tmp_path):
+    rule = {"type": "expect_column_values_to_not_be_null", "severity": "warning", "kwargs": {"column": "item"}}
+    Path("suites/t").mkdir(parents=True)
+    write("suites/t/append.json", {"name": "t.append", "expectations": [rule]})
+    expect(f"{CREATE} --set quality.suites={tmp_path}/suites")
+    result = cli("append t -", stdin='{"id": 1, "item": null, "rev": 1}\n')
+    assert "Warning: 1 record failed rule column_values_to_not_be_null(item)" in result.err
+
+
+@pytest.mark.long
 def test_warnings_about_dumps(expect):
     expect(f"{CREATE} --order-by rev")
     for day in (1, 2):
