@@ -11,7 +11,7 @@ import textwrap
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, is_typeddict
 
 import typer
 
@@ -295,7 +295,9 @@ def render_python() -> Iterator[str]:
             declared = dataclasses.fields(value) if dataclasses.is_dataclass(value) else ()
             fields = [field.name for field in declared if not field.name.startswith("_")]
             members = [f"{key}()" if callable(member) else key for key, member in list_members(value).items()]
-            if fields or members:
+            if is_typeddict(value):
+                yield "A dictionary. Keys: " + ", ".join(f"`{key}`" for key in value.__annotations__)
+            elif fields or members:
                 yield "Members: " + ", ".join(f"`{member}`" for member in [*fields, *members])
     yield from ("## Exceptions", "The [error reference](errors.md) lists all error names.")
     for name, value in classes.items():

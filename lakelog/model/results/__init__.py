@@ -26,7 +26,18 @@ from lakelog.model.results.quality import (
     Verdict,
 )
 from lakelog.model.results.result import Result, ResultList, format_warnings
-from lakelog.model.results.runs import DONE, INTERRUPTED, NOTHING, SKIPPED, Run, Step, Taken, TakenBatch
+from lakelog.model.results.runs import (
+    DONE,
+    INTERRUPTED,
+    NOTHING,
+    SKIPPED,
+    Run,
+    Schedule,
+    Step,
+    TableState,
+    Taken,
+    TakenBatch,
+)
 from lakelog.model.results.snapshots import Maintained, RemovedInput, Restored, Snapshot, SnapshotDeleted
 from lakelog.model.results.status import CleaningStatus, PartitionStatus, TableStorage, TopicStatus
 from lakelog.model.results.topics import Repaired, TopicDeleted, TopicDescription, Upgraded, Verified
@@ -79,11 +90,13 @@ __all__ = [
     "Rolled",
     "Run",
     "SKIPPED",
+    "Schedule",
     "SegmentCleaning",
     "Snapshot",
     "SnapshotDeleted",
     "Step",
     "Synced",
+    "TableState",
     "TableStorage",
     "Taken",
     "TakenBatch",
