@@ -39,17 +39,35 @@ PART_PREFIX = "lakelog.part."
 SPLIT_MARKER = re.compile(r"\(([1-9]\d*) parts\)")
 
 
+class Restriction(str):
+    """The message about a skipped statement. Its ``reason`` is the same for each table that it applies to."""
+
+    reason: str
+
+    def __new__(cls, text: str, reason: str = "") -> Restriction:
+        """Attach the reason, which is by default the whole text."""
+        restriction = super().__new__(cls, text)
+        restriction.reason = reason or text
+        return restriction
+
+
+def get_reason(message: str) -> str:
+    """Return the reason of a `Restriction`, and any other message as it is."""
+    return message.reason if isinstance(message, Restriction) else message
+
+
+def build_restricted_error(table: object, reason: str) -> InvalidRequest:
+    """Build the error for a statement that this platform cannot run on a table."""
+    return InvalidRequest(f"{table}: {reason}.", name=CATALOG_RESTRICTED, reason=reason)
+
+
 def translate_restriction(error: BaseException, table: object) -> InvalidRequest | None:
     """Return an error, most often CATALOG_RESTRICTED, if the catalog rejected a statement, otherwise None."""
     message = str(error)
     if blocked := BLOCKED_COMMAND.search(message):
-        return InvalidRequest(
-            f"{table}: the catalog does not allow {blocked[1]} from this Spark.", name=CATALOG_RESTRICTED
-        )
+        return build_restricted_error(table, f"the catalog does not allow {blocked[1]} from this Spark")
     if NO_VIEWS.search(message):
-        return InvalidRequest(
-            f"{table}: the catalog cannot create or replace views from this Spark.", name=CATALOG_RESTRICTED
-        )
+        return build_restricted_error(table, "the catalog cannot create or replace views from this Spark")
     if has_condition(error, "INVALID_SCHEMA_OR_RELATION_NAME"):
         return InvalidRequest(
             f"{table}: the catalog does not allow this name. Use only letters, digits and _, or a path with a /."
@@ -77,7 +95,7 @@ def skip_if_restricted(skipped: list[str]) -> Iterator[None]:
     except InvalidRequest as error:
         if error.name != CATALOG_RESTRICTED:
             raise
-        skipped.append(str(error))
+        skipped.append(Restriction(str(error), error.details.get("reason", "")))
 
 
 def is_lost_response(error: BaseException) -> bool:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from lakelog.errors import CATALOG_RESTRICTED, InvalidRequest
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.spark_functions import F
+from lakelog.storage.catalog import build_restricted_error
 from lakelog.storage.commits import (
     build_tag_conf,
     create_commit_tag,
@@ -153,9 +153,8 @@ def _rewrite_all_files(spark: SparkSession, table: TableRef) -> None:
     detail = read_detail(spark, table)
     column = _choose_order_column(read(spark, table).drop(*detail["partitionColumns"]))
     if column is None or "clustering" in detail["tableFeatures"]:
-        raise InvalidRequest(
-            f"{table}: this version of Delta can purge its deleted rows only in a Spark session with a local master.",
-            name=CATALOG_RESTRICTED,
+        raise build_restricted_error(
+            table, "this version of Delta can purge its deleted rows only in a Spark session with a local master"
         )
     file_bytes = max(MIN_REWRITTEN_FILE_BYTES, detail["sizeInBytes"] // max(1, detail["numFiles"]))
     conf = {

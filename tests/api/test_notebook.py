@@ -25,6 +25,7 @@ from lakelog import (
     Verified,
 )
 from lakelog.model.results.result import RuleName
+from lakelog.storage.catalog import Restriction
 
 
 def test_completion_offers_only_public_names(tmp_path):
@@ -58,6 +59,11 @@ def test_results_print_their_main_fields():
     assert repr(Position({0: 3}, 0, "u")) == "Position(offsets={0: 3}, epoch=0, uuid='u')"
     assert "problems=['p', 'p', 'p', 'p', 'p', and 2 more]" in repr(Verified("t", 1, 1, 1, ["p"] * 7, []))
     assert "<td>One.<br>Two.</td>" in Verified("t", 1, 1, 1, ["One.", "Two."], [])._repr_html_()
+
+
+def test_dictionary_of_a_result_has_plain_text():
+    maintained = lakelog.Maintained("t", {}, [], [], [], [], [Restriction("t: no VACUUM.", "no VACUUM")])
+    assert [(type(text), text) for text in maintained.to_dict()["skipped"]] == [(str, "t: no VACUUM.")]
 
 
 def test_printed_fields_exist():

@@ -91,6 +91,9 @@ def test_tables_with_problems_load_once_fixed(postgres, cli, here):
     summary = run_json(cli, f"replicate {postgres.url} {LOGIN} --name shop --prefix s_", 2)
     assert "no table of" in summary["error"]["message"]
     assert summary["runs"] == [] and len(summary["databases"][0]["skipped"]) == 3
+    assert summary["databases"][0]["skipped"]["public.cased"].endswith(
+        ', under [databases.shop.tables."public.cased"].'
+    )
     with (here / "lakelog.toml").open("a") as file:
         file.write(
             """

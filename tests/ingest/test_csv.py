@@ -252,14 +252,14 @@ def test_cli_accepts_the_csv_options(
 def test_executors_do_not_need_lakelog_installed(tmp_path: Path) -> None:
     from pyspark import cloudpickle
 
-    from lakelog.ingest.files import canonical_json, csv_files, csv_pieces, detection, lines
+    from lakelog.ingest.files import canonical_json, csv_files, csv_pieces, lines
     from lakelog.ingest.files import csv as csv_format
     from lakelog.ingest.files import tasks as files
     from lakelog.ingest.options import CsvOptions
     from lakelog.ingest.values import canonical
 
-    for module in (canonical, canonical_json, csv_files, csv_format, csv_pieces, detection, files, lines):
-        cloudpickle.register_pickle_by_value(module)
+    modules = (canonical, canonical_json, csv_files, csv_format, csv_pieces, lines)
+    files.ship_modules(*(module.__name__ for module in modules))
     settings = csv_format.build_settings(CsvOptions())
     shipped = (csv_format.read_batches, files.open_stream, settings, csv_files.read_sample, lines.read_batches)
     shipped += (csv_pieces.survey_pieces, csv_pieces.read_pieces, csv_pieces.read_continuations, csv_pieces.FilePlan)

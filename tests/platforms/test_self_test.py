@@ -12,6 +12,8 @@ from lakelog.job.config.settings import Settings
 from lakelog.maintenance.erasure.receipt import RESTRICTED_REMEDY
 from lakelog.model.config import SETTINGS
 from lakelog.model.results import Holder
+from lakelog.storage.catalog import Restriction, skip_if_restricted
+from lakelog.storage.errors import translate_errors
 
 
 @pytest.fixture
@@ -41,6 +43,28 @@ def test_scratch_topic_inherits_only_platform_settings(broken_lake):
     assert set(SETTINGS) - set(overridden) == {"deletion.vectors", "scratch.directory"}
 
 
+@pytest.mark.parametrize(
+    ("message", "summary"),
+    [
+        (
+            "[DELTA_UNSUPPORTED_CATALOG_MANAGED_TABLE_OPERATION] VACUUM is blocked",
+            "^the catalog does not allow VACUUM from this Spark$",
+        ),
+        ("[COLUMN_MASKS_FEATURE_NOT_SUPPORTED]", "^a has a row filter or a column mask"),
+    ],
+)
+def test_restricted_maintenance_gives_each_reason_once(broken_lake, message, summary):
+    skipped = []
+    for table in ("a", "b"):
+        with skip_if_restricted(skipped), translate_errors(table):
+            raise RuntimeError(message)
+    test = SelfTest(broken_lake, None)
+    test.topic = MagicMock()
+    test.topic.maintain().skipped = skipped
+    with pytest.raises(Skipped, match=summary):
+        test.maintain()
+
+
 def test_restricted_erasure_is_skipped(broken_lake):
     test = SelfTest(broken_lake, None)
     test.topic = topic = MagicMock()
@@ -48,7 +72,10 @@ def test_restricted_erasure_is_skipped(broken_lake):
     topic.latest().collect.return_value = [{"id": key, "name": FIRST_ROWS[key]} for key in (1, 3)]
     topic.erase().held = [
         Holder("old files of a: not searched", None, None, "Wait."),
-        *[Holder(f"files of {place}", None, None, RESTRICTED_REMEDY) for place in ("a: no X", "b: no X", "b: no Y")],
+        *[
+            Holder(Restriction(f"files of {table}: {reason}", reason), None, None, RESTRICTED_REMEDY)
+            for table, reason in (("a", "no X"), ("b", "no X"), ("b", "no Y"))
+        ],
     ]
     with pytest.raises(Skipped, match="^the key left query results, but not the files: no X; no Y$"):
         test.erase()

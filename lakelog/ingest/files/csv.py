@@ -51,6 +51,10 @@ NOT_CLOSED = "a quoted field is not closed"
 NEARBY = ", here or shortly after"
 
 
+class UnclosedQuote(str):
+    """The problem of input that ends inside a quoted field, as a piece of a valid file can."""
+
+
 def build_settings(
     options: CsvOptions, known_names: Collection[str] = (), limit: int = MAX_RECORD_BYTES
 ) -> CsvSettings:
@@ -219,10 +223,12 @@ def parse_records(
         return
     except csv.Error as error:
         reason = str(error).partition(" - ")[0]
-        problem = f"is not CSV: {reason}; quotes within a field must be doubled, and line breaks quoted"
-        problem = NOT_CLOSED if "unexpected end" in reason else problem
+        advice = ""
         if any('\\"' in part for part in raw):
-            problem += """. If Spark wrote the file, write it again with option("escape", '"')"""
+            advice = """. If Spark wrote the file, write it again with option("escape", '"')"""
+        problem = f"is not CSV: {reason}; quotes within a field must be doubled, and line breaks quoted{advice}"
+        if "unexpected end" in reason:
+            problem = UnclosedQuote(NOT_CLOSED + advice)
     except OverflowError:
         problem = describe_long_record(limit)
     except UnicodeDecodeError:

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.ingest.files.csv import (
-    NOT_CLOSED,
+    UnclosedQuote,
     build_batches,
     is_blank,
     list_notes,
@@ -211,7 +211,7 @@ def _read_from_inside(data: bytes, layout: CsvLayout, settings: CsvSettings) -> 
     records = parse_records(io.BytesIO(b'"' + data), layout, settings, 2)
     *_, raw, problem = next(records)
     if problem is not None:
-        return Reading(INSIDE if problem.startswith(NOT_CLOSED) else BROKEN, 0, data.count(b"\n"))
+        return Reading(INSIDE if isinstance(problem, UnclosedQuote) else BROKEN, 0, data.count(b"\n"))
     return _summarize(records, layout, raw.count("\n"))
 
 
@@ -220,7 +220,7 @@ def _summarize(records: Iterable[tuple[int, list[str], str, str | None]], layout
     width = len(layout.header)
     for _, fields, raw, problem in records:
         if problem is not None:
-            return Reading(INSIDE if problem.startswith(NOT_CLOSED) else BROKEN, blank_rows, continued)
+            return Reading(INSIDE if isinstance(problem, UnclosedQuote) else BROKEN, blank_rows, continued)
         blank_rows += (len(fields) != width or not any(fields)) and is_blank(raw, layout)
     return Reading(OUTSIDE, blank_rows, continued)
 

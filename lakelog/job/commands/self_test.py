@@ -29,6 +29,7 @@ from lakelog.publishing.target import DEFAULT_NAME
 from lakelog.sources.jdbc.connection import JdbcConnection
 from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.storage import filesystem, frames, scratch, table_properties, tables
+from lakelog.storage.catalog import get_reason
 from lakelog.storage.deltars.stores import PACKAGES as NATIVE_PACKAGES
 from lakelog.storage.errors import summarize_error
 from lakelog.storage.filesystem import open_filesystem
@@ -110,9 +111,9 @@ def _expect_rows(rows: DataFrame, expected: dict[int, str]) -> None:
     _expect(sorted((row["id"], row["name"]) for row in rows.collect()), sorted(expected.items()))
 
 
-def _summarize_restrictions(reasons: Sequence[str]) -> str:
-    """Join the distinct reasons, without the tables that they start with."""
-    return "; ".join(sorted({reason.partition(": ")[2].rstrip(".") for reason in reasons}))
+def _summarize_restrictions(messages: Sequence[str]) -> str:
+    """Join the distinct reasons for which statements were skipped."""
+    return "; ".join(sorted(set(map(get_reason, messages))))
 
 
 def _build_record(key: int, name: str, revision: int = 1) -> dict[str, Any]:

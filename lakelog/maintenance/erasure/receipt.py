@@ -26,6 +26,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_struct
 from lakelog.publishing.ownership import find_owned
 from lakelog.storage import scratch, table_properties, tables
+from lakelog.storage.catalog import Restriction, get_reason
 from lakelog.storage.file_reader import create_reader
 
 if TYPE_CHECKING:
@@ -104,7 +105,9 @@ def build_receipt(
         at = max((erasure.at for erasure in erasures), default=now)
         holders, unsearched = _find_holders(log, key, target, at, occurrences, now=now)
         holders += [*_find_dropped_copies(log, at), *_find_scratch_files(log, at), *in_exports.held]
-    holders += [Holder(f"files of {reason.rstrip('.')}", None, None, RESTRICTED_REMEDY) for reason in skipped]
+    for message in skipped:
+        where = Restriction(f"files of {message.rstrip('.')}", get_reason(message))
+        holders.append(Holder(where, None, None, RESTRICTED_REMEDY))
     first = min((erasure.at for erasure in erasures), default=None)
     return Erased(
         log.name,

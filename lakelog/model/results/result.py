@@ -23,6 +23,9 @@ def _to_json_value(value: Any) -> Any:
         return {"hex": bytes(value).hex()}
     if isinstance(value, (datetime.datetime, datetime.date)):
         return value.isoformat()
+    if isinstance(value, str):
+        # Serializers such as YAML's reject a subclass.
+        return str.__str__(value)
     return value
 
 

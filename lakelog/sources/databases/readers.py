@@ -203,13 +203,8 @@ class JdbcReader(DatabaseReader):
 
     def describe(self, table: TableName) -> DerivedTopic:
         """Derive the topic from the catalog."""
-        try:
-            reader = JdbcTableReader(self.lakes.start_spark().spark, self.open_table(table))
-            following.require_exclusions(reader, None)
-        except InvalidRequest as error:
-            raise InvalidRequest(
-                f"{str(error).removesuffix('.')}, under {self.database.format_section(table)}."
-            ) from None
+        reader = JdbcTableReader(self.lakes.start_spark().spark, self.open_table(table))
+        following.require_exclusions(reader, None)
         names = {clean_name(column.source): column.name for column in reader.columns}
         read = {column.source for column in reader.columns}
         unique = next((key for key in reader.table.keys if read.issuperset(key)), reader.table.key)

@@ -131,6 +131,7 @@ class JdbcTableReader:
 
     def _choose_columns(self) -> list[JdbcColumn]:
         chosen: dict[str, JdbcColumn] = {}
+        place = "" if self.source.replica is None else f", under {self.source.replica.section}"
         for column in self.table.columns:
             if column.name in self.source.exclude_columns:
                 continue
@@ -140,15 +141,17 @@ class JdbcTableReader:
             rename = f'rename_columns = {{{quoted} = "NEW_NAME"}}'
             subject = f"The column {column.name} of {self.table.table}"
             if column.type is None:
-                raise InvalidRequest(f"{subject} has the unsupported type {column.declared}.", fix=f"Set {exclude}.")
+                raise InvalidRequest(
+                    f"{subject} has the unsupported type {column.declared}.", fix=f"Set {exclude}{place}."
+                )
             if not name or name.lower() in RESERVED_NAMES or name.startswith(INTERNAL):
                 raise InvalidRequest(
-                    f"{subject} has a name that a topic cannot use.", fix=f"Set {rename}, or {exclude}."
+                    f"{subject} has a name that a topic cannot use.", fix=f"Set {rename}, or {exclude}{place}."
                 )
             if other := chosen.get(fold_name(name)):
                 raise InvalidRequest(
                     f"{subject} would have the same name in Delta as its column {other.source}.",
-                    fix=f"Set {rename}, or {exclude}.",
+                    fix=f"Set {rename}, or {exclude}{place}.",
                 )
             chosen[fold_name(name)] = JdbcColumn(column.name, name, column.type, column)
         return list(chosen.values())
