@@ -292,13 +292,20 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
             state.pause = result.pause
             break
         if result is not None and result.error is not None:
-            has_records = state.counts["appended"] or state.before.get("ends") != state.before.get("merged")
-            if not (step == "append" and "file" in result.error.details and has_records):
+            if not (step == "append" and "file" in result.error.details and _has_pending_changes(work, state)):
                 raise bad_file or result.error
             # The good files before a bad one are merged and published first.
             bad_file = result.error
     if bad_file is not None:
         raise bad_file
+
+
+def _has_pending_changes(work: RunContext, state: _RunState) -> bool:
+    """Return whether records wait for a merge, or a change such as a revert waits for its publish."""
+    if state.counts["appended"] or state.before.get("ends") != state.before.get("merged"):
+        return True
+    published = _read_published(work)
+    return published is not None and published["state"] == "behind"
 
 
 def _open_topic(engines: Engines, request: RunRequest, state: _RunState) -> RunContext:
