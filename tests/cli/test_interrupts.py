@@ -98,6 +98,8 @@ def test_signal_stops_command_cleanly(
 def test_ctrl_c_during_imports(module: str) -> None:
     script = (
         "import os, signal, sys, time\n"
+        # A shell starts its background jobs with this signal ignored.
+        "signal.signal(signal.SIGINT, signal.default_int_handler)\n"
         "class Finder:\n"
         "    def find_spec(self, name, path=None, target=None):\n"
         f"        if name == {module!r} and self in sys.meta_path:\n"
