@@ -110,8 +110,6 @@ def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.pr
         line(f"  the view {result.view} {'would show' if result.dry_run else 'shows'} the change at once")
     if result.undo:
         line(f"  to undo: {result.undo}")
-    for warning in result.warnings:
-        output.print_message(f"Warning: {warning}")
     if result.derived:
         keys = _join_first([output.format_cell(key) for key in result.derived_keys], result.derived)
         output.print_message(

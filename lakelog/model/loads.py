@@ -78,7 +78,6 @@ class Reverted(Result):
         reloads: The files that the next run loads again.
         undo: The call or command that undoes it. None in a dry run, or if nothing was changed.
         published: The publish that followed, if ``publish=True`` was given and the topic has a published table.
-        warnings: Anything else that needs attention, as sentences.
         view: The catalog view that readers query, if the topic has no published table.
     """
 
@@ -94,7 +93,6 @@ class Reverted(Result):
         "dry_run",
         "view",
         "undo",
-        "warnings",
     )
 
     topic: str
@@ -119,7 +117,6 @@ class Reverted(Result):
     reloads: list[str] = field(default_factory=list)
     undo: str | None = None
     published: Published | None = None
-    warnings: list[str] = field(default_factory=list)
     view: str | None = None
 
 
