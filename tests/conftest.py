@@ -222,6 +222,12 @@ def no_backoff() -> Iterator[None]:
 
 
 @pytest.fixture
+def unmeasured_subprocesses(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Turn off coverage in subprocesses. One that becomes another user could not save its results."""
+    monkeypatch.delenv("COVERAGE_PROCESS_CONFIG", raising=False)
+
+
+@pytest.fixture
 def clock() -> Clock:
     """A manual clock that starts at 1700000000000 (14 November 2023)."""
     return Clock()

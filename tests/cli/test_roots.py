@@ -151,9 +151,8 @@ def read_only() -> Iterator[Path]:
     "call",
     ["append orders orders.ndjson", "merge orders", "topic create other", "topic configure orders --unset segment.ms"],
 )
-def test_read_only_root_fails_early(call: str, read_only: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    # The other user could not save its coverage.
-    monkeypatch.delenv("COVERAGE_PROCESS_CONFIG", raising=False)
+@pytest.mark.usefixtures("unmeasured_subprocesses")
+def test_read_only_root_fails_early(call: str, read_only: Path) -> None:
     other = ["nobody"] if os.geteuid() == 0 else []
     answer = subprocess.run(
         [sys.executable, "-c", NO_SPARK, *other, *call.split(), "--root", "./lake"],

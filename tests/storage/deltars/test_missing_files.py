@@ -174,6 +174,7 @@ def readable(root: str) -> Iterator[Path]:
     "closed",
     ["", "_lakelog", "orders", "orders/bronze", "orders/silver", "orders/silver/_delta_log", "orders/silver/bucket=0"],
 )
+@pytest.mark.usefixtures("unmeasured_subprocesses")
 def test_permission_error_is_not_reported_as_damage(closed: str, readable: Path) -> None:
     (readable / closed).chmod(0)
     other = ["nobody"] if os.geteuid() == 0 else []
