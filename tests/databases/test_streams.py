@@ -17,13 +17,13 @@ from lakelog.errors import NotReady
 from lakelog.job.config.settings import load
 from lakelog.job.running.databases import prepare_databases
 from lakelog.job.running.engines import Engines
-from lakelog.sources.databases import chunks, streams
+from lakelog.sources.databases import chunks, kafka_feed, streams
 from tests.api.kafka import topics
 from tests.api.kafka.broker import running
 from tests.api.kafka.topics import Message
 from tests.databases.replicas import list_appended, read_rows, run, run_json
 from tests.databases.workloads import change
-from tests.ingest.debezium.streams import START_MS, write_lines
+from tests.ingest.debezium.streams import START_MS, postgresql, write_lines
 
 pytestmark = pytest.mark.long
 
@@ -225,3 +225,58 @@ def test_newer_message_of_a_moved_key_wins_across_chunks(cli, here):
         assert list_appended(run_json(cli, "run --all")) == {"vans": 4}
     assert Lake("./lake").topic("vans").config.text("compaction.strategy") == "offset"
     assert read_rows("vans") == [(1, "old"), (2, "old"), (3, "new")]
+
+
+def test_offsets_that_only_one_topic_has_missed(cli, here, monkeypatch):
+    times = itertools.count(START_MS, 1000)
+
+    def send(*changes):
+        encoded = [[json.dumps(part).encode() for part in item.values()] for item in changes]
+        topics.produce(broker, "depot", [Message(0, key, value, next(times)) for key, value in encoded])
+
+    monkeypatch.setattr(kafka_feed, "MAX_RANGES", 2)
+    with running(here / "kafka") as broker:
+        source = f'kafka = "depot"\nbootstrap_servers = "{broker.address}"\ndecode = "debezium"\nmax_offsets = 3'
+        source += '\nexclude = ["tmp"]'
+        configure(here, source)
+        topics.create(broker, "depot")
+        send(change("vans", "c", 1, "draft", 1), *(change("tmp", "c", key, "", 1) for key in range(4)))
+        send(change("cars", "c", 1, "first", 2), change("vans", "u", 1, "first", 2))
+        run(cli, "run --all")
+        send(*(change("cars", "c", key, "late", 1 + key) for key in (2, 3, 4)))
+        run(cli, "run vans")
+        topics.truncate(broker, "depot", {0: 8})
+
+        # The lost offset is between two ranges of vans, which now has more than the index keeps.
+        send(change("vans", "c", 2, "next", 6))
+        loss = "cars: Kafka deleted the offsets [7, 8) of depot-0"
+        assert loss in run(cli, "run --all", 4).err
+        assert read_rows("vans") == [(1, "first"), (2, "next")]
+        assert read_rows("cars") == [(1, "first")]
+
+        configure(here, source + "\nfail_on_data_loss = false")
+        send(change("vans", "d", 1, None, 7))
+        assert loss in run(cli, "run --all").err
+        assert read_rows("vans") == [(2, "next")]
+        assert read_rows("cars") == [(1, "first"), (3, "late"), (4, "late")]
+        configure(here, source)
+        assert list_appended(run_json(cli, "run --all")) == {}
+
+
+def test_repair_keeps_the_columns_that_it_cannot_compare(postgres, cli, here):
+    postgres.execute(
+        """CREATE TABLE vans (id bigint PRIMARY KEY, name text, lease interval);
+        INSERT INTO vans VALUES (1, 'same', '1 day'), (2, 'new', '2 days'), (4, 'missing', '4 days')"""
+    )
+    folder = here / "in"
+    folder.mkdir()
+    configure(here, f'directory = "./in"\ndecode = "debezium"\njdbc = "{postgres.url}"\nuser = "cdc"')
+    names = {1: "same", 2: "old", 3: "extra"}
+    rows = [{"id": key, "name": name, "lease": f"P{key}D"} for key, name in names.items()]
+    # The messages have no keys, so the topic takes the table's.
+    write_lines(folder, *(postgresql("c", row, row["id"], db="postgres") for row in rows))
+    run(cli, "run --all")
+
+    assert "columns of the missing rows NULL: lease" in run(cli, "compare vans --repair --confirm --settle 0").err
+    run(cli, "run --all")
+    assert read_rows("vans") == [(1, "same", "P1D"), (2, "new", "P2D"), (4, "missing", None)]

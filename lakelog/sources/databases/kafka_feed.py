@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 # A Kafka topic and a partition, and the offsets [first, end) in each of several.
 Partition = tuple[str, int]
 Spans = dict[Partition, tuple[int, int]]
-# The most ranges that the index keeps for one table in one partition. Close ones are combined first.
+# The most ranges that the index keeps for one table in one partition.
 MAX_RANGES = 16
 RELOAD_ADVICE = 'Set name = "NEW_NAME" on the database to read the stream from its beginning.'
 
@@ -288,6 +288,6 @@ class KafkaFeed(Feed[KafkaDemand]):
 def _add_range(ranges: list[list[int]], span: tuple[int, int]) -> None:
     ranges.append(list(span))
     if len(ranges) > MAX_RANGES:
-        closest = min(range(1, len(ranges)), key=lambda index: ranges[index][0] - ranges[index - 1][1])
-        _, end = ranges.pop(closest)
-        ranges[closest - 1][1] = end
+        # Combine the oldest two. The gap before an unloaded range must stay, or its expiry would count as a loss.
+        _, end = ranges.pop(1)
+        ranges[0][1] = end
