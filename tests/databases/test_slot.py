@@ -1,17 +1,20 @@
 """A database that is followed through a replication slot."""
 
 import re
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 from lakelog import Lake
+from lakelog.errors import LakelogWarning
 from lakelog.job.leases import lease
 from lakelog.job.leases.holder import LeaseHolder
 from lakelog.sources.databases import slot_feed
 from lakelog.sources.jdbc import slot, slot_loading
 from tests.databases.replicas import LOGIN, assert_equal, list_appended, read_rows, run, run_json
-from tests.databases.servers import USER
+from tests.databases.servers import USER, PostgreSQL
+from tests.platforms.connect_server import connect_to
 
 LARGE = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 500) i)"
 KINDS = """id bigint PRIMARY KEY, "Unit Price" numeric(9, 3), free numeric, ratio real, flag bool, day date,
@@ -19,6 +22,7 @@ KINDS = """id bigint PRIMARY KEY, "Unit Price" numeric(9, 3), free numeric, rati
 ROW = f"""19.999, 1.5, 0.1, true, '1582-10-10', '1883-01-01 00:00+05:30', 'ab', '\\x00ff', ARRAY['a,"b', NULL],
     '10.0.0.1', {LARGE}"""
 RENAMED = {"unit_price": "Unit Price"}
+on_one_version = pytest.mark.parametrize("each_postgres", [PostgreSQL], indirect=True)
 
 
 @pytest.fixture
@@ -269,3 +273,115 @@ def test_integers_and_dates_widen_in_place(postgres, spark, cli, here):
     postgres.execute("UPDATE items SET day = day + interval '1 hour' WHERE id = 2")
     assert list_appended(run_all(cli)[0]) == {"items": 1}
     assert_equal(postgres, "items", "items")
+
+
+@pytest.mark.long
+@on_one_version
+def test_tables_whose_log_would_give_wrong_rows_are_queried(postgres, cli, here):
+    postgres.execute(
+        """CREATE UNLOGGED TABLE unlogged (id int PRIMARY KEY, n int);
+        CREATE TABLE deferred (id int PRIMARY KEY DEFERRABLE, n int); ALTER TABLE deferred REPLICA IDENTITY FULL;
+        CREATE TABLE derived (id int PRIMARY KEY, n int, twice int GENERATED ALWAYS AS (2 * n) STORED);
+        CREATE TABLE filtered (id int PRIMARY KEY, n int);
+        CREATE TABLE keyless (id int NOT NULL UNIQUE, n int) PARTITION BY RANGE (id);
+        CREATE TABLE keyless_rest PARTITION OF keyless DEFAULT;
+        CREATE TABLE parts (id int PRIMARY KEY, n int) PARTITION BY RANGE (id);
+        CREATE TABLE parts_rest PARTITION OF parts DEFAULT;
+        CREATE TABLE plain (id int PRIMARY KEY, n int);
+        CREATE PUBLICATION lakelog FOR TABLE deferred, derived, filtered WHERE (id < 0), parts, plain"""
+    )
+    reasons = {
+        "unlogged": "Its rows are unlogged",
+        "deferred": "Its key is deferrable",
+        "derived": "The log does not have the values of twice",
+        "filtered": "The publication has only some of its rows",
+        "keyless": "A partitioned table needs a primary key",
+        "parts": "The publication lacks publish_via_partition_root",
+    }
+    for table in reasons:
+        postgres.execute(f"INSERT INTO {table} VALUES (1, 1), (2, 2), (3, 3)")
+    warnings = replicate(cli, postgres).err
+    for table in reasons:
+        postgres.execute(f"UPDATE {table} SET n = 9 WHERE id = 1; DELETE FROM {table} WHERE id = 3")
+    postgres.execute("UPDATE deferred SET id = 3 - id; INSERT INTO plain VALUES (1, 1)")
+
+    assert run_all(cli)[1] == set(reasons)
+    assert read_rows("plain") == [(1, 1)]
+    for table, reason in reasons.items():
+        assert_equal(postgres, table, table)
+        assert f"public.{table} is queried in each run, and not read from the slot. {reason}" in warnings
+
+
+@pytest.mark.long
+@on_one_version
+def test_number_that_outgrows_its_column_keeps_its_digits(postgres, cli, here):
+    postgres.execute("CREATE TABLE items (id int PRIMARY KEY, n numeric); INSERT INTO items VALUES (1, 0.5), (2, 2)")
+    replicate(cli, postgres)
+    postgres.execute("INSERT INTO items VALUES (3, 1 / 3.0); DELETE FROM items WHERE id = 2")
+    assert run_all(cli)[1] == {"items"}
+    assert read_rows("items") == [(1, "0.5"), (3, "0.33333333333333333333")]
+    postgres.execute("UPDATE items SET n = 2 / 3.0 WHERE id = 1")
+    assert run_all(cli)[1] == set()
+    assert_equal(postgres, "items", "items")
+
+
+@pytest.mark.long
+def test_slot_whose_log_the_server_removed_is_replaced(postgres, cli, here):
+    postgres.execute(
+        """CREATE TABLE items (id int PRIMARY KEY, n int); INSERT INTO items VALUES (1, 1), (2, 2);
+        ALTER SYSTEM SET max_slot_wal_keep_size = '16MB'; SELECT pg_reload_conf()"""
+    )
+    replicate(cli, postgres)
+    postgres.execute("DELETE FROM items WHERE id = 2")
+    postgres.execute("UPDATE items SET n = n + 1; SELECT pg_switch_wal(); CHECKPOINT;" * 4)
+    assert postgres.execute("SELECT wal_status FROM pg_replication_slots") == "lost\n"
+    assert "was lost or dropped" in run(cli, "run --all").err
+    assert read_rows("items") == [(1, 5)]
+    postgres.execute("INSERT INTO items VALUES (3, 3)")
+    assert run_all(cli)[1] == set()
+    assert read_rows("items") == [(1, 5), (3, 3)]
+
+
+@pytest.mark.long
+def test_overtaken_run_brings_back_no_older_row(spark, postgres, cli, here, monkeypatch):
+    def overtake_at(owner, name):
+        step = getattr(owner, name)
+
+        def let_another_run_pass(*arguments, **options):
+            monkeypatch.setattr(owner, name, step)
+            postgres.execute("UPDATE items SET n = n + 1")
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(Lake(spark, "./lake").run).result()
+            return step(*arguments, **options)
+
+        monkeypatch.setattr(owner, name, let_another_run_pass)
+        postgres.execute("UPDATE items SET n = n + 1")
+        assert "another process" in run(cli, "run --all", 75).err
+        assert_equal(postgres, "items", "items")
+
+    postgres.execute("CREATE TABLE items (id int PRIMARY KEY, n int); INSERT INTO items VALUES (1, 0)")
+    replicate(cli, postgres)
+    overtake_at(slot.Slot, "peek")
+    overtake_at(slot.Slot, "advance")
+    overtake_at(slot_loading, "append_changes")
+    postgres.execute("INSERT INTO items VALUES (2, 0)")
+    run_all(cli)
+    assert read_rows("items") == [(1, 6), (2, 0)]
+
+
+@pytest.mark.long
+@on_one_version
+def test_left_out_topic_misses_nothing_of_a_long_log_over_spark_connect(spark, postgres, here, monkeypatch):
+    postgres.execute("CREATE TABLE items (id int PRIMARY KEY, n int); CREATE TABLE late (id int PRIMARY KEY, n int)")
+    Path("lakelog.toml").write_text(
+        f'root = "./lake"\ndatabases.shop = {{jdbc = "{postgres.url}", user = "cdc", slot = "lakelog"}}'
+    )
+    Lake(spark, "./lake").run()
+    monkeypatch.setattr(slot_feed, "CHUNK_MESSAGES", 6)
+    postgres.execute("INSERT INTO late VALUES (1, 1), (2, 2), (3, 3); INSERT INTO items VALUES (1, 1)")
+    with connect_to(spark) as client, pytest.warns(LakelogWarning, match="late is too far behind"):
+        Lake(client, str(here / "lake")).run(topic="items")
+    assert read_rows("items") == [(1, 1)]
+    postgres.execute("DELETE FROM late WHERE id = 2")
+    Lake(spark, "./lake").run()
+    assert read_rows("late") == [(1, 1), (3, 3)]

@@ -56,7 +56,11 @@ TRANSIENT_FAILURES = (
         " max_statement_time).",
     ),
     (r"lock timeout|lock wait timeout|deadlock", "the table is locked, as during a migration", "Retry later."),
-    (r"replication slot .* is active", "another process is reading the slot", "Retry later."),
+    (
+        r"replication slot .* is active|cannot advance replication slot to",
+        "another process is reading the slot",
+        "Retry later.",
+    ),
     (
         r"conflict with recovery",
         "the standby cancelled the read",
