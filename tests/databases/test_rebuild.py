@@ -13,6 +13,7 @@ from lakelog.errors import Conflict, InvalidRecords, InvalidRequest
 from lakelog.job.config.settings import load
 from lakelog.job.running.databases import prepare_databases
 from lakelog.job.running.engines import Engines
+from lakelog.maintenance import delete
 from lakelog.sources.configured import parse_source
 from lakelog.sources.jdbc import rebuild
 from lakelog.sources.jdbc.source import JdbcSource
@@ -244,3 +245,42 @@ def test_a_column_is_replaced_by_another_of_its_name(postgres, cli, here):
     postgres.execute("ALTER TABLE t ADD state text DEFAULT 'open'")
     run(cli, "run --all")
     assert read_rows("t") == [(1, 1, "open", 500), (2, 9000, "open", 600)]
+
+
+@pytest.mark.parametrize("moment", ["before the plan", "before the last drop", "after the last drop"])
+def test_a_rebuild_that_stops_at_either_end_is_finished(moment, postgres, cli, here, monkeypatch):
+    def stop(*arguments):
+        raise Conflict("The process was stopped.")
+
+    def stop_at_the_copy(spark, root, name, deleted):
+        if name == "t" or moment == "after the last drop":
+            drop(spark, root, name, deleted)
+        if name != "t":
+            stop()
+
+    drop = delete.drop
+    postgres.execute(
+        "CREATE TABLE t (id int PRIMARY KEY, tags int[], n int, share int); INSERT INTO t VALUES (1, '{1,2}', 3, 1)"
+    )
+    run(cli, f"replicate {postgres.url} {LOGIN}")
+    postgres.execute(
+        """ALTER TABLE t ALTER tags TYPE text[], ALTER n TYPE int[] USING ARRAY[n],
+        ALTER share TYPE numeric USING share / 3.0, ADD rest numeric DEFAULT 2 / 3.0"""
+    )
+    with monkeypatch.context() as patch:
+        if moment == "before the plan":
+            patch.setattr(rebuild, "_build_plan", stop)
+        else:
+            patch.setattr(delete, "drop", stop_at_the_copy)
+        run(cli, "run --all", 75)
+    assert read_rows("t") == [(1, [1, 2], 3, 1)]
+
+    run(cli, "run --all")
+    assert read_rows("t") == [(1, ["1", "2"], [3], "0.33333333333333333333", "0.66666666666666666667")]
+    if moment == "before the last drop":
+        # One run drops the copy's tables, and the next one its name.
+        run(cli, "run --all")
+    lake = Lake("./lake")
+    assert lake.topics() == ["t"]
+    earliest = min(lake.topic("t").read().collect(), key=lambda record: record["offset"])
+    assert [earliest["value"][name] for name in ("tags", "n", "share")] == [["1", "2"], None, "1"]

@@ -220,3 +220,12 @@ def test_a_late_row_does_not_count_as_missed_by_the_cursor(postgres, spark, here
 
     assert source.append(topic).compared == {"inserted": 2, "updated": 0, "deleted": 0, "missed": 1}
     assert topic.get(1, fresh=True)["at"] == 5
+
+
+@pytest.mark.long
+def test_table_that_is_refilled_with_older_rows_is_read_whole(postgres, cli, here):
+    postgres.execute("CREATE TABLE t (id int PRIMARY KEY, at int); INSERT INTO t VALUES (1, 1), (2, 900000)")
+    run(cli, f"replicate {postgres.url} {LOGIN} --cursor at")
+    postgres.execute("DELETE FROM t; INSERT INTO t VALUES (1, 2), (3, 3)")
+    run(cli, "run --all")
+    assert read_rows("t") == [(1, 2), (3, 3)]

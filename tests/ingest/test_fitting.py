@@ -71,3 +71,16 @@ def test_rejected_input_changes_no_type(lake, write_file):
         topic.append(write_file("2.csv", "id,n,own,other", "1,1.5,1,x"))
     assert lake.topic("t").types.value.simpleString() == "struct<n:int,own:int>"
     assert topic.append(write_file("3.csv", "id,n,own,later", "1,,NULL,"), null="NULL").records == 1
+
+
+@pytest.mark.long
+def test_typed_times_widen_inferred_dates(lake, spark):
+    value = "day DATE, stops ARRAY<STRUCT<at: DATE>>"
+    topic = lake.create_topic("t", key="id INT", value=value, config={"inferred.columns": "day,stops"})
+    for key, time in enumerate(["DATE '2026-05-06'", "TIMESTAMP '2026-05-07 10:30:00+02:00'"]):
+        topic.append(spark.sql(f"SELECT {key} AS id, {time} AS day, array(struct({time} AS at)) AS stops"))
+    rows = sorted(topic.latest(fresh=True).selectExpr("id", "string(day)", "string(stops[0].at)").collect())
+    assert rows == [
+        (0, "2026-05-06 00:00:00", "2026-05-06 00:00:00"),
+        (1, "2026-05-07 08:30:00", "2026-05-07 08:30:00"),
+    ]

@@ -114,3 +114,16 @@ def test_catalog_table_of_records(lake, spark, tmp_path, select):
         assert replicate(topic, source, ("key", "value")) == [("b", "y")]
     finally:
         spark.sql("DROP TABLE default.feed")
+
+
+@pytest.mark.long
+def test_update_that_keeps_every_key_deletes_none(lake, spark, tmp_path):
+    table = create_table(spark, tmp_path / "src")
+    topic = lake.create_topic("items", key="id BIGINT", value="item STRING")
+    spark.sql(f"UPDATE {table} SET id = 3 - id WHERE id < 3")
+    assert replicate(topic, TableSource(str(tmp_path / "src"), starting_version=0)) == [
+        (1, "nut"),
+        (2, "bolt"),
+        (3, "pin"),
+    ]
+    assert topic.ends() == {0: 5}

@@ -38,3 +38,14 @@ def test_partition_by_key_gives_one_row_per_key(lake, spark, tmp_path):
     assert [tuple(row) for row in topic.latest().select("key", "qty").collect()] == [("bolt", 9)]
     result = topic.verify()
     assert (result.problems, result.warnings) == ([], [])
+
+
+@pytest.mark.long
+def test_partition_by_key_applies_to_records_and_to_flat_rows(lake, spark, tmp_path):
+    topic = lake.create_topic("stock", key="id INT", value="qty INT", partitions=2)
+    (tmp_path / "metadata").write_text('{"id": "query"}')
+    appender = BatchAppender(lake.root, "stock", str(tmp_path), partition_by_key=True)
+    rows = spark.sql("SELECT * FROM VALUES (1, 5, 0), (1, 6, 1) AS t(id, qty, _partition)")
+    appender(rows, 0)
+    appender(rows.selectExpr("struct(2 AS id) AS key", "struct(qty) AS value", "_partition AS partition"), 1)
+    assert sorted(topic.latest(fresh=True).select("id", "qty").collect()) == [(1, 6), (2, 6)]

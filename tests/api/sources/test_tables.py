@@ -13,6 +13,7 @@ from lakelog.model.results import Taken
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import DirectorySource, TableSource, parse_sources
 from tests.api.sources.inputs import add, keys
+from tests.tables import expire_history
 
 
 def names(taken: Taken) -> list[list[str]]:
@@ -97,3 +98,22 @@ def test_table_paths_and_names() -> None:
     )
     assert parsed_sources == (TableSource("/here/raw"), TableSource("main.raw.orders", name="raw"))
     assert str(parsed_sources[1].ref) == "main.raw.orders"  # type: ignore[union-attr]
+
+
+@pytest.mark.long
+def test_versions_outside_the_history_are_not_skipped(lake: Lake, spark: SparkSession, tmp_path: Path) -> None:
+    topic = lake.create_topic("orders", key="STRING", value="STRING")
+    table = str(tmp_path / "raw")
+    add(spark, table, "a")
+    with pytest.raises(Refused, match="is at version 0, but the next version to read is 2"):
+        append_from(topic, [TableSource(table, starting_version=2)])
+    append_from(topic, [TableSource(table)])
+
+    add(spark, table, "b")
+    expire_history(Path(table))
+    add(spark, table, "c")
+    with pytest.raises(Refused, match="does not reach back to version 1"):
+        append_from(topic, [TableSource(table)])
+    assert keys(topic) == ["a"]
+    append_from(topic, [TableSource(table, name="again")])
+    assert sorted(keys(topic)) == ["a", "a", "b", "c"]

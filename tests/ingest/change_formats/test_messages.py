@@ -368,6 +368,15 @@ def test_invalid_message_names_the_fix(form, message, problem):
     assert problem in decode(form, [message])[0]["problem"]
 
 
+def test_dms_truncate_is_not_skipped_like_other_control_messages():
+    messages = [build_dms(kind, None) for kind in ("create-table", "truncate-table")]
+    for message in messages:
+        message["metadata"]["record-type"] = "control"
+    assert "truncate.handling.mode" in decode("dms", messages)[1]["problem"]
+    for mode, event in (("delete", "truncate"), ("skip", "skip")):
+        assert [record["event"] for record in decode("dms", messages, truncate_handling_mode=mode)] == ["skip", event]
+
+
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=3) | st.sampled_from(["²", "1e9999"]),
     lambda inner: st.lists(inner, max_size=2) | st.dictionaries(st.sampled_from(["id", "N", "$date"]), inner),

@@ -220,3 +220,14 @@ def test_snapshot_from_a_new_server_replaces_the_table(lake, tmp_path, monkeypat
     changes = postgresql("u", van(1, "new"), 600, second=601), postgresql("c", van(2, "again"), 700, second=602)
     assert append(topic, tmp_path, *changes, snapshot, options=options) == ""
     assert read_rows(topic) == [(1, "new"), (2, "again")]
+
+
+@pytest.mark.long
+def test_early_truncate_is_remembered_under_a_key_of_times_and_bytes(lake, tmp_path):
+    topic = create_vans(lake, key="day DATE, at TIMESTAMP, code BINARY")
+    append(topic, tmp_path, mysql("t", None, 200), options=TRUNCATE)
+    key = {"at": "2020-01-01T00:00:00Z", "code": "AAE="}
+    before = mysql("c", {**key, "day": 1, "name": "before"}, 100)
+    after = mysql("c", {**key, "day": 2, "name": "after"}, 300)
+    append(topic, tmp_path, before, after, options=TRUNCATE)
+    assert read_rows(topic, "name") == [("after",)]
