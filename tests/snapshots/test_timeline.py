@@ -223,3 +223,21 @@ def test_every_name_in_a_catalog_over_connect(spark, tmp_path):
         orders.configure({"publish.table": "false"})
         assert "Query this view." in read_comments()["orders"]
         client.sql(f"DROP SCHEMA {schema} CASCADE")
+
+
+@pytest.mark.long
+def test_a_published_version_is_restored_after_its_merge_has_left_the_history(lake, clock):
+    topic = create_topic(lake, publish_table=True)
+    lake.spark.sql(f"ALTER TABLE {topic.silver.sql()} SET TBLPROPERTIES ('delta.checkpointInterval' = '4')")
+    for value in ("old", "good"):
+        append_records(topic, a=value)
+        merged = topic.merge().version
+        topic.publish()
+    topic = copy_backdated(lake, clock, 33).topic("t")
+    append_records(topic, a="bad")
+    topic.merge()
+    assert not Path(topic.silver.path, "_delta_log", f"{merged:020}.json").exists()
+    with pytest.raises(NotFound, match="no longer in the history"):
+        topic.restore("published:1")
+    topic.restore("published:2", publish=False)
+    assert read_live(topic) == {"a": "good"}

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import json
 import shlex
+import shutil
 from pathlib import Path
 
 import pytest
 
 from lakelog import Lake
-from lakelog.errors import InvalidRequest, LakelogWarning, NotFound
+from lakelog.errors import Damaged, InvalidRequest, LakelogWarning, NotFound
 from lakelog.job import entry
+from lakelog.snapshots import restore
 from lakelog.sources.append import append_from
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.table import TableSource
+from tests.interleaving import run_before_first_call
+from tests.maintenance.revert.lakes import vacuum
 from tests.platforms.connect_server import connect_to
 from tests.publishing.tables import read_published
 from tests.snapshots.topics import append_records, create_topic, read_live
@@ -246,3 +250,60 @@ def test_a_file_stays_revertible_after_a_restore_to_before_a_compaction(lake, tm
     topic.truncate("end")
     with pytest.raises(NotFound, match="Its source has read it"):
         topic.revert("d1.csv")
+
+
+@pytest.mark.long
+def test_an_undo_is_skipped_only_once_its_unmerged_records_are_back(lake):
+    topic = create_topic(lake)
+    append_records(topic, a="1")
+    version = topic.merge().version
+    append_records(topic, b="1")
+    undo = topic.restore(version).undo.replace("publish=True", "unless_there=True")
+    assert not follow(lake, undo).repeated
+    topic.merge()
+    assert (read_live(topic), topic.quarantined().count()) == ({"a": "1", "b": "1"}, 0)
+
+
+@pytest.mark.long
+def test_an_interrupted_undo_is_repeated_after_the_log_was_vacuumed(lake, monkeypatch):
+    topic = create_topic(lake)
+    append_records(topic, a="1")
+    first = topic.merge().version
+    append_records(topic, b="1")
+    topic.merge()
+    undo = topic.restore(first).undo
+    with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
+        run_before_first_call(patch, restore, "finish", lambda: 1 / 0)
+        follow(lake, undo)
+    vacuum(topic.bronze)
+    with pytest.raises(Damaged, match="Restore again"):
+        topic.merge()
+    follow(lake, undo)
+    append_records(topic, c="1")
+    topic.merge()
+    assert (read_live(topic), topic.verify().problems) == ({"a": "1", "b": "1", "c": "1"}, [])
+
+
+@pytest.mark.long
+def test_a_snapshot_replaces_a_lost_latest_table_and_the_advice_requeues_an_archived_file(lake, tmp_path):
+    topic = create_topic(lake, snapshot_retention_ms=1, publish_table=True)
+    append_records(topic, a="1")
+    topic.snapshot("good", keep="2 days")
+    assert topic.maintain().promoted == ["good"]
+    inbox = tmp_path / "in"
+    inbox.mkdir()
+    (inbox / "d1.csv").write_text("key,value\nbad,1\n")
+    (inbox / "d2.csv").write_text("key,value\nb,1\n")
+    append_from(topic, [DirectorySource(str(inbox))])
+    topic.merge()
+    topic.publish()
+    (inbox / "d2.csv").unlink()
+    shutil.rmtree(topic.silver.path)
+
+    (restored,) = lake.restore("good", publish=True)
+    assert (read_published(topic), restored.undo) == ([("a", "1")], None)
+    follow(lake, *restored.keep_out, *restored.bring_back)
+    append_from(topic, [DirectorySource(str(inbox))])
+    topic.merge()
+    topic.publish()
+    assert (read_published(topic), topic.verify().problems) == ([("a", "1"), ("b", "1")], [])

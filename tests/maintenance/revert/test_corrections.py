@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from lakelog import Refused
+from lakelog import InvalidRequest, Refused
 from lakelog.log.loads import Appends
 from lakelog.maintenance.revert import correction
 from lakelog.maintenance.revert.places import LoadOrder
 from lakelog.sources.files.directory import DirectorySource
-from tests.maintenance.revert.lakes import COLUMN, append, compact, create, without_spark
+from tests.maintenance.revert.lakes import COLUMN, append, compact, create, vacuum, without_spark
 
 SKIPPED = correction.WARNINGS[correction.SUPERSEDED]
 
@@ -132,3 +132,101 @@ def test_a_path_that_was_loaded_again_before_the_revert_does_not_overwrite_that_
     topic.append(write(file, "1,wednesday,3"), epoch=1)
     topic.append(write(file, "1,thursday,4"))
     assert read_fresh(topic) == {1: ("thursday", 4)}
+
+
+@pytest.mark.long
+def test_corrected_records_without_a_time_and_deletes_without_a_version_do_not_win_by_arriving_last(lake, tmp_path):
+    by_time = lake.create_topic(
+        "timed", key="id INT", value="v STRING, rev BIGINT", config={"compaction.strategy": "timestamp"}
+    )
+    for topic in (by_time, create(lake, COLUMN)):
+        file = tmp_path / f"{topic.name}.csv"
+        append(topic, "first", [1, 2, 3, 4])
+        topic.append(write(file, "1,bad,1"))
+        append(topic, "good", [1, 2], rev=2)
+        topic.revert(file)
+        lake.clock.tick(1000)
+        topic.append(write(file, "1,fixed,1", "2,gone,", "3,gone,", "4,fixed,1"), delete_when="v = 'gone'")
+        assert read_fresh(topic) == {1: ("good", 2), 2: ("good", 2), 4: ("fixed", 1)}, topic.name
+
+
+@pytest.mark.long
+def test_a_corrected_file_is_a_hazard_if_later_deletes_are_beyond_time_travel(lake, tmp_path, clock):
+    topic = create(lake, {"delete.retention.ms": 0, "input.hazards": "fail"})
+    file = tmp_path / "monday.csv"
+    topic.append(write(file, "1,bad,1"))
+    append(topic, "good", [-1, 2])
+    topic.revert(file)
+    compact(topic)
+    clock.tick(1)
+    topic.clean(force=True)
+    vacuum(topic.bronze)
+    with pytest.raises(InvalidRequest, match="1 record whose keys a later load may have deleted"):
+        topic.append(write(file, "1,fixed,1", "2,fixed,1"))
+    assert read_fresh(topic) == {2: ("good", 1)}
+
+
+@pytest.mark.long
+def test_a_file_that_was_reverted_before_a_restore_replaces_only_the_restored_rows(lake, tmp_path):
+    topic = create(lake)
+    source = DirectorySource(str(tmp_path / "in"))
+    append(topic, "first", [1, 2])
+    good = topic.merge().version
+    write(tmp_path / "in" / "01.csv", "1,bad,1")
+    source.append(topic)
+    topic.revert("01.csv")
+    topic.restore(good)
+    append(topic, "later", [2])
+    write(tmp_path / "in" / "01.csv", "1,fixed,1", "2,fixed,1")
+    with pytest.raises(Refused, match="whether 1 record would replace later changes"):
+        source.append(topic)
+    write(tmp_path / "in" / "01.csv", "1,fixed,1")
+    source.append(topic)
+    assert read_fresh(topic) == {1: ("fixed", 1), 2: ("later", 1)}
+
+
+def create_partitioned(lake):
+    """Create a topic with two partitions, and return it with two ids of the first and one of the second."""
+    topic = create(lake, {"input.hazards": "fail"}, partitions=2)
+    append(topic, "first", range(1, 13))
+    records = without_spark(topic).read().collect()
+    ids = [[row["key"]["id"] for row in records if row["partition"] == index] for index in (0, 1)]
+    return topic, ids[0][0], ids[0][1], ids[1][0]
+
+
+def remove_records(topic, partitions):
+    for index in partitions:
+        topic.delete_records(index, without_spark(topic).status().partitions[index].log_end_offset)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_partly_left", [False, True])
+def test_a_late_file_is_a_hazard_if_retention_has_removed_the_newer_one(lake, tmp_path, is_partly_left):
+    topic, changed, neighbor, elsewhere = create_partitioned(lake)
+    source = DirectorySource(str(tmp_path / "in"), file_order="name")
+    write(tmp_path / "in" / "02.csv", f"{changed},newer,1", f"{elsewhere if is_partly_left else neighbor},newer,1")
+    source.append(topic)
+    append(topic, "last", [neighbor])
+    remove_records(topic, [0])
+    before = read_fresh(topic)
+    write(tmp_path / "in" / "01.csv", f"{changed},late,1", "99,late,1")
+    with pytest.raises(InvalidRequest, match="The log no longer has those loads"):
+        source.append(topic)
+    write(tmp_path / "in" / "01.csv", "99,late,1")
+    source.append(topic)
+    assert read_fresh(topic) == {**before, 99: ("late", 1)}
+
+
+@pytest.mark.long
+def test_a_corrected_file_is_refused_if_retention_has_removed_a_later_load_from_another_partition(lake, tmp_path):
+    topic, changed, neighbor, elsewhere = create_partitioned(lake)
+    file = tmp_path / "monday.csv"
+    topic.append(write(file, f"{changed},bad,1", f"{elsewhere},bad,1"))
+    append(topic, "good", [changed])
+    append(topic, "last", [neighbor])
+    topic.revert(file)
+    remove_records(topic, [0, 1])
+    with pytest.raises(Refused, match="whether 1 record would replace later changes"):
+        topic.append(write(file, f"{changed},fixed,1", f"{elsewhere},fixed,1"))
+    topic.append(write(tmp_path / "rest.csv", f"{elsewhere},fixed,1"))
+    assert [read_fresh(topic)[number][0] for number in (changed, elsewhere)] == ["good", "fixed"]

@@ -6,10 +6,11 @@ import json
 
 import pytest
 
-from lakelog import LogIncomplete
+from lakelog import InvalidRequest, LogIncomplete
 from lakelog.maintenance.revert import steps
 from lakelog.sources.files.directory import DirectorySource
-from tests.maintenance.revert.lakes import COLUMN, append, compact, create, read, without_spark
+from tests.interleaving import run_before_first_call
+from tests.maintenance.revert.lakes import COLUMN, append, compact, create, read, vacuum, without_spark
 
 ANY_DELETES = {"sync.max.delete.ratio": 1}
 FIRST = {1: "10", 2: "20", 4: "40"}
@@ -131,3 +132,63 @@ def test_a_quarantined_row_keeps_nothing_and_the_next_writer_finishes(lake, tmp_
     topic.merge()
     assert (read(topic), topic.verify().problems) == ({1: "first", 2: "bad", 3: "new"}, [])
     assert [row["offset"] for row in without_spark(topic).read().collect()] == [0, 1, 3, 4]
+
+
+@pytest.mark.long
+def test_an_interrupted_revert_keeps_the_rows_of_a_dump_after_time_travel_has_ended(lake, monkeypatch):
+    topic = create(lake)
+    append(topic, "first", [1, 2])
+    bad = append(topic, "bad", [1, 2])
+    rows = {1: "bad", 2: "dump"}
+    sync(topic, rows)
+    compact(topic)
+    with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
+        run_before_first_call(patch, steps, "_update_log", lambda: 1 / 0)
+        topic.revert(bad)
+    vacuum(topic.bronze)
+    topic.merge()
+    assert (read(topic), topic.verify().problems) == (rows, [])
+    assert [load.reverted for load in topic.loads()] == [False, True, False]
+    assert [row["offset"] for row in without_spark(topic).read().collect()] == [2, 4]
+
+
+@pytest.mark.long
+def test_dumps_of_only_late_rows_win_once_the_bad_load_is_reverted(lake):
+    topic = create(lake, COLUMN)
+    bad = append(topic, "bad", [1], rev=9)
+    sync(topic, {1: "second"}, {1: 2})
+    sync(topic, {1: "third"}, {1: 3})
+    sync(topic, {1: "corrected"}, {1: 3})
+    assert sync(topic, {1: "corrected"}, {1: 3}).version is None
+    topic.merge()
+    topic.revert(bad)
+    assert read(topic) == {1: "corrected"}
+
+
+@pytest.mark.long
+def test_a_dump_that_changed_nothing_counts_again_after_its_revert_is_undone(lake, tmp_path):
+    topic = create(lake)
+    bad = append(topic, "same", [1])
+    topic.sync(write(tmp_path / "dump.csv", {1: "same"}))
+    topic.merge()
+    eval(topic.revert("dump.csv").undo, {"lake": lake})
+    assert (topic.revert(bad).kept, read(topic)) == (1, {1: "same"})
+
+
+@pytest.mark.long
+def test_one_part_keeps_its_whole_dump_out_after_a_restore(lake, tmp_path):
+    topic = create(lake, ANY_DELETES)
+    source = DirectorySource(str(tmp_path / "in"), sync=True, recursive=True)
+    for day, rows in enumerate((FIRST, BAD), 1):
+        folder = tmp_path / "in" / f"2024-01-0{day}"
+        for part, number in enumerate(rows):
+            write(folder / f"part-0000{part}.csv", {number: rows[number]})
+        (folder / "_SUCCESS").touch()
+    source.append(topic)
+    topic.restore(0)
+    with pytest.raises(InvalidRequest, match="matches several files that a restore removed"):
+        topic.revert("part-00000.csv")
+    assert len(topic.revert("2024-01-02/part-00000.csv").files) == 3
+    source.append(topic)
+    topic.merge()
+    assert read(topic) == FIRST

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
+import shutil
+from pathlib import Path
 
 import pytest
+from deltalake import DeltaTable
 
 from lakelog import FencedEpoch, InvalidRequest, LogIncomplete, NotFound, OffsetOutOfRange, Refused
 from lakelog.maintenance.revert import changes, steps
@@ -283,3 +286,50 @@ def test_interrupted_revert_is_abandoned_if_its_rows_are_vacuumed(lake, monkeypa
     topic.merge()
     assert (read(topic), topic.verify().problems) == ({1: "bad"}, [])
     assert not any(load.reverted for load in topic.loads())
+
+
+@pytest.mark.long
+def test_the_log_supplies_the_earlier_rows_after_a_vacuum_or_a_rebuild_of_the_latest_table(lake):
+    topic = create(lake, {"deletion.vectors": False})
+    append(topic, "first", [1, 2])
+    topic.merge()
+    bad = append(topic, "bad", [1, 3])
+    worse = append(topic, "worse", [-2])
+    topic.merge()
+    # Without the file of the rows, the version still shows how far it had merged.
+    for file in set(DeltaTable(topic.silver.path, 1).file_uris()) - set(DeltaTable(topic.silver.path).file_uris()):
+        if "bucket=0" in file:
+            Path(file).unlink()
+    topic.revert(bad)
+    assert read(topic) == {1: "first"}
+    topic.merge(rebuild=True)
+    topic.revert(worse)
+    assert (read(topic), topic.verify().problems) == ({1: "first", 2: "first"}, [])
+
+
+@pytest.mark.long
+def test_a_revert_is_planned_again_after_a_concurrent_one(lake, monkeypatch):
+    topic = create(lake)
+    append(topic, "first", [1])
+    bad = append(topic, "bad", [1])
+    worse = append(topic, "worse", [1])
+    topic.merge()
+    run_before_first_call(monkeypatch, steps, "begin", lambda: lake.topic("t").revert(bad))
+    topic.revert(worse)
+    assert (read(topic), topic.verify().problems) == ({1: "first"}, [])
+
+
+@pytest.mark.long
+def test_an_interrupted_revert_does_not_block_the_repair_of_a_lost_latest_table(lake, monkeypatch):
+    topic = create(lake)
+    append(topic, "first", [1])
+    bad = append(topic, "bad", [1])
+    topic.merge()
+    with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
+        run_before_first_call(patch, steps, "_update_log", lambda: 1 / 0)
+        topic.revert(bad)
+    shutil.rmtree(topic.silver.path)
+    topic.repair()
+    assert read(topic) == {1: "bad"}
+    topic.revert(bad)
+    assert (read(topic), topic.verify().problems, topic.quarantined().count()) == ({1: "first"}, [], 1)
