@@ -28,12 +28,14 @@ from lakelog.log.loads import Appends
 from lakelog.log.tokens import SyncToken, Token
 from lakelog.maintenance.revert.dumps import find_last_dump
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.equality import build_comparable_sql
 from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Appended, Synced
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.widening import widen_column
 from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
@@ -101,9 +103,13 @@ def _drop_repeated_rows(log: TopicLog, late: Request, end: LogEnd) -> Request:
     last = find_last_dump(Appends(log, end.version))
     if last is None:
         return late
-    identity = F.struct("partition", "key", log.rule.version().alias("version")).alias("identity")
+    value = F.expr(build_comparable_sql("value", log.types.value)).alias("value")
+    identity = F.struct("partition", "key", log.rule.version().alias("version"), value).alias("identity")
     with tables.translate_errors(log.name):
         stored = tables.read(log.spark, log.table).filter(F.col("control").isNull() & (F.col("batch") == last.id))
+        stored = stored.withColumn(
+            "value", widen_column(stored["value"], stored.schema["value"].dataType, log.types.value)
+        )
         if late.rows.select(identity).join(stored.select(identity), "identity", "left_anti").isEmpty():
             return replace(late, rows=late.rows.limit(0), is_whole_dump=False)
     return late

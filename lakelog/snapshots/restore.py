@@ -210,14 +210,19 @@ def finish(
 def _explain_expired_log(log: TopicLog, reinstatement: Reinstatement | None) -> Iterator[None]:
     try:
         yield
-    except NotFound as error:
+    except (Damaged, NotFound):
         if reinstatement is None:
             raise
-        raise Damaged(
-            f"{log.name}: cannot finish the pending restore because files of version {reinstatement.version} of the"
-            f" log were removed: {error}",
-            fix="Restore again. The log then restarts at the restored state.",
-        ) from error
+        # The missing file may belong to the quarantine instead.
+        try:
+            reinstatement.require_readable(log)
+        except (Damaged, NotFound) as error:
+            raise Damaged(
+                f"{log.name}: cannot finish the pending restore because files of version {reinstatement.version} of"
+                " the log were removed.",
+                fix="Restore again. The log then restarts at the restored state.",
+            ) from error
+        raise
 
 
 def _quarantine_leaving(
