@@ -194,20 +194,21 @@ def create_partitioned(lake):
     return topic, ids[0][0], ids[0][1], ids[1][0]
 
 
-def remove_records(topic, partitions):
-    for index in partitions:
-        topic.delete_records(index, without_spark(topic).status().partitions[index].log_end_offset)
+def truncate(topic):
+    """Remove all records. Each partition then knows only its last load."""
+    topic.snapshot("end")
+    topic.truncate("end")
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_partly_left", [False, True])
-def test_a_late_file_is_a_hazard_if_retention_has_removed_the_newer_one(lake, tmp_path, is_partly_left):
+def test_a_late_file_is_a_hazard_if_truncation_has_removed_the_newer_one(lake, tmp_path, is_partly_left):
     topic, changed, neighbor, elsewhere = create_partitioned(lake)
     source = DirectorySource(str(tmp_path / "in"), file_order="name")
     write(tmp_path / "in" / "02.csv", f"{changed},newer,1", f"{elsewhere if is_partly_left else neighbor},newer,1")
     source.append(topic)
     append(topic, "last", [neighbor])
-    remove_records(topic, [0])
+    truncate(topic)
     before = read_fresh(topic)
     write(tmp_path / "in" / "01.csv", f"{changed},late,1", "99,late,1")
     with pytest.raises(InvalidRequest, match="The log no longer has those loads"):
@@ -218,14 +219,14 @@ def test_a_late_file_is_a_hazard_if_retention_has_removed_the_newer_one(lake, tm
 
 
 @pytest.mark.long
-def test_a_corrected_file_is_refused_if_retention_has_removed_a_later_load_from_another_partition(lake, tmp_path):
+def test_a_corrected_file_is_refused_if_truncation_has_removed_a_later_load_from_another_partition(lake, tmp_path):
     topic, changed, neighbor, elsewhere = create_partitioned(lake)
     file = tmp_path / "monday.csv"
     topic.append(write(file, f"{changed},bad,1", f"{elsewhere},bad,1"))
     append(topic, "good", [changed])
     append(topic, "last", [neighbor])
     topic.revert(file)
-    remove_records(topic, [0, 1])
+    truncate(topic)
     with pytest.raises(Refused, match="whether 1 record would replace later changes"):
         topic.append(write(file, f"{changed},fixed,1", f"{elsewhere},fixed,1"))
     topic.append(write(tmp_path / "rest.csv", f"{elsewhere},fixed,1"))

@@ -154,12 +154,12 @@ def test_an_interrupted_revert_keeps_the_rows_of_a_dump_after_time_travel_has_en
 
 @pytest.mark.long
 def test_dumps_of_only_late_rows_win_once_the_bad_load_is_reverted(lake):
-    topic = create(lake, COLUMN)
+    topic = create(lake, {**COLUMN, "unknown.columns": "add"})
     bad = append(topic, "bad", [1], rev=9)
     sync(topic, {1: "second"}, {1: 2})
-    sync(topic, {1: "third"}, {1: 3})
-    sync(topic, {1: "corrected"}, {1: 3})
-    assert sync(topic, {1: "corrected"}, {1: 3}).version is None
+    corrected = lake.spark.sql("SELECT 1 AS id, 'corrected' AS v, 2L AS rev, map('new', 'column') AS tags")
+    topic.sync(corrected)
+    assert topic.sync(corrected).appended.version is None
     topic.merge()
     topic.revert(bad)
     assert read(topic) == {1: "corrected"}

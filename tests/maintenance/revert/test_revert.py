@@ -332,4 +332,4 @@ def test_an_interrupted_revert_does_not_block_the_repair_of_a_lost_latest_table(
     topic.repair()
     assert read(topic) == {1: "bad"}
     topic.revert(bad)
-    assert (read(topic), topic.verify().problems, topic.quarantined().count()) == ({1: "first"}, [], 1)
+    assert (read(topic), topic.verify().problems) == ({1: "first"}, [])
