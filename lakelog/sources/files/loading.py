@@ -278,7 +278,7 @@ class _Loader:
         problem = f"{self.topic.name}: {file.path} was loaded while its last line was incomplete"
         for part in order.find_parts(self.source.identities, {start.key}):
             with contextlib.suppress(LogIncomplete, InvalidRequest):
-                load = part.load if len(part.load.files) == 1 else str(part.path)
+                load = part.load if len(part.load.files) == 1 else part.path or file.name
                 if not self.topic.revert(load, publish=False).repeated:
                     warn(f"{problem}, so that load was reverted.")
                     return True

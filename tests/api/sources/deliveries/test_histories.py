@@ -9,7 +9,8 @@ import pytest
 import tomlkit
 from deltalake import DeltaTable
 
-from lakelog import Lake, LakelogError
+from lakelog import Lake, LakelogError, LakelogWarning
+from lakelog.ingest.staging import spark as staging
 from lakelog.sources.files.directory import DirectorySource
 from tests.api.sources.deliveries.folders import Folder
 from tests.api.sources.deliveries.sender import ERROR_PAGE, Sender, play
@@ -157,6 +158,23 @@ def test_upload_that_was_cut_within_a_key(init):
     assert project.run() is None
     folder.write("d2.csv", b"qty,id\n2,5\n2,1275\n")
     assert (project.run(), project.rows) == (None, {12: 1, 5: 3, 1275: 2})
+
+
+@pytest.mark.long
+def test_cut_upload_loads_with_a_warning_if_its_start_cannot_be_reverted(lake, monkeypatch):
+    topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT")
+    source = DirectorySource(os.path.abspath("in"))
+    folder = DiskFolder()
+    folder.write("d1.csv", b"qty,id\n1,5\n")
+    folder.write("d2.csv", b"qty,id\n2,12")
+    with monkeypatch.context() as patch:
+        # Early releases did not record the file of each record.
+        patch.setattr(staging, "_list_files", lambda counts: ())
+        assert len(source.append(topic).batches) == 1
+    folder.write("d2.csv", b"qty,id\n2,1275\n")
+    with pytest.warns(LakelogWarning, match="Look for a row whose key was cut short"):
+        source.append(topic)
+    assert dict(topic.latest(fresh=True).select("id", "qty").collect()) == {5: 1, 12: 2, 1275: 2}
 
 
 @pytest.mark.long
