@@ -62,10 +62,11 @@ class Correction:
         later: The records that rank after them.
         earlier: The other records.
         has_later_dump: A dump followed. It stands for every key, also those for which it appended nothing.
-        is_known: The log still has the reverted load. Otherwise ``later`` has whatever may have followed it.
+        is_known: The log still has all loads from the reverted one on. Otherwise ``later`` has whatever may be later.
         is_from_source: A source loads the file, and so it is the entire input.
         reused: A path that was loaded again before the revert, so that the file may also be new data.
         placement: Set for a late file, which corrects no reverted one.
+        gaps: The removed starts of partitions, where later loads may have been.
     """
 
     paths: Sequence[str]
@@ -76,6 +77,7 @@ class Correction:
     is_from_source: bool = False
     reused: str | None = None
     placement: Placement | None = None
+    gaps: Sequence[OffsetRange] = ()
 
     @property
     def starts(self) -> dict[int, int]:
@@ -142,7 +144,18 @@ def find_correction(
         is_from_source=token is not None,
         reused=min(reverted.keys() & overtaken.keys(), default=None) if token is None else None,
     )
-    return correction if correction.later or correction.has_later_dump else None
+    if correction.has_later_dump:
+        return correction
+    gaps = _list_gaps(order, end, original)
+    return replace(correction, gaps=gaps) if correction.later or gaps else None
+
+
+def _list_gaps(order: LoadOrder, end: LogEnd, reverted: Part) -> list[OffsetRange]:
+    """List the removed start of each partition that no longer reaches back to a load. Partitions expire separately."""
+    reaching = {index for part in order.parts if part.appended <= reverted.appended for index in part.load.offsets}
+    return [
+        OffsetRange("", index, 0, start, 0) for index, start in end.starts().items() if start and index not in reaching
+    ]
 
 
 def _place_late_file(
@@ -152,10 +165,10 @@ def _place_late_file(
     keys = set(placement.later)
     appends = order.appends
     is_lost = any(
-        content.get("source") == source and content["records"] and ledger.get_key(content) in keys
+        ledger.get_key(content) in keys
         for batch, rows in appends.tokens.items()
-        if batch not in appends.batches
         for _, content in rows
+        if content.get("source") == source and content["records"] and _has_lost_rows(appends, batch, content["offsets"])
     )
     if is_lost:
         everything = [OffsetRange("", index, 0, stop, 0) for index, stop in end.ends().items() if stop]
@@ -178,6 +191,12 @@ def _place_late_file(
         is_from_source=True,
         placement=placement,
     )
+
+
+def _has_lost_rows(appends: Appends, batch: str, offsets: Mapping[str, Sequence[int]]) -> bool:
+    """Return whether a load has left any of the partitions that its ledger entry names."""
+    remaining = {row.partition for row in appends.batches.get(batch, ())}
+    return not remaining or any(first < end and int(index) not in remaining for index, (first, end) in offsets.items())
 
 
 def _is_entry_of(order: LoadOrder, part: Part, token: SourceToken | None) -> bool:
@@ -218,6 +237,9 @@ def take_place(
     """
     rows = frames.checkpoint_lazily(request.rows)
     records = validate_records(log, _select_corrected(rows, correction), now).filter("problem IS NULL")
+    doubtful = [gap.partition for gap in correction.gaps]
+    if doubtful and not records.filter(F.col("partition").isin(doubtful)).isEmpty():
+        correction = replace(correction, later=[*correction.later, *correction.gaps], is_known=False)
     fates = frames.checkpoint_lazily(_decide_fates(log, records, correction, current, end))
     counts = {row["fate"]: row["count"] for row in fates.groupBy("fate").count().collect()}
     if correction.placement and not correction.placement.is_certain:
@@ -352,8 +374,8 @@ def _require_place(log: TopicLog, correction: Correction, counts: Mapping[str, i
     skipped = counts.get(SUPERSEDED, 0) + counts.get(BLENDED, 0)
     if not correction.is_known and skipped:
         problem = (
-            f"that load is no longer in the log, so it is unknown whether {format_count(skipped, 'record')} would"
-            " replace later changes."
+            "the log no longer has all loads from that one on, so it is unknown whether"
+            f" {format_count(skipped, 'record')} would replace later changes."
         )
         fix = "Remove the rows that have changed since, and give the file another name."
     elif not correction.is_from_source and skipped and skipped == rows.count():

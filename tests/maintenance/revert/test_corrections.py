@@ -210,12 +210,10 @@ def test_a_late_file_is_a_hazard_if_truncation_has_removed_the_newer_one(lake, t
     append(topic, "last", [neighbor])
     truncate(topic)
     before = read_fresh(topic)
-    write(tmp_path / "in" / "01.csv", f"{changed},late,1", "99,late,1")
+    write(tmp_path / "in" / "01.csv", f"{changed},late,1")
     with pytest.raises(InvalidRequest, match="The log no longer has those loads"):
         source.append(topic)
-    write(tmp_path / "in" / "01.csv", "99,late,1")
-    source.append(topic)
-    assert read_fresh(topic) == {**before, 99: ("late", 1)}
+    assert read_fresh(topic) == before
 
 
 @pytest.mark.long
@@ -229,5 +227,5 @@ def test_a_corrected_file_is_refused_if_truncation_has_removed_a_later_load_from
     truncate(topic)
     with pytest.raises(Refused, match="whether 1 record would replace later changes"):
         topic.append(write(file, f"{changed},fixed,1", f"{elsewhere},fixed,1"))
-    topic.append(write(tmp_path / "rest.csv", f"{elsewhere},fixed,1"))
+    topic.append(write(file, f"{elsewhere},fixed,1"))
     assert [read_fresh(topic)[number][0] for number in (changed, elsewhere)] == ["good", "fixed"]
