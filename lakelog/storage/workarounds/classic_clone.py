@@ -36,18 +36,23 @@ def clone_session(spark: SparkSession) -> SparkSession:
         managers = [session.sessionState().catalogManager() for session in (original, java)]
         _share_field(managers[0], managers[1], "tempVariableManager")
     # Spark's copy is in the default catalog, where the same names mean other tables.
-    catalog = original.catalog().currentCatalog()
-    schema = original.catalog().currentDatabase()
-    # Delta's catalog keeps the session that is active when it loads, and takes all settings from that one.
-    with _activate(java):
-        java.sessionState().catalogManager().catalog("spark_catalog")
-        cloned = (java.catalog().currentCatalog(), java.catalog().currentDatabase())
-    if cloned != (catalog, schema):
+    catalog, schema = _load_catalogs(original)
+    if _load_catalogs(java) != (catalog, schema):
         java.sql(f"USE {quote_identifier(catalog)}.{schema}".removesuffix("."))
     clone = _wrap(spark, java)
     # On a platform with other Java classes, fail here, where the caller can still do without a clone.
     move_frame(clone.range(0), spark)
     return clone
+
+
+def _load_catalogs(java: Any) -> tuple[str, str]:
+    """Load a session's catalogs, and return its current catalog and schema.
+
+    Delta's catalog keeps the session that is active when it loads, and takes all settings from that one.
+    """
+    with _activate(java):
+        java.sessionState().catalogManager().catalog("spark_catalog")
+        return java.catalog().currentCatalog(), java.catalog().currentDatabase()
 
 
 @contextlib.contextmanager
