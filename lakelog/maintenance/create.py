@@ -206,6 +206,15 @@ def is_foreign(spark: SparkSession, table: TableRef, stored: Mapping[str, str] |
         raise
 
 
+def has_foreign_quarantine(spark: SparkSession, root: str, name: str) -> bool:
+    """Return whether an unrelated table or view has the name of the topic's quarantine."""
+    try:
+        stored = table_properties.read(spark, TableRef.of(root, name, "quarantine"))
+    except Damaged:  # Partially deleted.
+        return False
+    return stored is not None and IDENTITY not in stored
+
+
 def require_names_available(spark: SparkSession, root: str, name: str, published: TableRef | None = None) -> None:
     """Raise `InvalidRequest` if an unrelated table or view has a name that the topic needs.
 
@@ -216,6 +225,8 @@ def require_names_available(spark: SparkSession, root: str, name: str, published
         for table in get_topic_tables(root, name)
         if is_foreign(spark, table, table_properties.read(spark, table))
     ]
+    if has_foreign_quarantine(spark, root, name):
+        taken.append(str(TableRef.of(root, name, "quarantine")))
     if "/" not in root:
         needed = list(views.list_view_names(name))
         if target.is_live_view(spark, root, name, published) and views.is_table(spark, root, name):

@@ -10,14 +10,13 @@ from lakelog.errors import Conflict, Damaged, Invalid, InvalidRequest, LakelogEr
 from lakelog.latest import derived_views, views
 from lakelog.log import state
 from lakelog.maintenance import maintain
-from lakelog.maintenance.create import get_topic_tables, is_foreign
+from lakelog.maintenance.create import get_topic_tables, has_foreign_quarantine, is_foreign
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.tail import scan_log_end
 from lakelog.model.log_state import DELETE
 from lakelog.model.names import TableRef
 from lakelog.model.retry import Attempts
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing import target
 from lakelog.storage import table_properties, tables
 from lakelog.storage.filesystem import is_leftover_directory, list_directory, remove, require_removable
 from lakelog.storage.location import resolve_local_path
@@ -87,8 +86,8 @@ def require_droppable(spark: SparkSession, root: str, existing: list[TableRef]) 
 def drop(spark: SparkSession, root: str, name: str, deleted: str | None) -> None:
     """Drop a topic's views, tables and files. The log is dropped last, because it reserves the topic's name.
 
-    Missing and partially deleted tables are tolerated. The published table stays, and the session's temporary views are
-    left to the caller.
+    Missing and partially deleted tables are tolerated. The published table and anything else of the user's stay, and
+    the session's temporary views are left to the caller.
 
     Args:
         deleted: the topic's UUID, or None if its log was missing or unreadable. If the log now has a different UUID,
@@ -98,6 +97,9 @@ def drop(spark: SparkSession, root: str, name: str, deleted: str | None) -> None
         InvalidRequest: the directories could not be removed.
     """
     log, latest = get_topic_tables(root, name)
+    own = ["quarantine", "silver", "bronze"]
+    if has_foreign_quarantine(spark, root, name):
+        own.remove("quarantine")
 
     def was_recreated() -> bool:
         return read_topic_uuid(spark, root, name) not in (None, deleted)
@@ -114,12 +116,16 @@ def drop(spark: SparkSession, root: str, name: str, deleted: str | None) -> None
         if deleted is not None:
             # Drop unregistered copies too, since maintenance will never run on this topic again.
             copies |= set(maintain.list_copies(spark, root, name, deleted))
-        for table in [*(TableRef.of(root, name, copy) for copy in (*sorted(copies), "quarantine")), latest, log]:
+        for entry in [*sorted(copies), *own]:
             if not was_recreated():
-                tables.drop(spark, table)
+                tables.drop(spark, TableRef.of(root, name, entry))
         return
     # Remove table by table: once the log is gone, another process may create a new topic in this directory.
-    entries = [entry for entry in list_directory(spark, f"{root}/{name}") if entry != target.DEFAULT_NAME]
+    entries = [
+        entry
+        for entry in list_directory(spark, f"{root}/{name}")
+        if entry in own or maintain.COPY_NAME.fullmatch(entry)
+    ]
     for entry in sorted(entries, key=lambda entry: entry == "bronze"):
         table = TableRef.of(root, name, entry)
         # Check under the lock. A new topic creates its log first, and needs this lock to create the table.

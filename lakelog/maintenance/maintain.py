@@ -285,7 +285,7 @@ def list_copies(spark: SparkSession, root: str, topic: str, uuid: str) -> dict[s
     the topic's identity or cannot be read are included, at the cost of one properties read per matching table.
     """
     if "/" in root:
-        names = [name for name in filesystem.list_directory(spark, f"{root}/{topic}") if name.startswith(COPY_PREFIX)]
+        names = [name for name in filesystem.list_directory(spark, f"{root}/{topic}") if COPY_NAME.fullmatch(name)]
         return {name: TableRef.of(root, topic, name) for name in names}
     names = [name.removeprefix(f"{topic}_") for name in tables.list_tables(spark, root, f"{topic}_{COPY_PREFIX}")]
     candidates = {name: TableRef.of(root, topic, name) for name in names if COPY_NAME.fullmatch(name)}

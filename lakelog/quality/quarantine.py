@@ -14,7 +14,7 @@ import json
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
-from lakelog.errors import Conflict
+from lakelog.errors import Conflict, Refused
 from lakelog.ingest.files.file_order import RANK_PREFIX
 from lakelog.ingest.staging import screening
 from lakelog.ingest.staging.screening import Screening
@@ -380,6 +380,13 @@ def _ensure_table(log: TopicLog) -> None:
             log.spark, log.quarantine, [*added, *plan_type_changes(schema["value"].dataType, log.types.value)]
         )
         return
+    if stored is not None and IDENTITY not in stored:
+        raise Refused(
+            f"{log.name}: its quarantine needs the name {log.quarantine}, which does not belong to lakelog.",
+            effect="That table was not changed.",
+            fix="Rename it, and try again.",
+            name="TABLE_NOT_MANAGED",
+        )
     try:
         properties = {FORMAT: str(FORMAT_VERSION), IDENTITY: log.uuid, **STATS_PROPERTIES}
         tables.create(_create_empty_frame(log), log.quarantine, properties=properties, replace=stored is not None)

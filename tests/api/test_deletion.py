@@ -1,4 +1,4 @@
-"""Interrupted and concurrent topic deletions."""
+"""Interrupted and concurrent topic deletions, and what a deletion leaves alone."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from lakelog.errors import Conflict, Damaged, TopicNotFound
+from lakelog.errors import Conflict, Damaged, InvalidConfig, InvalidRequest, TopicNotFound
 from lakelog.latest import upsert
 from lakelog.log import guard
-from lakelog.maintenance import delete
+from lakelog.maintenance import delete, maintain
+from tests.publishing.tables import create_customers, put, read_published
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -155,3 +156,28 @@ def test_create_does_not_overwrite_topic_with_lost_log(lost: str, lake: Lake, tm
     else:
         shutil.move(tmp_path / "lost", Path(again.root, "t", lost))
         assert [row["key"] for row in again.topic("t").latest().collect()] == ["a"]
+
+
+@pytest.mark.long
+def test_other_tables_and_files_in_the_topics_directory_stay(lake: Lake) -> None:
+    folder = Path(lake.root, "sales")
+    customers = create_customers(lake, str(folder / "customers"))
+    put(customers, k1="a")
+    customers.publish()
+    sales = lake.create_topic("sales", key="STRING", value="STRING")
+    with pytest.raises(InvalidConfig, match="is in the lake's directory sales"):
+        customers.configure({"publish.table": str(folder / "other")})
+    unused = maintain.derive_copy_name("unused")
+    for name in ("incoming", "snapshot_may", unused):
+        (folder / name).mkdir()
+        (folder / name / "1.csv").write_text("id\n1\n")
+    assert maintain.drop_unused_copies(sales.log) == [unused]
+    for name in (unused, "quarantine"):
+        shutil.copytree(folder / "silver", folder / name)
+    lake.delete_topic("sales")
+    assert sorted(entry.name for entry in folder.iterdir()) == ["customers", "incoming", "snapshot_may"]
+    assert read_published(customers) == [(1, "a")]
+
+    shutil.copytree(folder / "customers", Path(lake.root, "clients"))
+    with pytest.raises(InvalidRequest, match="clients, which already exists"):
+        lake.create_topic("clients")

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog import Lake, LakelogWarning
-from lakelog.errors import Invalid, InvalidRequest, NotFound
+from lakelog.errors import Invalid, InvalidRequest, NotFound, Refused
 from tests.conftest import CliResult
+from tests.platforms.connect_server import connect_to
 from tests.snapshots.topics import read_commit_time
 from tests.tables import read_versions
 
@@ -132,6 +133,31 @@ def test_foreign_tables_are_never_replaced(schema: str, lake: Lake) -> None:
         own_lake.delete_topic("a")
     assert [spark.table(f"{schema}.{name}").collect()[0][0] for name in ("a_silver", "b", "c_deleted")] == [1, 2, 3]
     assert own_lake.topics() == ["fine"]
+
+
+@pytest.mark.long
+def test_foreign_table_with_the_name_of_the_quarantine_keeps_its_rows(schema: str, lake: Lake) -> None:
+    schema = schema.removeprefix("spark_catalog.")
+    with connect_to(lake.spark) as spark:
+        own_lake = Lake(spark, schema, clock=lake.clock)
+        topic = own_lake.create_topic("a", key="STRING", value="INT")
+        own_lake.create_topic("b")
+        spark.sql(f"CREATE TABLE {schema}.b_quarantine USING delta AS SELECT 1 AS x")
+        own_lake.delete_topic("b")
+        with pytest.raises(InvalidRequest, match="b_quarantine.* does not belong to lakelog"):
+            own_lake.create_topic("b")
+
+        spark.sql(f"ALTER TABLE {schema}.b_quarantine RENAME TO {schema}.a_quarantine")
+        topic.snapshot("empty")
+        topic.append([{"key": "k", "value": 1}], token="day")
+        with pytest.raises(Refused, match="a_quarantine, which does not belong to lakelog.*Rename it"):
+            topic.restore("empty")
+        spark.sql(f"ALTER TABLE {schema}.a_quarantine RENAME TO {schema}.ours")
+        topic.merge()
+        assert (topic.ends(), [row["key"] for row in topic.quarantined().collect()]) == ({0: 0}, ["k"])
+        own_lake.delete_topic("a")
+        assert not spark.catalog.tableExists(f"{schema}.a_quarantine")
+        assert spark.table(f"{schema}.ours").collect() == [(1,)]
 
 
 @pytest.mark.long
