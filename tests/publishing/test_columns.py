@@ -7,7 +7,7 @@ import uuid
 import pytest
 
 from lakelog import Refused
-from tests.publishing.tables import create_published, describe, get_name, read_published
+from tests.publishing.tables import create_published, describe, get_name, read_published, summarize
 
 pytestmark = pytest.mark.long
 DEFAULTS = "'delta.feature.allowColumnDefaults' = 'supported', 'delta.enableChangeDataFeed' = 'true'"
@@ -114,6 +114,51 @@ def test_a_field_is_added_beside_varchar_and_rejected_beside_char(lake, adopt):
     topic.merge()
     topic.publish()
     assert read_published(topic) == [(number, ("c ",), ("v", 4)) for number in (1, 2)]
+
+
+@pytest.mark.parametrize("adopt", ["path"], indirect=True)
+def test_names_and_char_inside_arrays_and_maps_survive_a_merge_and_a_rewrite(lake, spark, adopt):
+    name = adopt(
+        "(id INT, parts ARRAY<STRUCT<`the code`: STRING>>, bins MAP<CHAR(2), ARRAY<CHAR(2)>>, n INT, fax STRING)"
+        f" USING delta TBLPROPERTIES ('delta.columnMapping.mode' = 'name', {DEFAULTS})",
+        "VALUES (1, array(struct('p')), map('k', array('v')), 1, 'f')",
+    )
+    old = lake.topic("old")
+    old.append([{"id": 2, "parts": [{"the_code": "q"}, None], "bins": {"k": ["w", None], "no": None}}, {"id": 3}])
+    old.merge()
+    old.publish()
+    expected = [(1, [("p",)], {"k ": ["v "]}), (2, [("q",), None], {"k ": ["w ", None], "no": None}), (3, None, None)]
+    assert [row[:3] for row in read_published(old)] == expected
+    assert summarize(old.publish(overwrite=True)) == ("compare", 0, 0, 0)
+    select = "id, parts, bins, string(n) AS n"
+    with pytest.raises(Refused, match="n can only be replaced .* would lose its change data feed"):
+        lake.copy_topic("old", "new", select=select, take_published=True)
+    assert (lake.topics(), read_published(old)[0][3:]) == (["old"], (1, "f"))
+    spark.sql(f"ALTER TABLE {name} UNSET TBLPROPERTIES ('delta.enableChangeDataFeed')")
+    new = lake.copy_topic("old", "new", select=select, take_published=True)
+    assert read_published(new) == [(*row, n) for row, n in zip(expected, ["1", None, None], strict=True)]
+    assert spark.table(name).schema["parts"].dataType.elementType.names == ["the code"]
+
+
+@pytest.mark.parametrize("adopt", ["path"], indirect=True)
+def test_a_column_that_lays_out_the_table_is_not_dropped(lake, adopt):
+    adopt("(id INT, region STRING, n INT) USING delta PARTITIONED BY (region)", "VALUES (1, 'eu', 2)")
+    with pytest.raises(Refused, match="region would be dropped, but it partitions the table"):
+        lake.copy_topic("old", "new", select="id, n", take_published=True)
+    assert (lake.topics(), read_published(lake.topic("old"))) == (["old"], [(1, "eu", 2)])
+
+
+def test_a_column_is_widened_beside_column_mapping_and_a_change_data_feed(lake, spark, adopt):
+    properties = f"'delta.columnMapping.mode' = 'name', {DEFAULTS}"
+    name = adopt(f"(id INT, n INT) USING delta TBLPROPERTIES ({properties})", "VALUES (1, 1)")
+    expected = describe(spark, name)
+    topic = lake.topic("old")
+    topic.configure(value="n BIGINT")
+    topic.append([{"id": 2, "n": 2**40}])
+    topic.merge()
+    topic.publish()
+    expected["columns"]["n"]["type"] = "long"
+    assert (describe(spark, name), read_published(topic)) == (expected, [(1, 1), (2, 2**40)])
 
 
 def test_deleting_the_topic_says_that_the_table_stays(lake, spark, cli):
