@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, cast
 
+from lakelog.errors import InvalidConfig
 from lakelog.ingest.request import Request
 from lakelog.ingest.sharing import MustSplit, find_first_file
 from lakelog.latest import silver
@@ -21,10 +22,12 @@ from lakelog.metadata.tail import LogEnd
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.widening import plan_type_changes
 from lakelog.storage import frames, table_properties, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
+    from pyspark.sql.types import DataType
 
     from lakelog.ingest.values.native_records import Record
     from lakelog.model.delta_types import DeltaType
@@ -63,7 +66,11 @@ def record_newest_version(log: TopicLog) -> None:
 
 
 def _list_types(log: TopicLog) -> list[str]:
-    return [cast("Any", log.types.value)[name].dataType.simpleString() for name in log.rule.columns]
+    return [data_type.simpleString() for data_type in _list_data_types(log)]
+
+
+def _list_data_types(log: TopicLog) -> list[DataType]:
+    return [cast("Any", log.types.value)[name].dataType for name in log.rule.columns]
 
 
 def find_newest_version(log: TopicLog, properties: Mapping[str, str]) -> list[str | None] | None:
@@ -75,9 +82,14 @@ def find_newest_version(log: TopicLog, properties: Mapping[str, str]) -> list[st
 
 
 def carry_over(old: TopicLog, new: TopicLog) -> dict[str, str]:
-    """Return the property for a copy of a topic. Its ordering columns may have other names, but not other types."""
+    """Return the property for a copy of a topic. Its ordering columns may have other names and wider types."""
     properties = table_properties.read(old.spark, old.table) or {}
-    if NEWEST_ADOPTED not in properties or _list_types(old) != _list_types(new):
+    if NEWEST_ADOPTED not in properties or len(old.rule.columns) != len(new.rule.columns):
+        return {}
+    try:
+        for before, after in zip(_list_data_types(old), _list_data_types(new), strict=True):
+            plan_type_changes(before, after)
+    except InvalidConfig:
         return {}
     renames = dict(zip(old.rule.columns, new.rule.columns, strict=True))
     cells = [[renames.get(name, name), *rest] for name, *rest in json.loads(properties[NEWEST_ADOPTED])]
