@@ -67,6 +67,28 @@ def test_tokens_and_epochs(orders, clock):
     assert pickle.loads(pickle.dumps(orders)).append(order()).offsets == {0: (6, 7)}
 
 
+def expect(number, offset):
+    return order(number) | {"expected_offset": offset}
+
+
+def test_expected_offsets_of_records(orders):
+    batch = [expect(7, 4), order(8), expect(9, 6)]
+    assert orders.append(batch).offsets == {0: (4, 7)}
+    for records, details in [(batch, (0, 4, 7, 4)), ([expect(7, 7), expect(8, 9)], (1, 9, 8, None))]:
+        with pytest.raises(ExpectedOffsetMismatch) as caught:
+            orders.append(records)
+        assert tuple(caught.value.details[name] for name in ("record", "expected", "actual", "duplicate_of")) == details
+    assert orders.ends() == {0: 7, 1: 4}
+
+
+def test_expected_offsets_of_keys(orders):
+    set_property(orders.bronze.path, "check.expected.offsets.scope", "key")
+    orders.append([order(7), order(8)])
+    for records, last in [([order(9), expect(7, 4)], 4), ([expect(8, 0)], 5), ([expect(9, 6), expect(9, 6)], 6)]:
+        assert_rejected(orders, records, f"its key's last offset, {last}", ExpectedOffsetMismatch.name)
+    assert orders.append([expect(7, 5), expect(9, 0)]).offsets == {0: (6, 8)}
+
+
 def test_commit_log_needs_no_pyspark(orders):
     program = """
 import sys

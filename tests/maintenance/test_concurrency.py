@@ -6,8 +6,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from lakelog.api import truncation
 from lakelog.errors import Conflict
 from lakelog.log import state
+from lakelog.maintenance import truncate
 from lakelog.maintenance.cleaner import clean, retention
 from tests.interleaving import run_before_first_call
 
@@ -141,3 +143,41 @@ def test_rule_change_aborts_clean(lake: Lake, monkeypatch: pytest.MonkeyPatch, w
     assert topic.clean(force=True).records == 1
     assert read_log(topic) == [("a", 0)]
     assert topic.verify().problems == []
+
+
+@pytest.mark.long
+def test_restore_after_planning_aborts_clean(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The plan would remove the record that wins again after the restore."""
+    topic = lake.create_topic("t", key="STRING", value="STRING", config=AT_ONCE)
+    append_records(topic, "a")
+    early = topic.merge().version
+    append_records(topic, "a")
+    topic.roll()
+    run_before_first_call(monkeypatch, clean, "_mark_cleaned", lambda: restore_and_append(lake, early, "x"))
+    with pytest.raises(Conflict, match="changed the log state during the clean"):
+        topic.clean(force=True)
+    assert read_log(topic) == [("a", 0), ("x", 1)]
+
+
+@pytest.mark.long
+def test_records_that_the_latest_table_lacks_are_not_deleted(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After the operation's own merge, another writer rewinds the latest table, or appends."""
+    topic = lake.create_topic("t", key="STRING", value="STRING", config={"cleanup.policy": "compact,delete"})
+    append_records(topic, "a")
+    early = topic.merge().version
+    append_records(topic, "b")
+    topic.snapshot("s")
+    run_before_first_call(monkeypatch, truncate, "truncate", lambda: lake.topic("t").restore(early, log="keep"))
+    with pytest.raises(Conflict, match="rewound the latest table"):
+        topic.truncate(to_snapshot="s")
+    merge = truncation.merge_all
+
+    def merge_and_append(context: Any) -> None:
+        merge(context)
+        append_records(lake.topic("t"), "c")
+
+    monkeypatch.setattr(truncation, "merge_all", merge_and_append)
+    topic.delete_snapshot("s")
+    with pytest.raises(Conflict, match="not merged yet"):
+        topic.delete_records(0, -1)
+    assert read_log(topic) == [("a", 0), ("b", 1), ("c", 2)]

@@ -6,6 +6,7 @@ import os
 import time
 from pathlib import Path
 
+import pyarrow
 import pytest
 from deltalake import DeltaTable
 
@@ -24,6 +25,7 @@ from tests.publishing.tables import (
     read_published,
     summarize,
 )
+from tests.tables import expire_history
 
 long = pytest.mark.long
 
@@ -180,6 +182,42 @@ def test_other_files_in_the_directory_are_not_vacuumed(lake, spark):
     assert not any(file.exists() for file in replaced)
     assert (folder / "incoming" / "1.csv").exists()
     assert sorted(spark.read.format("delta").load(str(folder / "items")).collect()) == [(0,), (1,)]
+
+
+@long
+def test_vacuum_is_skipped_if_only_a_full_one_is_possible_beside_other_files(lake):
+    customers = create_published(lake)
+    folder = Path(lake.root, "customers", "published")
+    expire_history(folder)
+    other = folder / "notes.txt"
+    other.write_text("ours")
+    for file in [other, *folder.glob("_delta_log/*.json")]:
+        os.utime(file, (1, 1))
+    (skipped,) = customers.maintain().skipped
+    assert "it would also delete notes.txt" in skipped
+    assert (other.read_text(), len(read_published(customers))) == ("ours", 4)
+
+
+@long
+def test_required_elements_and_fields_are_written_and_null_is_rejected(lake, spark, tmp_path):
+    size = pyarrow.struct([pyarrow.field("width", pyarrow.int32())])
+    columns = {
+        "id": pyarrow.int64(),
+        "sizes": pyarrow.list_(pyarrow.field("element", size, nullable=False)),
+        "counts": pyarrow.map_(pyarrow.string(), pyarrow.field("value", pyarrow.int32(), nullable=False)),
+        "box": pyarrow.struct([pyarrow.field("size", size, nullable=False)]),
+    }
+    DeltaTable.create(tmp_path / "stock", pyarrow.schema(columns))
+    value = "sizes ARRAY<STRUCT<width: INT>>, counts MAP<STRING, INT>, box STRUCT<size: STRUCT<width: INT>>"
+    stock = create_customers(lake, str(tmp_path / "stock"), value=value)
+    row = {"sizes": [{"width": 1}], "counts": {"a": 2}, "box": {"size": {"width": 3}}}
+    for key in (1, 2):
+        write(stock, {"id": key, **row})
+        stock.publish()
+    write(stock, {"id": 1, **row, "sizes": [None]})
+    with pytest.raises(Refused, match="NOT NULL constraint violated for column: sizes.element"):
+        stock.publish()
+    assert read_published(stock) == [(key, [(1,)], {"a": 2}, ((3,),)) for key in (1, 2)]
 
 
 @long

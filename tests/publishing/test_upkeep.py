@@ -41,6 +41,17 @@ def test_erasure_covers_the_table_and_its_change_files(lake):
     assert list_files_with(customers, 2) == []
 
 
+def test_a_table_that_rejects_an_erasure_loses_the_key_at_the_next_publish(lake):
+    customers = create_published(lake)
+    lake.spark.sql(f"ALTER TABLE {get_name(customers)} SET TBLPROPERTIES ('delta.appendOnly' = 'true')")
+    receipt = customers.erase({"id": 2})
+    assert f"the published table {lake.root}/customers/published" in [holder.where for holder in receipt.held]
+    assert customers.status().intent is None
+    lake.spark.sql(f"ALTER TABLE {get_name(customers)} UNSET TBLPROPERTIES ('delta.appendOnly')")
+    customers.publish()
+    assert read_published(customers) == [(1, "a"), (3, "c"), (4, "d")]
+
+
 def test_verify_compares_and_deletion_leaves_the_table(lake):
     customers = create_published(lake)
     put(customers, k1="a2")

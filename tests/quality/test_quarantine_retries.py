@@ -265,3 +265,13 @@ def test_slow_append_survives_retry_with_other_records(
         ["bad", "last", "mended", "worse", "worst"],
     )
     assert topic.verify().problems == []
+
+
+@pytest.mark.long
+def test_token_that_a_restore_removed_quarantines_its_record_once(lake: Lake, tmp_path: Path) -> None:
+    topic = create_gated_topic(lake, tmp_path)
+    topic.snapshot("empty")
+    topic.append(make_records(good=1, bad=-1), token="day")
+    topic.restore("empty")
+    again = topic.append(make_records(good=1, bad=-1), token="day")
+    assert (again.offsets, again.quarantined, read_quarantine(topic)) == ({0: (0, 1)}, 1, ["bad", "good"])
