@@ -240,7 +240,7 @@ def _list_rewrite_losses(log: TopicLog, definition: Definition, alteration: Alte
     written = index_fields(columns.build_table_schema(log))
     changed = {change.path[0] for change in alteration.changes}
     losses = ["its clustering"] if definition.clustered_by else []
-    # A rewrite maps a column with another type anew. That counts as dropping it, which Delta rejects beside a feed.
+    # With column mapping, Delta treats a rewrite to another type as a column drop, which a change data feed forbids.
     has_new_type = alteration.retyped or changed.intersection(definition.schema.names)
     if has_new_type and definition.has_column_mapping and definition.is_enabled("delta.enableChangeDataFeed"):
         losses.append("its change data feed (delta.enableChangeDataFeed)")

@@ -59,7 +59,7 @@ def create_local_frame(spark: SparkSession, ddl: str, rows: Sequence[tuple[Any, 
 
 
 def can_share(spark: SparkSession) -> bool:
-    """Return whether `share` passes rows between this session and its clones without any request."""
+    """Return whether `move_frame` passes rows between this session and its clones without any request."""
     return not is_connect_session(spark)
 
 

@@ -66,7 +66,7 @@ class Correction:
         is_from_source: A source loads the file, and so it is the entire input.
         reused: A path that was loaded again before the revert, so that the file may also be new data.
         placement: Set for a late file, which corrects no reverted one.
-        gaps: The removed starts of partitions, where later loads may have been.
+        gaps: The offsets below each log start that may have held later loads.
     """
 
     paths: Sequence[str]
@@ -194,7 +194,7 @@ def _place_late_file(
 
 
 def _has_lost_rows(appends: Appends, batch: str, offsets: Mapping[str, Sequence[int]]) -> bool:
-    """Return whether a load has left any of the partitions that its ledger entry names."""
+    """Return whether a load was removed from any of the partitions that its ledger entry names."""
     remaining = {row.partition for row in appends.batches.get(batch, ())}
     return not remaining or any(first < end and int(index) not in remaining for index, (first, end) in offsets.items())
 
