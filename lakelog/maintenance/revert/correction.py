@@ -23,7 +23,7 @@ from lakelog.log import ledger
 from lakelog.log.ledger import Placement, SourceToken
 from lakelog.log.loads import Appends
 from lakelog.maintenance.revert.evidence import Evidence, is_compacted, recover
-from lakelog.maintenance.revert.places import LoadOrder, Part
+from lakelog.maintenance.revert.places import LoadOrder, Part, Place
 from lakelog.maintenance.revert.target import is_named
 from lakelog.metadata.log_rows import any_of
 from lakelog.metadata.tail import LogEnd
@@ -83,6 +83,14 @@ class Correction:
     def starts(self) -> dict[int, int]:
         """The first later offset of each partition that has one."""
         return {part.partition: part.first for part in sorted(self.later, key=lambda part: -part.first)}
+
+    def has_gap(self) -> Column:
+        """Test whether a row's ``partition`` has one of the gaps."""
+        return F.col("partition").isin([gap.partition for gap in self.gaps])
+
+    def assume_gaps_are_later(self) -> Correction:
+        """Return the correction in which every record of a gap counts as a later one."""
+        return replace(self, later=[*self.later, *self.gaps], is_known=False)
 
     def is_later(self) -> Column:
         """Test whether a row's ``partition`` and ``offset`` are those of a later record."""
@@ -146,13 +154,13 @@ def find_correction(
     )
     if correction.has_later_dump:
         return correction
-    gaps = _list_gaps(order, end, original)
+    gaps = _list_gaps(order, end, first.place)
     return replace(correction, gaps=gaps) if correction.later or gaps else None
 
 
-def _list_gaps(order: LoadOrder, end: LogEnd, reverted: Part) -> list[OffsetRange]:
-    """List the removed start of each partition that no longer reaches back to a load. Partitions expire separately."""
-    reaching = {index for part in order.parts if part.appended <= reverted.appended for index in part.load.offsets}
+def _list_gaps(order: LoadOrder, end: LogEnd, since: Place) -> list[OffsetRange]:
+    """List the removed start of each partition that does not reach back to a place. Partitions expire separately."""
+    reaching = {index for part in order.parts if part.appended.load <= since.load for index in part.load.offsets}
     return [
         OffsetRange("", index, 0, start, 0) for index, start in end.starts().items() if start and index not in reaching
     ]
@@ -190,6 +198,7 @@ def _place_late_file(
         has_later_dump=any(appends.is_dump(part.load.id) for part in later),
         is_from_source=True,
         placement=placement,
+        gaps=_list_gaps(order, end, first),
     )
 
 
@@ -237,14 +246,16 @@ def take_place(
     """
     rows = frames.checkpoint_lazily(request.rows)
     records = validate_records(log, _select_corrected(rows, correction), now).filter("problem IS NULL")
-    doubtful = [gap.partition for gap in correction.gaps]
-    if doubtful and not records.filter(F.col("partition").isin(doubtful)).isEmpty():
-        correction = replace(correction, later=[*correction.later, *correction.gaps], is_known=False)
+    if not correction.placement and correction.gaps and not records.filter(correction.has_gap()).isEmpty():
+        correction = correction.assume_gaps_are_later()
     fates = frames.checkpoint_lazily(_decide_fates(log, records, correction, current, end))
     counts = {row["fate"]: row["count"] for row in fates.groupBy("fate").count().collect()}
-    if correction.placement and not correction.placement.is_certain:
-        doubts = (correction.placement.hazard,) if counts else ()
-        return replace(request, rows=rows, repeatable=False, hazards=(*request.hazards, *doubts))
+    if placement := correction.placement:
+        replaces_known = bool(counts) and not placement.is_certain
+        if replaces_known or _may_replace_removed_loads(log, records, fates, correction, current, end):
+            request = replace(request, hazards=(*request.hazards, placement.hazard))
+        if not placement.is_certain:
+            return replace(request, rows=rows, repeatable=False)
     _require_unambiguous(log, correction, counts, end.epoch)
     _require_place(log, correction, counts, rows)
     warnings = {sentence: counts[fate] for fate, sentence in WARNINGS.items() if fate in counts}
@@ -263,6 +274,17 @@ def take_place(
         hazards=(*request.hazards, *hazards),
     )
     return complete_again(log, placed, current, now) if NARROWED in counts else placed
+
+
+def _may_replace_removed_loads(
+    log: TopicLog, records: DataFrame, fates: DataFrame, correction: Correction, current: DataFrame, end: LogEnd
+) -> bool:
+    """Return whether a record that would be appended may replace a later change that the log no longer has."""
+    if not correction.gaps:
+        return False
+    skipped = fates.filter(F.col("fate").isin(SUPERSEDED, BLENDED))
+    exposed = records.filter(correction.has_gap()).join(skipped, "row_order", "left_anti")
+    return not _decide_fates(log, exposed, correction.assume_gaps_are_later(), current, end).isEmpty()
 
 
 def _select_corrected(rows: DataFrame, correction: Correction) -> DataFrame:

@@ -217,6 +217,25 @@ def test_a_late_file_is_a_hazard_if_truncation_has_removed_the_newer_one(lake, t
 
 
 @pytest.mark.long
+def test_a_late_file_is_a_hazard_if_truncation_has_removed_a_later_load_from_another_partition(lake, tmp_path):
+    topic, changed, neighbor, elsewhere = create_partitioned(lake)
+    source = DirectorySource(str(tmp_path / "in"), file_order="name")
+    write(tmp_path / "in" / "02.csv", f"{elsewhere},newer,1")
+    source.append(topic)
+    append(topic, "good", [changed])
+    append(topic, "last", [neighbor])
+    truncate(topic)
+    before = read_fresh(topic)
+    write(tmp_path / "in" / "01.csv", f"{changed},late,1", f"{elsewhere},late,1")
+    with pytest.raises(InvalidRequest, match="The log no longer has those loads"):
+        source.append(topic)
+    # The log still shows that both of these keys changed later.
+    write(tmp_path / "in" / "01.csv", f"{neighbor},late,1", f"{elsewhere},late,1")
+    source.append(topic)
+    assert read_fresh(topic) == before
+
+
+@pytest.mark.long
 def test_a_corrected_file_is_refused_if_truncation_has_removed_a_later_load_from_another_partition(lake, tmp_path):
     topic, changed, neighbor, elsewhere = create_partitioned(lake)
     file = tmp_path / "monday.csv"
