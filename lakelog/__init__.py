@@ -126,7 +126,7 @@ _HOMES = {
     "local_session": "storage.session",
     "types_like": "ingest.inputs.inference",
 }
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 __all__ = [
     "Adopted",
     "Appended",
