@@ -1,7 +1,7 @@
 """Compare a run that finds many small files with a MERGE script, in a warm session: ``python -m benchmarks backlog``.
 
 Each file changes 20 of 10,000 keys. The script reads the whole folder, keeps each key's newest row and merges once. It
-keeps no ledger and stores no verdict. Both tables must end with the same rows.
+keeps no ledger and stores no verdict. It runs with and without tuning, and all tables must end with the same rows.
 """
 
 from __future__ import annotations
@@ -20,8 +20,11 @@ import pyarrow
 from pyarrow import csv, parquet
 
 from benchmarks.measure import measure_block
+from benchmarks.remote import TUNED
 from benchmarks.table import Line, show
 from lakelog import Lake, local_session
+from lakelog.sources.files.batches import LISTING_THRESHOLD, OPEN_COST
+from lakelog.storage.session_conf import override_conf
 
 KEYS = 10_000
 CHANGES = 20
@@ -30,6 +33,26 @@ VALUE = "status STRING, qty BIGINT, rev BIGINT"
 MAX_QTY = 1000
 RULE = {"type": "expect_column_values_to_be_between", "kwargs": {"column": "qty", "max_value": MAX_QTY}}
 MAPPINGS = {"none": {}, "delete_when": {"delete_when": "Op = 'D'"}, "dms": {"preset": "dms"}}
+# What ``lakelog init --order-by rev`` sets.
+INIT_SETTINGS = {
+    "compaction.strategy": "column",
+    "compaction.strategy.column": "rev",
+    "publish.table": True,
+    "deletion.vectors.auto": True,
+    "input.hazards": "fail",
+    "unknown.columns": "add",
+    "inferred.columns": "*",
+}
+# The tuned script lists the files on the driver, packs them into few tasks, and reads them only once.
+SCRIPTS = {
+    "script": {},
+    "tuned": {
+        **TUNED,
+        LISTING_THRESHOLD: "1000000",
+        OPEN_COST: "16384",
+        "spark.databricks.delta.merge.materializeSource": "all",
+    },
+}
 
 
 class Case(NamedTuple):
@@ -54,14 +77,14 @@ CASES = {
 
 
 class Backlog:
-    """A topic and the script's table, which both get the same files."""
+    """A topic and the scripts' tables, which all get the same files."""
 
     def __init__(self, spark, folder: Path, case: Case) -> None:
         self.spark = spark
         self.folder = folder
         self.case = case
         self.files = 0
-        settings = {"compaction.strategy": "column", "compaction.strategy.column": "rev", "publish.table": True}
+        settings = dict(INIT_SETTINGS)
         if case.on_failure:
             (folder / "suites/orders").mkdir(parents=True)
             (folder / "suites/orders/append.json").write_text(json.dumps({"name": "orders", "expectations": [RULE]}))
@@ -70,7 +93,8 @@ class Backlog:
         self.config = {"topics": {"orders": {"sources": [{"directory": str(folder / "in"), **MAPPINGS[case.mapping]}]}}}
         self.lake = Lake(spark, folder / "lake")
         rows = spark.range(KEYS, numPartitions=1).selectExpr("id", "'new' AS status", "1L AS qty", "0L AS rev")
-        rows.write.format("delta").save(str(folder / "script"))
+        for table in SCRIPTS:
+            rows.write.format("delta").save(str(folder / table))
         self.lake.create_topic("orders", key="id BIGINT", value=VALUE, config=settings).append(rows)
 
     def deliver(self, files: int) -> Path:
@@ -95,7 +119,7 @@ class Backlog:
             return [{"Op": "U" if index else "D", **row} for index, row in enumerate(rows)]
         return rows
 
-    def run_script(self, new: Path) -> None:
+    def run_script(self, new: Path, table: str) -> None:
         """Merge the newest valid row of each key."""
         form = self.case.name.removesuffix(".gz").rpartition(".")[2]
         has_deletes = self.case.mapping != "none"
@@ -107,15 +131,16 @@ class Backlog:
         if has_deletes:
             clauses = f"WHEN MATCHED AND Op = 'D' THEN DELETE {clauses} AND Op != 'D'"
         self.spark.sql(
-            f"MERGE INTO delta.`{self.folder}/script` t USING changes s ON t.id = s.id {clauses} THEN INSERT *"
+            f"MERGE INTO delta.`{self.folder / table}` t USING changes s ON t.id = s.id {clauses} THEN INSERT *"
         )
 
     def measure(self, files: int) -> dict[str, dict[str, float]]:
-        """Deliver files, and measure both sides."""
+        """Deliver files, and measure each side."""
         new = self.deliver(files)
-        sample: dict[str, dict[str, float]] = {"script": {}, "lakelog": {}}
-        with measure_block(self.folder / "script", sample["script"]):
-            self.run_script(new)
+        sample: dict[str, dict[str, float]] = {side: {} for side in (*SCRIPTS, "lakelog")}
+        for table, settings in SCRIPTS.items():
+            with override_conf(self.spark, settings), measure_block(self.folder / table, sample[table]):
+                self.run_script(new, table)
         with measure_block(self.folder / "lake", sample["lakelog"]):
             (run,) = self.lake.run(self.config)
         (appended,) = (step.report for step in run.steps if step.step == "append")
@@ -123,12 +148,12 @@ class Backlog:
         return sample
 
     def require_equal(self) -> None:
-        """Stop if the two tables differ."""
-        expected, published = (
+        """Stop if the tables differ."""
+        published, *expected = (
             sorted(self.spark.read.format("delta").load(str(self.folder / table)).collect())
-            for table in ("script", "lake/orders/published")
+            for table in ("lake/orders/published", *SCRIPTS)
         )
-        if published != expected:
+        if any(rows != published for rows in expected):
             raise SystemExit(f"{self.case.title}: the published rows differ from the script's.")
 
 
@@ -151,12 +176,13 @@ def measure_case(spark, case: Case, counts: Sequence[int], repeats: int) -> None
         for files in counts:
             samples = [backlog.measure(files) for _ in range(repeats)]
             backlog.require_equal()
-            script, run = (
+            script, tuned, run = (
                 {name: statistics.median(sample[side][name] for sample in samples) for name in samples[0][side]}
-                for side in ("script", "lakelog")
+                for side in (*SCRIPTS, "lakelog")
             )
             lines = [
                 Line("script", script["cpu_s"], script["wall_s"]),
+                Line("tuned script", tuned["cpu_s"], tuned["wall_s"], script["cpu_s"]),
                 Line(
                     "lakelog run", run["cpu_s"], run["wall_s"], script["cpu_s"], more=f"appends: {run['appends']:.0f}"
                 ),
