@@ -385,3 +385,21 @@ def test_left_out_topic_misses_nothing_of_a_long_log_over_spark_connect(spark, p
     postgres.execute("DELETE FROM late WHERE id = 2")
     Lake(spark, "./lake").run()
     assert read_rows("late") == [(1, 1), (3, 3)]
+
+
+@pytest.mark.long
+@on_one_version
+def test_rows_that_a_policy_hides_do_not_arrive_through_the_log(postgres, cli, here):
+    postgres.execute(
+        f"""CREATE TABLE guarded (id int PRIMARY KEY, n int); CREATE TABLE plain (id int PRIMARY KEY, n int);
+        ALTER TABLE guarded ENABLE ROW LEVEL SECURITY; CREATE POLICY visible ON guarded USING (n > 0);
+        INSERT INTO guarded VALUES (1, 1), (2, 0);
+        CREATE PUBLICATION lakelog FOR TABLE guarded, plain; ALTER ROLE {USER} REPLICATION"""
+    )
+    run(cli, f"replicate {postgres.url} {LOGIN} --name shop --slot lakelog --include plain")
+    config = here / "lakelog.toml"
+    config.write_text(config.read_text().replace('include = ["plain"]', "allow_row_security = true"))
+    assert "The log ignores its row-level security" in run(cli, "run --all").err
+    postgres.execute("INSERT INTO guarded VALUES (3, 3), (4, 0)")
+    assert run_all(cli)[1] == {"guarded"}
+    assert read_rows("guarded") == [(1, 1), (3, 3)]

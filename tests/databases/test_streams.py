@@ -13,17 +13,18 @@ import pytest
 from pyarrow import parquet
 
 from lakelog import Lake
-from lakelog.errors import NotReady
+from lakelog.errors import NotReady, Refused
 from lakelog.job.config.settings import load
 from lakelog.job.running.databases import prepare_databases
 from lakelog.job.running.engines import Engines
-from lakelog.sources.databases import chunks, kafka_feed, streams
+from lakelog.sources.databases import chunks, file_feed, kafka_feed, streams
 from tests.api.kafka import topics
 from tests.api.kafka.broker import running
 from tests.api.kafka.topics import Message
 from tests.databases.replicas import list_appended, read_rows, run, run_json
 from tests.databases.workloads import change
 from tests.ingest.debezium.streams import START_MS, postgresql, write_lines
+from tests.interleaving import run_before_first_call
 
 pytestmark = pytest.mark.long
 
@@ -280,3 +281,22 @@ def test_repair_keeps_the_columns_that_it_cannot_compare(postgres, cli, here):
     assert "columns of the missing rows NULL: lease" in run(cli, "compare vans --repair --confirm --settle 0").err
     run(cli, "run --all")
     assert read_rows("vans") == [(1, "same", "P1D"), (2, "new", "P2D"), (4, "missing", None)]
+
+
+def test_file_that_grows_while_it_is_read_loads_whole_in_the_next_run(cli, spark, here, monkeypatch):
+    folder = here / "in"
+    folder.mkdir()
+    configure(here, 'directory = "./in"\ndecode = "debezium"')
+    write_lines(folder, change("vans", "c", 1, "first", 10))
+    run(cli, "run --all")
+    path = write_lines(folder, change("vans", "c", 2, "second", 20))
+
+    def grow():
+        with open(path, "a") as file:
+            file.write(json.dumps(change("vans", "c", 3, "third", 30)) + "\n")
+
+    run_before_first_call(monkeypatch, file_feed, "list_changed", grow)
+    assert f"{path} changed while it was being read" in run(cli, "run --all", Refused.exit_code).err
+    assert read_rows("vans") == [(1, "first")]
+    assert list_appended(run_json(cli, "run --all")) == {"vans": 2}
+    assert read_rows("vans") == [(1, "first"), (2, "second"), (3, "third")]

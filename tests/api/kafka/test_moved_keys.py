@@ -4,8 +4,9 @@ import json
 
 import pytest
 
-from lakelog import InvalidRecords
+from lakelog import InvalidRecords, InvalidRequest
 from tests.conftest import NOON
+from tests.ingest.debezium.streams import create_vans, mysql, read_rows, van
 
 # Partition, key, value, and milliseconds after noon.
 MESSAGES = [
@@ -26,6 +27,10 @@ def build_frame(spark, messages):
         ("orders", partition, offset, str(key).encode(), json.dumps({"note": note}).encode(), NOON + ms)
         for offset, (partition, key, note, ms) in enumerate(messages)
     ]
+    return build_kafka_frame(spark, rows)
+
+
+def build_kafka_frame(spark, rows):
     frame = spark.createDataFrame(rows, "topic STRING, partition INT, offset LONG, key BINARY, value BINARY, ms LONG")
     return frame.selectExpr("* EXCEPT (ms)", "timestamp_millis(ms) AS timestamp").coalesce(1)
 
@@ -50,3 +55,22 @@ def test_invalid_message_keeps_its_partition_and_offset(lake, spark):
     topic = lake.create_topic("orders", key="id INT", value="note STRING")
     with pytest.raises(InvalidRecords, match=r"^orders-10, offset 9: "):
         topic.append(build_frame(spark, [*MESSAGES, (10, 5, [], 0)]), decode={"value": "json"})
+
+
+@pytest.mark.long
+def test_key_that_moves_beside_a_truncate_is_a_hazard(lake, spark):
+    def build_row(partition, op, row, second):
+        event = mysql(op, row, 100 * second, second=second)
+        key = row and json.dumps({"id": row["id"]}).encode()
+        return "vans", partition, second, key, json.dumps(event).encode(), event["ts_ms"]
+
+    rows = [build_row(0, "t", None, 1), build_row(0, "u", van(1, "new"), 3), build_row(1, "c", van(1, "old"), 2)]
+    frame = build_kafka_frame(spark, rows)
+    decode = {"key": "debezium", "value": "debezium", "truncate.handling.mode": "delete"}
+    by_arrival = lake.create_topic("t", key="id BIGINT", value="name STRING", config={"input.hazards": "fail"})
+    with pytest.raises(InvalidRequest, match="Several Kafka partitions have messages for 1 key.*so that a version"):
+        by_arrival.append(frame, decode=decode)
+    assert read_rows(by_arrival) == []
+    by_version = create_vans(lake)
+    by_version.append(frame, decode=decode)
+    assert read_rows(by_version) == [(1, "new")]

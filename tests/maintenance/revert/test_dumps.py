@@ -7,6 +7,7 @@ import json
 import pytest
 
 from lakelog import InvalidRequest, LogIncomplete
+from lakelog.log import bronze
 from lakelog.maintenance.revert import steps
 from lakelog.sources.files.directory import DirectorySource
 from tests.interleaving import run_before_first_call
@@ -192,3 +193,30 @@ def test_one_part_keeps_its_whole_dump_out_after_a_restore(lake, tmp_path):
     source.append(topic)
     topic.merge()
     assert read(topic) == FIRST
+
+
+def revert_before_an_unmarked_dump(topic, folder, monkeypatch):
+    """Sync three dumps without the mark of a whole dump, which 0.5.0 did not write, and revert the second."""
+    with monkeypatch.context() as patch:
+        patch.setattr(bronze, "_add_field", lambda row, *_: row)
+        for day, rows in enumerate((FIRST, BAD, THIRD), 1):
+            topic.sync(write(folder / f"day{day}.csv", rows))
+    topic.merge()
+    return topic.revert("day2.csv")
+
+
+@pytest.mark.long
+def test_an_unmarked_dump_is_whole_in_a_topic_without_versions(lake, tmp_path, monkeypatch):
+    topic = create(lake)
+    result = revert_before_an_unmarked_dump(topic, tmp_path, monkeypatch)
+    assert (read(topic), result.kept, result.derived) == (THIRD, 3, 0)
+
+
+@pytest.mark.long
+def test_keys_of_an_unmarked_dump_with_versions_are_reported_and_synced_again(lake, tmp_path, monkeypatch):
+    topic = create(lake, COLUMN)
+    result = revert_before_an_unmarked_dump(topic, tmp_path, monkeypatch)
+    assert (result.kept, sorted(key["id"] for key in result.derived_keys)) == (0, [1, 2, 4, 5])
+    sync(topic, THIRD)
+    topic.merge()
+    assert read(topic) == THIRD
