@@ -26,6 +26,7 @@ MOVED_MODULES = {
     "lakelog.readers.read": "lakelog.log.read",
     "lakelog.results": "lakelog.model.results",
     "lakelog.snapshots.point": "lakelog.snapshots.time_travel",
+    "lakelog.sources.table_changes": "lakelog.sources.table.changes",
     "lakelog.status_results": "lakelog.model.results",
     "lakelog.topic": "lakelog.api.topic",
 }

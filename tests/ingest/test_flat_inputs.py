@@ -13,7 +13,7 @@ from pyspark.sql import functions as F
 from lakelog import InvalidRecords, Lake, types_like
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types
-from lakelog.sources.table_changes import Changes, build_records
+from lakelog.sources.table.changes import Changes, build_records
 
 KEY = "order_id BIGINT"
 VALUE = "customer STRING, amount DECIMAL(12,2), quantity INT, paid BOOLEAN, order_date DATE, updated_at TIMESTAMP"

@@ -10,7 +10,7 @@ from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import TableSource, parse_sources
-from lakelog.sources.table_changes import build_records
+from lakelog.sources.table.changes import build_records
 from lakelog.storage.change_feed import Changes
 
 FEED = "TBLPROPERTIES (delta.enableChangeDataFeed = true)"

@@ -14,10 +14,10 @@ from pyspark.sql import SparkSession
 from lakelog import FencedEpoch, Lake, Topic
 from lakelog.ingest.staging import spark as staging
 from lakelog.log import guard
-from lakelog.sources import table
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import DirectorySource, TableSource
 from lakelog.sources.files import loading
+from lakelog.sources.table import loading as table
 from tests.api.sources.inputs import add, keys, names, write
 from tests.interleaving import run_before_first_call
 

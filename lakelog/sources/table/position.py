@@ -1,0 +1,130 @@
+"""Find the read position of a Delta source, and the commits after it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from lakelog.errors import NOTHING_WRITTEN, Refused
+from lakelog.log import ledger
+from lakelog.log.ledger import LedgerEntry
+from lakelog.metadata.commit_metadata import describe_commit
+from lakelog.metadata.tail import read_log_end
+from lakelog.sources.moved import require_unmoved
+from lakelog.sources.table.commits import changes_rows, is_append, is_unlabeled
+from lakelog.sources.table.settings import TableSettings
+from lakelog.storage import tables
+from lakelog.storage.session_conf import run_foreign_query
+
+if TYPE_CHECKING:
+    from pyspark.sql import Row
+
+    from lakelog.api.topic import Topic
+
+EXTRA_HISTORY = 100
+RELOAD_ADVICE = (
+    "Load the table into a new topic. Giving the source another name also reloads it, but rows that were deleted from"
+    " the table then stay live in this topic."
+)
+
+
+@dataclass(frozen=True)
+class TablePosition:
+    """The read position in a Delta source.
+
+    Attributes:
+        identity: The table's id.
+        taken: The last consumed version, or None before the first load.
+        versions: The later versions that changed rows.
+        epoch: The log epoch in which the position is valid. A restore rewinds it.
+        rewrites: A description of each of those versions that is not known to be a plain append.
+        unlabeled: Those among ``rewrites`` whose writer did not say whether it appended.
+        commits: The rows of the history after ``taken``, by version.
+    """
+
+    identity: str
+    taken: int | None
+    versions: list[int]
+    epoch: int
+    rewrites: dict[int, str]
+    unlabeled: Collection[int] = ()
+    commits: Mapping[int, Row] = field(default_factory=dict)
+
+
+def find_position(topic: Topic, source: TableSettings) -> TablePosition:
+    """Find the versions of a table that are not in the log yet.
+
+    Raises:
+        NotFound: The table does not exist.
+        Refused: The table was recreated or moved (SOURCE_REPLACED), or its history no longer reaches back to the read
+            position (SOURCE_EXPIRED).
+    """
+    end = read_log_end(topic.log)
+    with run_foreign_query(topic.spark):
+        identity = tables.read_table_id(topic.spark, source.ref)
+    last = read_last_entry(topic, source)
+    if last is None:
+        require_unmoved(
+            topic, source, declared=source.declared, end=end, has_entry=lambda entry: entry.content == identity
+        )
+    elif last.content != identity:
+        raise Refused(
+            f"{topic.name}: {source} was recreated since it was last read.",
+            effect=NOTHING_WRITTEN,
+            fix=RELOAD_ADVICE,
+            name="SOURCE_REPLACED",
+            expected=last.content,
+            actual=identity,
+            source=str(source),
+        )
+    newest = tables.read_latest_version(topic.spark, source.ref)
+    consumed = find_consumed_version(source, last)
+    if consumed is None:
+        return TablePosition(identity, None, [newest], end.epoch, {})
+    if consumed > newest:
+        raise Refused(
+            f"{topic.name}: {source} is at version {newest}, but the next version to read is {consumed + 1}.",
+            effect=NOTHING_WRITTEN,
+            fix="Correct starting_version, or load the table into a new topic.",
+            name="SOURCE_REPLACED",
+            expected=consumed,
+            actual=newest,
+            source=str(source),
+        )
+    # Read extra commits, because concurrent writers push the wanted ones further back in the history.
+    commits = {
+        int(row["version"]): row
+        for row in tables.read_history(topic.spark, source.ref, newest - consumed + EXTRA_HISTORY)
+    }
+    newest = max(commits)
+    wanted = range(consumed + 1, newest + 1)
+    if any(version not in commits for version in wanted):
+        raise Refused(
+            f"{topic.name}: the history of {source} does not reach back to version {consumed + 1}.",
+            effect=NOTHING_WRITTEN,
+            fix=RELOAD_ADVICE,
+            name="SOURCE_EXPIRED",
+            source=str(source),
+        )
+    versions = [version for version in wanted if changes_rows(commits[version])]
+    rewrites = {version: describe_commit(commits[version]) for version in versions if not is_append(commits[version])}
+    unlabeled = [version for version in rewrites if is_unlabeled(commits[version])]
+    later = {version: commits[version] for version in wanted}
+    return TablePosition(identity, consumed, versions, end.epoch, rewrites, unlabeled, later)
+
+
+def read_last_entry(topic: Topic, source: TableSettings) -> LedgerEntry | None:
+    """Return the ledger entry of the newest consumed version, or None before the first load."""
+    return max(ledger.read_entries(topic.log, *source.identities).values(), key=get_version, default=None)
+
+
+def find_consumed_version(source: TableSettings, last: LedgerEntry | None) -> int | None:
+    """Return the version after which to read: that of the last ledger entry, or a later one that is skipped."""
+    skipped = [] if source.starting_version is None else [source.starting_version - 1]
+    return max(skipped if last is None else [*skipped, get_version(last)], default=None)
+
+
+def get_version(entry: LedgerEntry) -> int:
+    """Return the last version that a ledger entry covers."""
+    return int((entry.more or {})["to"])

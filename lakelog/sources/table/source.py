@@ -1,0 +1,78 @@
+"""A Delta source: parse its settings, and pass them to the modules that read it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from lakelog.model.names import resolve_root
+from lakelog.model.results import Taken
+from lakelog.sources.protocol import (
+    Backlog,
+    ProgressCallback,
+    ignore_progress,
+)
+from lakelog.sources.table.commits import are_due_to_pass, changes_rows
+from lakelog.sources.table.loading import ingest, report_versions
+from lakelog.sources.table.position import (
+    find_consumed_version,
+    find_position,
+    get_version,
+    read_last_entry,
+)
+from lakelog.sources.table.settings import TableSettings
+from lakelog.storage import tables
+from lakelog.storage.deltars.stores import explain_unreadable
+from lakelog.storage.deltars.table import Table
+from lakelog.storage.location import resolve_local_path
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+    from lakelog.api.topic import Topic
+
+
+@dataclass(frozen=True)
+class TableSource(TableSettings):
+    """A Delta table whose rows are each appended once, in the order of its commits."""
+
+    @classmethod
+    def parse(cls, settings: Mapping[str, Any], where: str, folder: Any) -> TableSource:
+        """Build a source from its table in lakelog.toml."""
+        return cls(**{**settings, "table": resolve_root(settings["table"], folder)})
+
+    def check(self, topic: Topic) -> None:
+        """Check that the table exists and that its history reaches back to the read position."""
+        find_position(topic, self)
+
+    def find_backlog(self, topic: Topic) -> Backlog | None:
+        """Count the later versions that changed rows, if the table is local and was loaded before."""
+        table = self._open_locally(topic.log.spark)
+        last = None if table is None else read_last_entry(topic, self)
+        if table is None or last is None or table.id != last.content:
+            return None
+        count = table.version - (find_consumed_version(self, last) or 0)
+        later: list[Any] = table.history(count) if count > 0 else []
+        if len(later) != count or are_due_to_pass(later):
+            return None
+        return Backlog(sum(map(changes_rows, later)), None, report_versions(topic.name, self, [], get_version(last)))
+
+    def read_digest(self, spark: SparkSession | None) -> str | None:
+        """Return the id and version of a local table, or the newest commit of another if there is a session."""
+        if (table := self._open_locally(spark)) is not None:
+            return f"{table.id} {table.version}"
+        if spark is None:
+            return None
+        (newest,) = tables.read_history(spark, self.ref, 1)
+        return f"{newest['version']} {newest['timestamp']}"
+
+    def _open_locally(self, spark: SparkSession | None) -> Table | None:
+        path = self.ref.path
+        if path is None or resolve_local_path(spark, path) is None or explain_unreadable(path):
+            return None
+        return Table(self.ref)
+
+    def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
+        """Append the new versions."""
+        return ingest(topic, self, on_progress=on_progress)
