@@ -12,6 +12,7 @@ from lakelog.api.warning_log import print_warnings
 from lakelog.errors import LakelogError
 from lakelog.job.commands.commands import Outcome, build_failure, run_command
 from lakelog.job.commands.parameters import HelpShown, parse
+from lakelog.job.config.invocation import address_advice
 from lakelog.job.interrupt import Interrupted, Signals
 from lakelog.model.text import command_line_hints
 
@@ -82,6 +83,7 @@ def _run_and_report(arguments: Sequence[str], signals: Signals | None = None) ->
     try:
         with command_line_hints():
             parsed = parse(arguments)
+            address_advice(config=parsed.config, root=parsed.root)
             with print_warnings(lambda line: sys.stderr.write(line + "\n"), debug=parsed.debug):
                 outcome = run_command(parsed, signals)
     except HelpShown:

@@ -10,16 +10,30 @@ from typing import NamedTuple
 _ON_COMMAND_LINE = ContextVar("lakelog_on_command_line", default=False)
 _TOPIC = ContextVar("lakelog_hinted_topic", default="TOPIC")
 _HAS_CONFIG_FILE = ContextVar("lakelog_has_config_file", default=True)
+_LAKE = ContextVar[tuple[str | None, str | None]]("lakelog_hinted_lake", default=(None, None))
 
 
 @contextlib.contextmanager
 def command_line_hints() -> Iterator[None]:
     """Make `choose_hint` return command-line spellings. The CLI and the jobs run inside this context."""
     token = _ON_COMMAND_LINE.set(True)
+    outer_lake = _LAKE.get()
     try:
         yield
     finally:
+        _LAKE.set(outer_lake)
         _ON_COMMAND_LINE.reset(token)
+
+
+def set_hinted_lake(*, config: str | None, root: str | None) -> None:
+    """Give every advised command these options, until the enclosing `command_line_hints` ends."""
+    _LAKE.set((config, root))
+
+
+def get_hinted_lake() -> dict[str, str | None]:
+    """Return the options with which an advised command addresses the current lake."""
+    config, root = _LAKE.get()
+    return {"config": config, "root": root}
 
 
 @contextlib.contextmanager
@@ -76,6 +90,11 @@ def format_size(size: int) -> str:
         if abs(value) < 999.5:
             return f"{value:.3g} {unit}"
     return f"{value:,.0f} PB"
+
+
+def join_lines(message: str) -> str:
+    """Put a message on one line. Spaces within a line are kept, because they can belong to a value or a command."""
+    return " ".join(filter(None, map(str.strip, message.splitlines())))
 
 
 def drop_subject(message: str, topic: str | None) -> str:

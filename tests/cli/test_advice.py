@@ -72,7 +72,7 @@ def test_cli_errors_have_no_python_syntax() -> None:
 
 
 def test_python_errors_have_no_cli_options() -> None:
-    shells = ("cli.", "job.", "storage.local_spark.prerequisites")
+    shells = ("cli.", "job.", "model.hints", "storage.local_spark.prerequisites")
     wrong = []
     for path, tree in parse_modules():
         if get_module_name(path).startswith(shells):

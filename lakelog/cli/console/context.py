@@ -16,6 +16,7 @@ from lakelog.cli.console import output
 from lakelog.cli.console.input import require_choice
 from lakelog.errors import NOTHING_WRITTEN, UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
 from lakelog.job.commands.flags import INPUT_FLAGS, Flag, Flags
+from lakelog.job.config.invocation import address_advice
 from lakelog.job.config.source_options import parse_inputs
 from lakelog.job.interrupt import Signals
 from lakelog.model.text import hints_for_topic
@@ -241,6 +242,9 @@ def register_command(
             after = {option: arguments.pop(option) for option in common}
             options = {option: after.get(option) or getattr(before, option) for option in COMMON_OPTIONS}
             call = CommandContext(**options, signals=before.signals)
+            # A command inside the shell keeps the options with which the user started the shell.
+            if call.signals.ends_session:
+                address_advice(config=call.config, root=call.root)
             try:
                 if inputs:
                     arguments["inputs"] = parse_inputs({option: arguments.pop(option) for option in inputs})

@@ -27,7 +27,7 @@ from lakelog.model.results import (
     Verified,
     format_warnings,
 )
-from lakelog.model.text import format_count
+from lakelog.model.text import format_count, join_lines
 
 FORMATS = ("table", "json", "csv", "excel-csv")
 # Table widths when stdout is not a terminal: for descriptions, and for data.
@@ -49,7 +49,7 @@ def print_message(text: str) -> None:
 
 def print_error(name: str, message: object) -> None:
     """Print an error to stderr on one line."""
-    print_message(f"Error ({name}): {' '.join(str(message).split())}")
+    print_message(f"Error ({name}): {join_lines(str(message))}")
 
 
 def print_failure(error: LakelogError, *, as_json: bool) -> None:
