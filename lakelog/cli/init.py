@@ -103,13 +103,11 @@ def init(
     from lakelog.cli.console import root
     from lakelog.cli.init_dialog import TerminalDialog
     from lakelog.job.config import init as setup
-    from lakelog.job.config import keywords, replacement, sampling, topic_setup
+    from lakelog.job.config import keywords, replacement, topic_setup
     from lakelog.job.config.draft import ConfigDraft
     from lakelog.job.config.settings import to_toml_types
     from lakelog.latest.views import find_reader_view
     from lakelog.publishing import target
-    from lakelog.sources.files.directory import DirectorySource
-    from lakelog.sources.kafka.source import KafkaSource
     from lakelog.storage import table_properties
     from lakelog.storage.offered_session import offer_session
     from lakelog.storage.session import has_launcher
@@ -140,16 +138,16 @@ def init(
         in_catalog="/" not in str(draft.settings.root),
     )
     source = request.source
-    is_path = isinstance(source, DirectorySource) and to_local_path(source.directory) is not None
-    # Spark resolves a path against its default file system.
-    is_ambiguous = is_path and (has_launcher() or "spark.hadoop.fs.defaultFS" in draft.settings.spark)
-    if isinstance(source, DirectorySource) and is_path and not (is_ambiguous or start_over):
-        # Find a missing directory or a stray file before Spark starts.
-        sampling.choose_files(source)
     settings = draft.settings.with_sources([source])
-    root.validate_lake(settings, creating=True)
     open_lake = functools.cache(lambda: call.start_spark(settings, writing=not dry_run))
-    if types or isinstance(source, KafkaSource) or importlib.util.find_spec("pyspark") is None:
+    sampler = source.create_sampler(topic, lambda: open_lake().spark)
+    # Spark resolves a path against its default file system.
+    has_file_system = has_launcher() or "spark.hadoop.fs.defaultFS" in settings.spark
+    is_ambiguous = has_file_system and to_local_path(str(source)) is not None
+    if not (is_ambiguous or start_over):
+        sampler.check_locally()
+    root.validate_lake(settings, creating=True)
+    if types or sampler.NEEDS_SPARK or importlib.util.find_spec("pyspark") is None:
         open_lake()
     offer = functools.partial(offer_session, open_lake().spark if is_ambiguous else None, lambda: open_lake().spark)
 

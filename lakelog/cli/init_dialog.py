@@ -11,9 +11,9 @@ import typer
 
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext
-from lakelog.job.config.init import NONE, Choices, find_dumps
-from lakelog.job.config.sampling import Sample
+from lakelog.job.config.init import NONE, Choices
 from lakelog.job.config.topic_setup import Dialog, SetupRequest, format_columns
+from lakelog.sources.sample import Sample
 
 QUESTIONS = {
     "key_columns": "Which columns identify a row?",
@@ -71,7 +71,4 @@ class TerminalDialog(Dialog):
             self.inform(f"Columns: {format_columns(sample)}")
         defaults = {"order_by": NONE, "delete_when": NONE, **proposals}
         answers = {name: typer.prompt(QUESTIONS[name], default=defaults.get(name), err=True) for name in unsettled}
-        answered = replace(given, **answers)
-        if reason := find_dumps(request.source, sample, answered):
-            return replace(answered, sync=typer.confirm(f"{reason} Delete the rows that a file lacks?", True, err=True))
-        return answered
+        return replace(given, **answers)

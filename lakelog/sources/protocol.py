@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import Field, asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import to_local_path
 from lakelog.model.results import Appended, Taken, TakenBatch
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.topic import Topic
+    from lakelog.sources.sample import Sampler
 
 # Called after each append with the work done and the total, in the source's own unit.
 ProgressCallback = Callable[[int, int], None]
@@ -103,6 +105,12 @@ class Source(ABC):
     def with_mapping(self, mapping: RowMapping) -> Source:
         """Return the source with the mapping options that ``mapping`` sets."""
         return replace(self, mapping=replace(self.mapping, **mapping.arguments()))
+
+    def create_sampler(self, topic: str, start_spark: Callable[[], SparkSession]) -> Sampler[Any]:
+        """Return what reads the source's sample and stated schema for the setup of a topic."""
+        raise InvalidRequest(
+            f"A topic cannot be derived from {self}.", effect=NOTHING_WRITTEN, fix="Declare it in lakelog.toml."
+        )
 
     @abstractmethod
     def check(self, topic: Topic) -> None:

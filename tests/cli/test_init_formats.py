@@ -13,8 +13,9 @@ import pytest
 
 from lakelog import InvalidRequest, Lake
 from lakelog.cli.console.context import CommandContext
-from lakelog.job.config import repeated_keys, sampling
 from lakelog.job.config.value_formats import select_formats
+from lakelog.sources.files.sampling import reading as sampling
+from lakelog.sources.files.sampling import repeated_keys
 
 MONEY = "DECIMAL(18,2)"
 COMMA = {"decimal_comma": True}

@@ -80,7 +80,7 @@ def test_columns_that_are_used_together_stay_apart(cli):
 
 
 def test_dumps_are_recognized_beyond_the_sample_and_before_an_empty_one(cli, monkeypatch):
-    monkeypatch.setattr("lakelog.job.config.sampling.SAMPLE_FILES", 1)
+    monkeypatch.setattr("lakelog.sources.files.sampling.reading.SAMPLE_FILES", 1)
     deliver("id,name\n99,old\n", f"id,name\n{ROWS}", f"id,name\n{ROWS}", "id,name\n")
     assert propose(cli)["sources"][0]["sync"]
 

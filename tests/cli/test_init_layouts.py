@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from lakelog.job.config import sampling
 from lakelog.sources.files.directory import DirectorySource
+from lakelog.sources.files.sampling import reading as sampling
 
 ORDERS = "id,qty\n1,2\n"
 DEPOTS = "id,city\n1,Oslo\n"

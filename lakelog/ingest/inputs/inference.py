@@ -12,7 +12,7 @@ import itertools
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.columns import clean_name, fold_name, is_index, is_struct, match_names
@@ -37,7 +37,7 @@ from lakelog.ingest.options import DEFAULT_DELIMITER, DEFAULT_ENCODING, ValueFor
 from lakelog.ingest.request import Request
 from lakelog.ingest.values import numbers, times
 from lakelog.model.config import did_you_mean
-from lakelog.model.names import quote_identifier, strip_file_scheme
+from lakelog.model.names import quote_identifier, quote_literal, strip_file_scheme
 from lakelog.model.records import FLAT_FIELDS, KAFKA_FIELDS, LTZ, RECORD_FIELDS
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
@@ -104,10 +104,22 @@ def types_like(
     return split_schema(spark, _infer_schema(spark, source, options, key_columns)[0], key_columns)
 
 
-def split_schema(spark: SparkSession | None, schema: StructType, key_columns: Sequence[str]) -> dict[str, str]:
-    """Divide the columns of a sample into a key type and a value type."""
+def split_schema(
+    spark: SparkSession | None,
+    schema: StructType,
+    key_columns: Sequence[str],
+    *,
+    stated: Sequence[str] = (),
+    comments: Mapping[str, str] | None = None,
+) -> dict[str, str]:
+    """Divide the columns of a sample into a key type and a value type.
+
+    Args:
+        stated: The columns whose types come from a schema. Their timestamps without a time zone stay as they are.
+        comments: The comments to declare, by the dotted name of the column or field.
+    """
     schema = clean_names(schema)
-    instant_type = "TIMESTAMP" if spark is None else _get_instant_type(spark)
+    writer = _DdlWriter("TIMESTAMP" if spark is None else _get_instant_type(spark), stated, comments or {})
     if "key" in schema.names and (not key_columns or is_struct(schema["key"].dataType)):
         if key_columns:
             raise InvalidRequest(
@@ -122,8 +134,8 @@ def split_schema(spark: SparkSession | None, schema: StructType, key_columns: Se
                 fix=f"If key is an ordinary column, name the key with {choose_hint('key_columns', '--key-columns')}.",
                 column=unknown[0],
             )
-        value = _format_type(schema["value"].dataType, instant_type) if "value" in schema.names else "BINARY"
-        return {"key": _format_type(schema["key"].dataType, instant_type), "value": value}
+        value = writer.format_type(schema["value"].dataType, ("value",)) if "value" in schema.names else "BINARY"
+        return {"key": writer.format_type(schema["key"].dataType, ("key",)), "value": value}
     if not key_columns:
         raise InvalidRequest(
             f"Name the key columns ({choose_hint('key_columns=[…]', '--key-columns a,b')})."
@@ -141,8 +153,8 @@ def split_schema(spark: SparkSession | None, schema: StructType, key_columns: Se
     if not fields:
         raise InvalidRequest("All columns are key columns. A topic needs at least one value column.")
     return {
-        "key": _format_fields([schema[name] for name in key_columns], instant_type),
-        "value": _format_fields(fields, instant_type),
+        "key": writer.format_fields([schema[name] for name in key_columns]),
+        "value": writer.format_fields(fields),
     }
 
 
@@ -212,32 +224,42 @@ def _get_instant_type(spark: SparkSession) -> str:
     return "TIMESTAMP" if data_type.simpleString() == "timestamp" else LTZ.upper()
 
 
-def _format_fields(fields: Sequence[Any], instant_type: str) -> str:
-    return ", ".join(f"{_format_name(field.name)} {_format_type(field.dataType, instant_type)}" for field in fields)
-
-
 def _format_name(name: str) -> str:
     return name if re.fullmatch(r"[a-z_][a-z0-9_]*", name) else quote_identifier(name)
 
 
-def _format_type(data_type: DataType, instant_type: str) -> str:
-    """Format a type as a user would declare it. VOID becomes STRING, and all timestamps become instants."""
-    from pyspark.sql.types import ArrayType, MapType, NullType, StructType, TimestampNTZType, TimestampType
+class _DdlWriter(NamedTuple):
+    """Formats types as a user would declare them. See `split_schema`."""
 
-    if isinstance(data_type, StructType):
-        fields = (
-            f"{_format_name(field.name)}: {_format_type(field.dataType, instant_type)}" for field in data_type.fields
-        )
-        return f"STRUCT<{', '.join(fields)}>"
-    if isinstance(data_type, ArrayType):
-        return f"ARRAY<{_format_type(data_type.elementType, instant_type)}>"
-    if isinstance(data_type, MapType):
-        return (
-            f"MAP<{_format_type(data_type.keyType, instant_type)}, {_format_type(data_type.valueType, instant_type)}>"
-        )
-    if isinstance(data_type, (TimestampType, TimestampNTZType)):
-        return instant_type
-    return "STRING" if isinstance(data_type, NullType) else data_type.simpleString().upper()
+    instant_type: str
+    stated: Sequence[str]
+    comments: Mapping[str, str]
+
+    def format_fields(self, fields: Sequence[Any], parent: tuple[str, ...] = ()) -> str:
+        """Format columns, or the fields of the struct at ``parent``."""
+        texts = []
+        for field in fields:
+            path = (*parent, field.name)
+            text = f"{_format_name(field.name)}{':' if parent else ''} {self.format_type(field.dataType, path)}"
+            comment = self.comments.get(".".join(path))
+            texts.append(f"{text} COMMENT {quote_literal(comment)}" if comment else text)
+        return ", ".join(texts)
+
+    def format_type(self, data_type: DataType, path: tuple[str, ...]) -> str:
+        """Format a type. VOID becomes STRING, and inferred timestamps become instants."""
+        from pyspark.sql.types import ArrayType, MapType, NullType, StructType, TimestampNTZType, TimestampType
+
+        if isinstance(data_type, StructType):
+            return f"STRUCT<{self.format_fields(data_type.fields, path)}>"
+        if isinstance(data_type, ArrayType):
+            return f"ARRAY<{self.format_type(data_type.elementType, (*path, 'element'))}>"
+        if isinstance(data_type, MapType):
+            key = self.format_type(data_type.keyType, (*path, "key"))
+            return f"MAP<{key}, {self.format_type(data_type.valueType, (*path, 'value'))}>"
+        is_guessed = isinstance(data_type, TimestampNTZType) and path[0] not in self.stated
+        if isinstance(data_type, TimestampType) or is_guessed:
+            return self.instant_type
+        return "STRING" if isinstance(data_type, NullType) else data_type.simpleString().upper()
 
 
 def _infer_schema(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -14,32 +14,27 @@ from lakelog.ingest.columns import match_names
 from lakelog.ingest.inputs.drift import drop_untyped
 from lakelog.ingest.inputs.inference import split_schema
 from lakelog.ingest.inputs.mapping import apply_mapping
-from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.ingest.staging import hazards
 from lakelog.job.config import sample_checks
-from lakelog.job.config.renamings import select_aliases
-from lakelog.job.config.sampling import Sample, list_in_order
 from lakelog.model import proposals
 from lakelog.model.config import AUTO_VECTORS, INFERRED, did_you_mean
 from lakelog.model.hints import name_invocation, name_option, spell_option, spell_options
-from lakelog.model.input_settings import ALIASES, ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, PADDED_KEY, format_aliases
+from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, PADDED_KEY
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping, find_references
 from lakelog.model.names import to_local_path
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
 from lakelog.model.text import choose_hint, get_hinted_topic
 from lakelog.model.widening import build_struct
 from lakelog.publishing.target import SETTING, is_enabled
-from lakelog.sources.files import name_order
 from lakelog.sources.files.directory import DirectorySource
-from lakelog.sources.files.dumps import describe_last_dumps
 from lakelog.sources.kafka.source import parse_uri
+from lakelog.sources.sample import Additions, Chosen, Sample, Sampler
 from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.sources.protocol import Source
 
 # The value of an option that declines its proposal.
 NONE = "none"
@@ -144,15 +139,13 @@ def propose(topic: str, sample: Sample, given: Choices) -> Choices:
     return Choices(",".join(proposed_keys) or None, ",".join(order) or None, marker.condition if marker else None)
 
 
-def find_dumps(source: Source, sample: Sample, choices: Choices) -> str | None:
+def find_dumps(sampler: Sampler[Any], sample: Sample, choices: Choices) -> str | None:
     """Say why the newest files look like full dumps. None if they do not, or if the choices settle the question."""
     has_deletes = choices.delete_when not in (None, NONE, "")
-    if not isinstance(source, DirectorySource) or choices.sync is not None or has_deletes or not source.may_have_dumps:
+    if choices.sync is not None or has_deletes:
         return None
     keys = _find_columns(sample, split_names(choices.key_columns), name_option("key_columns"))
-    options = replace(FileOptions.of(**source.files), aliases=select_aliases(sample.renamings))
-    columns = source.mapping.trace_columns(dict.fromkeys(keys))
-    return describe_last_dumps(list_in_order(source), options, list(columns))
+    return sampler.find_dumps(sample, keys)
 
 
 def has_unknown_names(sample: Sample, *conditions: str | None) -> bool:
@@ -165,38 +158,21 @@ def _list_types(sample: Sample) -> dict[str, str]:
     return {column.name: column.dataType.simpleString() for column in sample.schema}
 
 
-def build_section(
-    spark: SparkSession | None,
-    sample: Sample | DerivedTopic,
-    choices: Choices,
-    source: Mapping[str, Any],
-    defaults: Mapping[str, Any],
-    *,
-    in_catalog: bool,
-) -> tuple[dict[str, Any], list[str]]:
-    """Return the section for a source's table from `describe_source`, without the lake's ``defaults``, and warnings.
-
-    Without a session, the conditions are not checked.
+def resolve_choices(sample: Sample | DerivedTopic, choices: Choices, source: Mapping[str, Any]) -> Chosen:
+    """Find the chosen columns in the sample, and add the other choices to the source's table.
 
     Raises:
-        InvalidRequest: A choice names a column that the sample lacks, or a condition is invalid.
+        InvalidRequest: A choice names a column that the sample lacks, or orders by the key.
     """
     source = dict(source)
     if choices.delete_when not in (None, NONE, ""):
         source["delete_when"] = choices.delete_when
     if choices.sync is not None:
         source["sync"] = choices.sync
-    settings: dict[str, Any] = {} if SETTING in defaults else {SETTING: True}
-    # Without a published table or a view, other tools read the latest table, and may not support deletion vectors.
-    if AUTO_VECTORS not in defaults and (in_catalog or is_enabled(defaults.get(SETTING, True))):
-        settings[AUTO_VECTORS] = True
+    keys = split_names(choices.key_columns)
     order = split_names(choices.order_by)
-    if isinstance(sample, DerivedTopic):
-        types = {"key": sample.key, "value": sample.value}
-        warnings = list(sample.warnings)
-        settings |= {} if order else sample.config
-    else:
-        keys = _find_columns(sample, split_names(choices.key_columns) or sample.key_columns, name_option("key_columns"))
+    if isinstance(sample, Sample):
+        keys = _find_columns(sample, keys or sample.key_columns, name_option("key_columns"))
         order = _find_columns(sample, order, name_option("order_by"))
         if set(keys) & set(order):
             raise InvalidRequest(
@@ -205,29 +181,52 @@ def build_section(
                 effect=NOTHING_WRITTEN,
                 fix=f"Name a column that grows with each change, or give {spell_option('order_by', NONE)}.",
             )
-        types, inferred, warnings = _derive_types(spark, sample, keys, order, source)
+    return Chosen(keys, order, by_arrival=choices.order_by == NONE, source_table=source)
+
+
+def build_section(
+    spark: SparkSession | None,
+    sample: Sample | DerivedTopic,
+    chosen: Chosen,
+    declare: Callable[[], Additions],
+    defaults: Mapping[str, Any],
+    *,
+    in_catalog: bool,
+) -> tuple[dict[str, Any], list[str]]:
+    """Return the topic's section without the lake's ``defaults``, and warnings.
+
+    ``declare`` returns what the source adds, and is called after the conditions are checked. That needs a session.
+
+    Raises:
+        InvalidRequest: A condition is invalid, or a choice does not fit the source.
+    """
+    settings: dict[str, Any] = {} if SETTING in defaults else {SETTING: True}
+    # Without a published table or a view, other tools read the latest table, and may not support deletion vectors.
+    if AUTO_VECTORS not in defaults and (in_catalog or is_enabled(defaults.get(SETTING, True))):
+        settings[AUTO_VECTORS] = True
+    order = list(chosen.order)
+    if isinstance(sample, DerivedTopic):
+        types = {"key": sample.key, "value": sample.value}
+        warnings = list(sample.warnings)
+        settings |= {} if order else sample.config
+    else:
+        types, inferred, warnings = _derive_types(spark, sample, chosen.keys, order, chosen.source_table)
         if hazards.SETTING not in defaults:
             settings[hazards.SETTING] = "fail_except_missing" if sample.has_gaps else "fail"
-        if ALLOWED_HAZARDS not in defaults and sample_checks.has_fixed_width_keys(sample, keys):
+        if ALLOWED_HAZARDS not in defaults and sample_checks.has_fixed_width_keys(sample, chosen.keys):
             settings[ALLOWED_HAZARDS] = PADDED_KEY
-        if "directory" in source and "unknown.columns" not in defaults:
+        if "unknown.columns" not in defaults:
             settings["unknown.columns"] = "add"
-        if aliases := select_aliases(sample.renamings):
-            settings[ALIASES] = format_aliases(aliases)
         settings[INFERRED] = ",".join(inferred)
-        if "kafka" in source:
-            source |= _describe_messages(sample, keys, source)
-        elif not (order or choices.sync or "preset" in source or "file_order" in source):
-            source |= _choose_file_order(sample, choices)
-    content = {**types, "order_by": order[0] if len(order) == 1 else order, "settings": settings, "sources": [source]}
-    return {name: value for name, value in content.items() if value}, warnings
-
-
-def _choose_file_order(sample: Sample, choices: Choices) -> dict[str, str]:
-    """Return the setting that decides between files of changes whose rows do not say which is the newest."""
-    if choices.order_by == NONE:
-        return {"file_order": name_order.ARRIVAL}
-    return {"file_order": name_order.NAME if all(map(name_order.has_date, sample.inputs)) else name_order.AUTO}
+    additions = declare()
+    content = {
+        **types,
+        "order_by": order[0] if len(order) == 1 else order,
+        "settings": {**settings, **additions.settings},
+        "sources": [{**chosen.source_table, **additions.source}],
+        "partitions": additions.partitions,
+    }
+    return {name: value for name, value in content.items() if value}, [*warnings, *additions.warnings]
 
 
 def _find_columns(sample: Sample, names: Sequence[str], option: str) -> list[str]:
@@ -260,8 +259,10 @@ def _derive_types(
     is_marker_read = marker and marker.column.lower() in [path[0].lower() for path in find_references(condition)]
     if marker and is_marker_read and marker.column not in (*keys, *order):
         del columns[marker.column]
-    inferred = [name for name in columns if name not in sample.declared]
-    warnings += [warning for name in order if name in inferred for warning in sample_checks.check_order(sample, name)]
+    inferred = [name for name in columns if name not in (*sample.declared, *sample.stated)]
+    for name in order:
+        if name not in sample.declared:
+            warnings += sample_checks.check_order(sample, name)
     read = {path[0].lower() for path in find_references(condition, source.get("where"))}
     values = [name for name in inferred if name not in (*keys, *FLAT_FIELDS)]
     awaited = [name for name in values if drop_untyped(columns[name]) is None and name.lower() not in read]
@@ -273,7 +274,7 @@ def _derive_types(
     columns |= {name: LongType() for name in keys if name in inferred and isinstance(columns[name], IntegralType)}
     if columns.keys() <= set(keys):
         columns[UNUSED_FIELD] = BooleanType()
-    types = split_schema(spark, build_struct(columns), keys)
+    types = split_schema(spark, build_struct(columns), keys, stated=sample.stated, comments=sample.comments)
     mapping = RowMapping.of(*map(source.get, MAPPING_OPTIONS))
     if mapping.transforms and spark is not None:
         parsed = Types(*(frames.parse_type(spark, types[side], what=side) for side in ("key", "value")))
@@ -302,20 +303,6 @@ def _check_mapping(sample: Sample, mapping: RowMapping, types: Types) -> None:
                 f" {name_invocation()}. Then load it with {append}, before the first run.",
             )
         raise failure
-
-
-def _describe_messages(sample: Sample, keys: Sequence[str], source: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings with which a Kafka source reads the sampled messages."""
-    if sample.key_columns and set(keys) != set(sample.key_columns):
-        raise InvalidRequest(
-            f"The messages have the key {','.join(sample.key_columns)}, and their tombstones would not say which"
-            f" {','.join(keys)} to delete.",
-            effect=NOTHING_WRITTEN,
-            fix=f"Leave out {name_option('key_columns')}.",
-        )
-    # A mapping reads a message as one row, so the value may repeat or supply the key columns.
-    has_mapping = "where" in source or "delete_when" in source or "select" in source
-    return {"decode": dict(sample.decode), **({} if has_mapping else {"select": "*"})}
 
 
 def is_same_topic(existing: Mapping[str, Any], section: Mapping[str, Any], *, compare_value: bool) -> bool:

@@ -23,6 +23,7 @@ STRATEGY = "compaction.strategy"
 ORDERING = (STRATEGY, "compaction.strategy.column", "compaction.strategy.header", "compaction.header.encoding")
 # What `init` sets only as a starting point. Its other settings follow from the sample or the user's choices.
 STARTING_POINTS = {target.SETTING: "true", AUTO_VECTORS: "true", hazards.SETTING: "fail", "unknown.columns": "add"}
+LITERAL = r"'(?:[^'\\]|\\.)*'"
 COLUMN_NAME = re.compile(r"`((?:[^`]|``)*)`(?=\s)|(\w+)(?=\s)")
 
 
@@ -104,7 +105,8 @@ def _edit_columns(declaration: str, comments: Mapping[str, str], *, omitted: Col
     columns = _split_columns(declaration)
     for name, comment in comments.items():
         if fold_name(name) in columns:
-            columns[fold_name(name)] += f" COMMENT {quote_literal(comment)}"
+            bare = re.sub(rf" COMMENT {LITERAL}$", "", columns[fold_name(name)])
+            columns[fold_name(name)] = f"{bare} COMMENT {quote_literal(comment)}"
     return ", ".join(text for name, text in columns.items() if name not in map(fold_name, omitted)) or declaration
 
 
@@ -112,7 +114,7 @@ def _split_columns(declaration: str) -> dict[str, str]:
     """Return the text of each column that ``init`` has declared, by `fold_name`. A plain type has none."""
     texts = [""]
     depth = 0
-    for token in re.findall(r"`[^`]*`|.", declaration, re.DOTALL):
+    for token in re.findall(rf"`[^`]*`|{LITERAL}|.", declaration, re.DOTALL):
         if token in ("<", "("):
             depth += 1
         elif token in (">", ")"):

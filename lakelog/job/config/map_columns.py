@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.ingest.inputs.guessing import guess_type, to_columns
-from lakelog.job.config.sampling import Sample
 from lakelog.model.widening import build_struct
+from lakelog.sources.sample import Sample
 
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType, StructType
@@ -24,7 +24,7 @@ def propose_maps(sample: Sample, accept: Callable[[str, DataType], bool]) -> Str
     """Return the sample's schema with a MAP, at any depth, wherever ``accept`` agrees to a reason and a type."""
     columns = {column.name: column.dataType for column in sample.schema}
     for name in columns:
-        if name not in sample.declared:
+        if name not in (*sample.declared, *sample.stated):
             columns[name] = _rewrite(name, columns[name], (row.get(name) for row in sample.rows), accept)
     return build_struct(columns)
 

@@ -10,12 +10,12 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.files.detection import DMS_OPERATION
 from lakelog.ingest.messages.kafka import DerivedTopic
-from lakelog.job.config.sampling import Sample
 from lakelog.model.hints import name_option, spell_option
 from lakelog.model.mapping import RowMapping, find_references, parse_lift, parse_rename
 from lakelog.model.records import make_nullable
 from lakelog.model.spark_functions import F
 from lakelog.model.widening import build_struct
+from lakelog.sources.sample import Sample
 from lakelog.storage.errors import summarize_error
 
 if TYPE_CHECKING:
@@ -73,7 +73,14 @@ def _select(spark: SparkSession, sample: Sample, mapping: RowMapping) -> Sample:
     rows = [{name: _follow(row, path) for name, path in origins.items() if path} for row in sample.rows]
     renamed = {path[0]: name for name, path in origins.items() if len(path) == 1}
     keys = tuple(renamed.get(name, name) for name in sample.key_columns)
-    return replace(sample, schema=build_struct(columns), rows=rows, key_columns=keys)
+    stated = tuple(name for name, path in origins.items() if (path[0] in sample.stated if path else sample.stated))
+    comments = {
+        name + field.removeprefix(".".join(path)): comment
+        for name, path in origins.items()
+        for field, comment in sample.comments.items()
+        if path and f"{field}.".startswith(".".join(path) + ".")
+    }
+    return replace(sample, schema=build_struct(columns), rows=rows, key_columns=keys, stated=stated, comments=comments)
 
 
 def _analyze(frame: DataFrame, expression: str) -> StructType:

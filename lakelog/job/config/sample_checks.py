@@ -20,7 +20,7 @@ from lakelog.model.records import list_nested_types
 from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
-    from lakelog.job.config.sampling import Sample
+    from lakelog.sources.sample import Sample
 
 # How databases, R, Python and spreadsheets spell NULL in CSV.
 NULL_WORDS = ("NULL", "null", "\\N", "NA", "NaN", "N/A", "n/a", "#N/A")

@@ -10,12 +10,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
-from lakelog.job.config import init, layouts, renamings, repeated_keys, sampling
+from lakelog.job.config import init
 from lakelog.job.config.init import NONE, Choices
 from lakelog.job.config.map_columns import propose_maps
 from lakelog.job.config.mapped_sample import map_sample
 from lakelog.job.config.sample_checks import describe_empty_keys
-from lakelog.job.config.sampling import Sample
 from lakelog.job.config.value_formats import select_formats, settle_formats
 from lakelog.model.config import ALL_VECTORS, AUTO_VECTORS
 from lakelog.model.hints import name_invocation, name_option, replace_hint, spell_option, spell_options
@@ -23,12 +22,8 @@ from lakelog.model.mapping import find_references
 from lakelog.model.records import format_ddl
 from lakelog.model.toml_tables import flatten_table
 from lakelog.sources.configured import parse_source
-from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.dumps import ADVICE
-from lakelog.sources.files.parts import find_parts
-from lakelog.sources.kafka import reader as kafka_reader
-from lakelog.sources.kafka import secrets
-from lakelog.sources.kafka.source import KafkaSource
+from lakelog.sources.sample import Additions, Proposal, Sample, Sampler
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -116,16 +111,20 @@ def derive_section(
     Raises:
         InvalidRequest: The source cannot be sampled, a choice does not fit it, or a proposal was not accepted.
     """
-    request = _settle_record_path(_settle_pattern(request, dialog), dialog)
-    source = request.source
-    choices = request.choices
+
+    def open_sampler(request: SetupRequest) -> Sampler[Any]:
+        return request.source.create_sampler(request.topic, start_spark)
+
     keys = _list_input_keys(request)
-    if isinstance(source, KafkaSource):
-        with dialog.show_progress(f"reading {source}"):
-            sample = sampling.sample_kafka(start_spark(), source, keys)
-    else:
-        assert isinstance(source, DirectorySource)
-        sample = sampling.sample_directory(start_spark, source, keys, _list_named_columns(request))
+    settled = set(request.source_table)
+    while proposal := open_sampler(request).propose_reading(keys, settled):
+        request = _propose_option(request, dialog, proposal)
+        settled.add(proposal.name)
+    source = request.source
+    sampler = open_sampler(request)
+    given_settings = {**defaults, **request.settings}
+    with dialog.show_progress(f"reading {source}") if sampler.NEEDS_SPARK else nullcontext():
+        sample = sampler.read(keys, _list_named_columns(request), given_settings)
 
     def shape(sample: Sample | DerivedTopic) -> Sample | DerivedTopic:
         mapped = map_sample(start_spark, sample, source.mapping)
@@ -133,7 +132,7 @@ def derive_section(
 
     unmapped = sample
     sample = shape(unmapped)
-    needs_spark = not request.dry_run
+    needs_spark = sampler.NEEDS_SPARK or not request.dry_run
     if isinstance(sample, Sample) and isinstance(unmapped, Sample):
         formats = settle_formats(sample, request.source_table, dialog, keys=keys, may_add=not request.keeps_formats)
         is_unaccepted = formats.proposed and not (request.accept or request.dry_run)
@@ -143,16 +142,23 @@ def derive_section(
         unmapped = formats.apply(unmapped, request.source_table)
         request = replace(request, source_table=formats.source)
         sample = _settle_maps(dialog, cast(Sample, shape(unmapped)))
-        choices = _settle_choices(request, dialog, sample, unmapped, formats.proposed)
-        request = _settle_parts(replace(request, choices=choices), dialog)
+        choices = _settle_choices(request, dialog, open_sampler(request), sample, unmapped, formats.proposed)
+        request = replace(request, choices=choices)
+        if proposal := open_sampler(request).propose_loading(init.split_names(choices.key_columns)):
+            request = _propose_option(request, dialog, proposal, may_stop=False)
         needs_spark |= init.has_unknown_names(sample, choices.delete_when, request.source_table.get("where"))
     spark = start_spark() if needs_spark else None
+    chosen = init.resolve_choices(sample, request.choices, request.source_table)
+
+    def declare() -> Additions:
+        additions = open_sampler(replace(request, source_table=chosen.source_table)).declare(sample, chosen)
+        for note in additions.notes:
+            dialog.inform(note)
+        return additions
+
     section, warnings = init.build_section(
-        spark, sample, choices, request.source_table, {**defaults, **request.settings}, in_catalog=request.in_catalog
+        spark, sample, chosen, declare, given_settings, in_catalog=request.in_catalog
     )
-    if isinstance(sample, Sample):
-        warnings += renamings.describe_renamings(request.topic, sample.renamings)
-        warnings += repeated_keys.check_keys(sample.files, _list_input_keys(request))
     for warning in warnings:
         dialog.warn(warning)
     if request.deletion_vectors:
@@ -160,8 +166,9 @@ def derive_section(
         section["settings"] = {**others, **ALL_VECTORS}
     if request.settings:
         section["settings"] = {**section.get("settings", {}), **request.settings}
-    if isinstance(source, KafkaSource) and source.mirror:
-        section["partitions"] = _count_partitions(start_spark(), source)
+    declared = open_sampler(replace(request, source_table=section["sources"][0]))
+    for warning in declared.rehearse(sample, {**section, "settings": {**defaults, **section.get("settings", {})}}):
+        dialog.warn(warning)
     return section
 
 
@@ -192,12 +199,6 @@ def adjust_section(existing: Mapping[str, Any], derived: Mapping[str, Any], requ
     return section
 
 
-def _count_partitions(spark: SparkSession, source: KafkaSource) -> int:
-    resolved = secrets.resolve_options(source.options, str(source))
-    connection = kafka_reader.Connection(source.bootstrap_servers, source.topic, resolved.options, resolved.secrets)
-    return len(kafka_reader.fetch_end_offsets(spark, connection))
-
-
 def _list_input_keys(request: SetupRequest) -> list[str]:
     """List the key columns under the names that they have before ``select``."""
     return list(request.source.mapping.trace_columns(dict.fromkeys(init.split_names(request.choices.key_columns))))
@@ -212,53 +213,6 @@ def _list_named_columns(request: SetupRequest) -> list[str]:
 def format_columns(sample: Sample) -> str:
     """Format the names and types of a sample's columns."""
     return ", ".join(f"{column.name} {column.dataType.simpleString().upper()}" for column in sample.schema)
-
-
-def _settle_pattern(request: SetupRequest, dialog: Dialog) -> SetupRequest:
-    """Select the topic's files if the directory holds several tables, or else stop with a pattern for each."""
-    source = request.source
-    if not isinstance(source, DirectorySource) or source.decode or "pattern" in request.source_table:
-        return request
-    tables = layouts.find_tables(source, _list_input_keys(request))
-    if not tables:
-        return request
-    listed = "; ".join(f"{spell_option('pattern', name)} has {', '.join(tables[name][:6])}" for name in tables)
-    reason = f"{source} seems to hold several tables: {listed}."
-    alternative = f"To load all files into one table, add {spell_option('pattern', '*')}."
-    own = [pattern for pattern in tables if layouts.name_table(pattern) == request.topic]
-    if len(own) != 1:
-        fix = f"Set up one topic for each, with its {name_option('pattern')}. {alternative}"
-        raise InvalidRequest(reason, effect=NOTHING_WRITTEN, fix=fix, patterns=list(tables))
-    return _propose_option(request, dialog, "pattern", own[0], reason=reason, alternative=alternative)
-
-
-def _settle_record_path(request: SetupRequest, dialog: Dialog) -> SetupRequest:
-    """Select the array of records if the JSON files wrap them in an object."""
-    source = request.source
-    if not isinstance(source, DirectorySource) or source.decode or "record_path" in request.source_table:
-        return request
-    files = sampling.choose_files(source)
-    # The array of one file may be empty.
-    for file in dict.fromkeys((files[-1], files[0])):
-        if paths := layouts.find_record_paths(file, source, _list_input_keys(request)):
-            reason = f"{file.name} seems to have its records in {' or '.join(paths)}."
-            alternative = f"If the outer object is the record, name its key with {name_option('key_columns')}."
-            return _propose_option(request, dialog, "record_path", paths[0], reason=reason, alternative=alternative)
-    return request
-
-
-def _settle_parts(request: SetupRequest, dialog: Dialog) -> SetupRequest:
-    """Make the files of each date one dump if they share no keys."""
-    source = request.source
-    if not isinstance(source, DirectorySource) or not source.sync:
-        return request
-    reason = find_parts(source, init.split_names(request.choices.key_columns))
-    if reason is None:
-        return request
-    alternative = f"If each file holds the whole table, add {spell_option(init.PARTS_BY_DATE, False)}."
-    return _propose_option(
-        request, dialog, init.PARTS_BY_DATE, True, reason=reason, alternative=alternative, may_stop=False
-    )
 
 
 def _settle_maps(dialog: Dialog, sample: Sample) -> Sample:
@@ -276,17 +230,12 @@ def _settle_maps(dialog: Dialog, sample: Sample) -> Sample:
 
 
 def _propose_option(
-    request: SetupRequest,
-    dialog: Dialog,
-    name: str,
-    value: object,
-    *,
-    reason: str,
-    alternative: str,
-    may_stop: bool = True,
+    request: SetupRequest, dialog: Dialog, proposal: Proposal, *, may_stop: bool = True
 ) -> SetupRequest:
     """Add a setting to the source if the user accepts it. If nobody decides, raise `InvalidRequest` or warn."""
-    option = spell_option(name, value)
+    option = spell_option(proposal.name, proposal.value)
+    reason = proposal.reason
+    alternative = proposal.alternative
     answer = dialog.offer(f"{reason} Use {option}?")
     if answer is False:
         return request
@@ -294,11 +243,11 @@ def _propose_option(
         if not (request.accept or request.dry_run):
             fix = f"Add {option} to {name_invocation()}, or {spell_option('yes')} to accept it. {alternative}"
             if may_stop:
-                raise InvalidRequest(reason, effect=NOTHING_WRITTEN, fix=fix, proposed={name: value})
+                raise InvalidRequest(reason, effect=NOTHING_WRITTEN, fix=fix, proposed={proposal.name: proposal.value})
             dialog.warn(f"{reason} Add {option} to {name_invocation()}, and repeat it before a run. {alternative}")
             return request
         dialog.inform(f"{reason} Using {option}.")
-    return replace(request, source_table={**request.source_table, name: value})
+    return replace(request, source_table={**request.source_table, proposal.name: proposal.value})
 
 
 def _list_proposals(request: SetupRequest, sample: Sample, unmapped: Sample) -> dict[str, Any]:
@@ -309,7 +258,12 @@ def _list_proposals(request: SetupRequest, sample: Sample, unmapped: Sample) -> 
 
 
 def _settle_choices(
-    request: SetupRequest, dialog: Dialog, sample: Sample, unmapped: Sample, formats: Mapping[str, Any]
+    request: SetupRequest,
+    dialog: Dialog,
+    sampler: Sampler[Any],
+    sample: Sample,
+    unmapped: Sample,
+    formats: Mapping[str, Any],
 ) -> Choices:
     """Settle the open choices by asking, or else by accepting the proposals. Nothing is guessed silently.
 
@@ -324,6 +278,8 @@ def _settle_choices(
             f" {replace_hint()} and {spell_option('order_by', order)}."
         )
     if answered := dialog.ask(request, sample, proposals):
+        if reason := init.find_dumps(sampler, sample, answered):
+            return replace(answered, sync=dialog.offer(f"{reason} Delete the rows that a file lacks?"))
         return answered
     if not (given.key_columns or sample.key_columns or "key_columns" in proposals):
         raise InvalidRequest(
@@ -332,7 +288,7 @@ def _settle_choices(
             fix=f"Columns: {format_columns(sample)}.",
         )
     is_accepted = request.accept or request.dry_run
-    reason = init.find_dumps(request.source, sample, replace(given, **proposals))
+    reason = init.find_dumps(sampler, sample, replace(given, **proposals))
     if reason and (proposals or is_accepted):
         dialog.inform(reason)
         proposals["sync"] = True

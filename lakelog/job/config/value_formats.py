@@ -15,7 +15,7 @@ from lakelog.ingest.values.texts import is_number
 from lakelog.model.hints import name_option, replace_hint, spell_options
 
 if TYPE_CHECKING:
-    from lakelog.job.config.sampling import Sample
+    from lakelog.sources.sample import Sample
 
 # The number of columns that a message names.
 MAX_NAMES = 5

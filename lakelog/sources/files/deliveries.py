@@ -73,6 +73,12 @@ class Inventory:
     skipped: dict[str, str] = field(default_factory=dict)
 
 
+def list_finished(source: DirectorySettings) -> list[File]:
+    """List the data files that match the pattern, and are neither empty nor still being written."""
+    inventory = take_inventory(source, source.list_files(), {})
+    return [file for delivery in inventory.deliveries for file in delivery.files]
+
+
 def take_inventory(source: DirectorySettings, files: Sequence[File], entries: Mapping[str, LedgerEntry]) -> Inventory:
     """Sort a listing into deliveries and other files."""
     inventory = Inventory()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
@@ -14,7 +14,7 @@ from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.model.names import resolve_folder, to_local_path
 from lakelog.model.results import Taken
 from lakelog.sources.files import loading, uploads
-from lakelog.sources.files.deliveries import take_inventory
+from lakelog.sources.files.deliveries import list_finished
 from lakelog.sources.files.listing import File, ends_line
 from lakelog.sources.files.plan import MTIME_TOLERANCE_MS
 from lakelog.sources.files.settings import DirectorySettings
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.topic import Topic
+    from lakelog.sources.sample import Sampler
 
 TEXT_ENDS = tuple(f".{extension}" for extension, name in FORMATS.items() if name != "parquet")
 
@@ -56,14 +57,19 @@ class DirectorySource(DirectorySettings):
 
     def list_finished(self) -> list[File]:
         """List the data files that match the pattern, and are neither empty nor still being written."""
-        inventory = take_inventory(self, self.list_files(), {})
-        return [file for delivery in inventory.deliveries for file in delivery.files]
+        return list_finished(self)
 
     def select_complete(self, files: Sequence[File]) -> list[File]:
         """Return the first files that can be loaded now. A single run waits only for CSV that ends within a line."""
         recent = filter(uploads.is_recent, files) if to_local_path(self.directory) else ()
         is_cut = any(self.is_plain_csv(file.name) and not ends_line(file, file.size) for file in recent)
         return uploads.wait_until_quiet(files) if is_cut else list(files)
+
+    def create_sampler(self, topic: str, start_spark: Callable[[], SparkSession]) -> Sampler[Any]:
+        """Return the sampler of its files."""
+        from lakelog.sources.files.sampling.sampler import DirectorySampler
+
+        return DirectorySampler(self, topic, start_spark)
 
     def check(self, topic: Topic) -> None:
         """Check that the directory can be listed and that its files have a plan."""

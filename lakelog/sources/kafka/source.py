@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -16,7 +16,10 @@ from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.sources.protocol import ProgressCallback, ignore_progress
 
 if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
     from lakelog.api.topic import Topic
+    from lakelog.sources.sample import Sampler
 
 URI = re.compile(r"kafka://([^/?#]+)/([A-Za-z0-9._-]+)")
 # Client options that lakelog and Spark set themselves.
@@ -36,6 +39,12 @@ class KafkaSource(KafkaSettings):
     def parse_location(cls, text: str, folder: Any) -> KafkaSource | None:
         """Return the source of a ``kafka://`` URI."""
         return parse_uri(text) if text.startswith("kafka:") else None
+
+    def create_sampler(self, topic: str, start_spark: Callable[[], SparkSession]) -> Sampler[Any]:
+        """Return the sampler of its messages."""
+        from lakelog.sources.kafka.sampling import KafkaSampler
+
+        return KafkaSampler(self, topic, start_spark)
 
     def check(self, topic: Topic) -> None:
         """Check the broker and the read position. The first call records the start offsets."""

@@ -17,10 +17,11 @@ from lakelog.ingest.files.tasks import SampledStream
 from lakelog.ingest.inputs.opening import FileOptions, detect_format
 from lakelog.ingest.limits import MAX_RECORD_BYTES
 from lakelog.model.proposals import is_key_name
-from lakelog.sources.files.directory import DirectorySource
+from lakelog.sources.files.deliveries import list_finished
 from lakelog.sources.files.file_rows import open_unpacked, read_rows
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.name_order import MONTH, WEEKDAY
+from lakelog.sources.files.settings import DirectorySettings
 
 # The part of a file name that changes with each delivery: a date, a counter or a random id.
 SERIAL = re.compile(r"((?<![a-z])[a-f]*)?\d([\da-f_.:T-]*\d)?([a-f]*(?![a-z]))?", re.IGNORECASE)
@@ -37,13 +38,13 @@ TRIED_FILES = 3
 WRAPPER_NAMES = ("data", "records", "results", "rows")
 
 
-def find_tables(source: DirectorySource, keys: Sequence[str]) -> dict[str, list[str]]:
+def find_tables(source: DirectorySettings, keys: Sequence[str]) -> dict[str, list[str]]:
     """Return the pattern and the columns of each table if a directory has several, and otherwise nothing.
 
     Files are of different tables if their names or folders differ in more than a serial, and each has columns that
     the other lacks, as many as they share apart from those like updated_at.
     """
-    files = source.list_finished()
+    files = list_finished(source)
     depth = max((file.name.count("/") for file in files), default=0)
     groupings = [_group_by_name(files), *(_group_by_folder(files, level + 1) for level in range(depth))]
     return next(filter(None, (_compare_groups(groups, source, keys) for groups in groupings)), {})
@@ -70,7 +71,7 @@ def _group_by_folder(files: Sequence[File], depth: int) -> dict[str, list[File]]
 
 
 def _compare_groups(
-    groups: dict[str, list[File]], source: DirectorySource, keys: Sequence[str]
+    groups: dict[str, list[File]], source: DirectorySettings, keys: Sequence[str]
 ) -> dict[str, list[str]]:
     """Return the columns of each group if some are different tables, and otherwise nothing."""
     if not 1 < len(groups) <= MAX_TABLES:
@@ -111,7 +112,7 @@ def _require_digits(stem: str) -> str:
     return "*[0-9]" + stem[1:] if stem.startswith("*") and stem != "*" else stem.replace("*", "[0-9]*")
 
 
-def _read_columns(file: File, source: DirectorySource, keys: Sequence[str]) -> list[str]:
+def _read_columns(file: File, source: DirectorySettings, keys: Sequence[str]) -> list[str]:
     """List the columns of a file's first rows. Sampling reports a file that is unreadable."""
     with contextlib.suppress(InvalidRequest):
         record_path = next(iter(find_record_paths(file, source, ())), None)
@@ -120,7 +121,7 @@ def _read_columns(file: File, source: DirectorySource, keys: Sequence[str]) -> l
     return []
 
 
-def find_record_paths(file: File, source: DirectorySource, keys: Collection[str]) -> list[str]:
+def find_record_paths(file: File, source: DirectorySettings, keys: Collection[str]) -> list[str]:
     """List the arrays of objects in a JSON file's first object, longest first, unless that object is a record."""
     scalars = []
     lengths = {}

@@ -1,0 +1,1 @@
+"""What ``lakelog init`` learns from the files of a directory."""
