@@ -31,10 +31,11 @@ from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.arguments import validate_settings
 from lakelog.model.config import TopicConfig, parse
+from lakelog.model.hints import command_hint
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
-from lakelog.model.text import choose_hint, format_count
+from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import warn
 from lakelog.publishing import target
@@ -92,7 +93,7 @@ def copy_topic(
                 f"The topic {name} already exists in {context.root}.",
                 effect=NOTHING_WRITTEN,
                 fix="Copy to another name, or delete it with"
-                f" {choose_hint(f'delete_topic({name!r})', f'`lakelog topic delete {name}`')}.",
+                f" {command_hint(f'delete_topic({name!r})', 'topic delete', name)}.",
                 name="TOPIC_ALREADY_EXISTS",
             )
     topic = context.open_topic(name)

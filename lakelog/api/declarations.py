@@ -18,7 +18,7 @@ from lakelog.maintenance import configure
 from lakelog.metadata.progress import read_progress
 from lakelog.model import config
 from lakelog.model.declarations import CREATE, NONE, UPDATE, Applied, TopicChange, TopicDeclaration
-from lakelog.model.hints import copy_hint, rebuild_hint
+from lakelog.model.hints import cli_hint, copy_hint, rebuild_hint
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import format_ddl, list_flat_columns
@@ -128,9 +128,10 @@ def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults
     rule.version_type(value)
     if kept_table is not None:
         kept.append(f"{target.SETTING}={stored[target.SETTING]}")
+        move = cli_hint("topic configure", name, f"{target.SETTING}=...")
         notes.append(
             f"{name} keeps publishing to {kept_table}, which it took over as a copy. Declare that as its"
-            f" {target.SETTING}, or move it with `lakelog topic configure {name} {target.SETTING}=...`."
+            f" {target.SETTING}, or move it with {move}."
         )
     if changed:
         configure.validate_rule_change(log, rule)

@@ -11,8 +11,8 @@ from lakelog.api.lake_table import TOPIC_PROPERTY_PREFIX, LakeTable
 from lakelog.api.topic import Topic
 from lakelog.errors import Damaged, InvalidRequest, LakelogError, TopicNotFound, build_needs_spark_error
 from lakelog.model.config import did_you_mean
+from lakelog.model.hints import command_hint
 from lakelog.model.names import TableRef, check_topic_name
-from lakelog.model.text import choose_hint
 from lakelog.storage import own_session, table_properties
 from lakelog.storage.filesystem import list_directory
 from lakelog.storage.session_state import get_user_session
@@ -71,8 +71,8 @@ class LakeContext:
                 self.build_not_found_error(name) if identity is None else self.build_missing_log_error(name)
             ) from error
         if topic.uuid != identity:
-            create = choose_hint("create_topic()", "`lakelog topic create`")
-            delete = choose_hint("delete_topic()", "`lakelog topic delete`")
+            create = command_hint("create_topic()", "topic create")
+            delete = command_hint("delete_topic()", "topic delete")
             raise TopicNotFound(
                 f"The topic {name} in {self.root} is being created or deleted, or that operation was interrupted.",
                 fix=f"Run {create} to complete the topic, or {delete} to remove it.",
@@ -111,7 +111,7 @@ class LakeContext:
 
     def build_missing_log_error(self, name: str) -> LakelogError:
         """Build the error for a registered topic whose log is corrupt or missing."""
-        delete = choose_hint("delete_topic()", "`lakelog topic delete`")
+        delete = command_hint("delete_topic()", "topic delete")
         bronze = TableRef.of(self.root, name, "bronze")
         if self.session is not None and bronze.path is not None and table_properties.read(self.spark, bronze) is None:
             if list_directory(self.spark, f"{bronze.path}/_delta_log"):

@@ -11,8 +11,8 @@ from lakelog.api.context import TopicContext
 from lakelog.api.quality import audit_topic
 from lakelog.errors import InvalidConfig
 from lakelog.latest.views import find_reader_view
+from lakelog.model.hints import command_hint
 from lakelog.model.results import Published, TopicStatus
-from lakelog.model.text import choose_hint
 from lakelog.publishing import expiry, ownership, publish, state, target
 from lakelog.publishing.ownership import OWNED_TABLE, PUBLISHER, Predecessor
 from lakelog.publishing.target import SETTING
@@ -36,7 +36,7 @@ def publish_topic(
     log = context.log
     table = target.locate(log)
     if table is None:
-        hint = choose_hint(f'configure({{"{SETTING}": True}})', f"`lakelog topic configure {log.name} {SETTING}=true`")
+        hint = command_hint(f'configure({{"{SETTING}": True}})', "topic configure", log.name, f"{SETTING}=true")
         raise InvalidConfig(
             f"{log.name} has no published table. Run {hint} for one beside the topic, or give a path or a catalog name"
             " in place of true.",

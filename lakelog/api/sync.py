@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shlex
 import uuid
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
@@ -29,6 +28,7 @@ from lakelog.log.tokens import SyncToken, Token
 from lakelog.maintenance.revert.dumps import find_last_dump
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.equality import build_comparable_sql
+from lakelog.model.hints import cli_hint
 from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Appended, Synced
@@ -247,16 +247,10 @@ def _advise_on_source_file(topic: str, paths: list[str], files: FileOptions, map
         # Folders such as depot=north become columns only below a directory that is named.
         options["format"] = detect_format(paths, files.form)
         paths = [os.path.dirname(os.path.commonprefix(paths))]
-    words = ["lakelog", "sync", topic, *paths]
-    for name, value in options.items():
-        flag = f"--{name.replace('_', '-')}"
-        if value is True:
-            words.append(flag)
-        elif value is not None and value is not False and not isinstance(value, Default):
-            for text in value if isinstance(value, tuple) else [value]:
-                words += [flag, str(text)]
+    given = {name: value for name, value in options.items() if value is not False and not isinstance(value, Default)}
+    command = cli_hint("sync", topic, *paths, **given, confirm=True)
     return "If the dump is complete, " + choose_hint(
-        "pass it to sync() with confirm=True and the source's options.", f"run `{shlex.join(words)} --confirm`."
+        "pass it to sync() with confirm=True and the source's options.", f"run {command}."
     )
 
 

@@ -16,6 +16,7 @@ from lakelog.cli.topics import DeletionVectors
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import CompareFlags
 from lakelog.model.config import ALL_VECTORS
+from lakelog.model.hints import cli_hint
 from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
@@ -96,7 +97,7 @@ def replicate(
     skipped = [table for report in getattr(result, "databases", ()) for table in report.skipped]
     output.print_message(
         f"Replicated {format_count(len(runs), 'table')}{f', such as {published}' if published else ''}. To keep the"
-        " copies current, schedule `lakelog run --all`."
+        f" copies current, schedule {cli_hint('run', all=True)}."
     )
     if skipped:
         output.print_message(f"Not replicated, see the warnings above: {', '.join(skipped)}.")

@@ -18,6 +18,7 @@ from lakelog.cli.console import root as lake_root
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, NotReady
 from lakelog.job.config.settings import Settings
 from lakelog.model.checks import Check, build_report, list_failed
+from lakelog.model.hints import cli_hint
 from lakelog.model.names import get_scheme
 from lakelog.model.text import Diagnosis, format_count, format_size, hints_for_topic
 from lakelog.storage import databricks_connect, object_store
@@ -145,7 +146,8 @@ def check_packages() -> Iterator[Check]:
             yield _to_failed_check(name, error)
             continue
         matches = not tested or any(version.startswith(f"{series}.") for series in tested)
-        fix = "" if matches else f"lakelog is tested with {', '.join(tested)}. Run `lakelog doctor --self-test`."
+        self_test = cli_hint("doctor", self_test=True)
+        fix = "" if matches else f"lakelog is tested with {', '.join(tested)}. Run {self_test}."
         yield Check(name, "ok" if matches else "warn", version, fix)
 
 
@@ -212,7 +214,7 @@ def check_lake(settings: Settings) -> Iterator[Check]:
         return
     folder = settings.get_local_directory()
     if folder is None:
-        yield Check("root", "ok", f"{root} (not opened; check it with `lakelog topic list`)")
+        yield Check("root", "ok", f"{root} (not opened; check it with {cli_hint('topic list')})")
         if stores.is_object_store(root) and not has_launcher():
             yield check_native_access(settings)
         return
@@ -220,9 +222,9 @@ def check_lake(settings: Settings) -> Iterator[Check]:
         yield Check("root", "ok", f"{root} is a lake")
         yield from check_topics(settings)
     elif not folder.exists():
-        yield Check("root", "ok", f"{root} does not exist yet; `lakelog init` makes it a lake")
+        yield Check("root", "ok", f"{root} does not exist yet; {cli_hint('init')} makes it a lake")
     elif not any(folder.iterdir()):
-        yield Check("root", "ok", f"{root} is empty; `lakelog init` makes it a lake")
+        yield Check("root", "ok", f"{root} is empty; {cli_hint('init')} makes it a lake")
     else:
         yield _to_failed_check("root", lake_root.explain_not_a_lake(root, folder))
     reason = lake_root.explain_not_writable(folder)

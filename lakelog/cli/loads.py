@@ -11,6 +11,7 @@ from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, Engine, TopicArgument, register_command
 from lakelog.cli.console.republish import announce_publish, publish_and_report
 from lakelog.job.commands.flags import RevertFlags
+from lakelog.model.hints import spell_cli
 from lakelog.model.loads import SHORT_ID_LENGTH, Load, Reverted
 from lakelog.model.text import format_count
 
@@ -90,7 +91,8 @@ def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.pr
     else:
         line(f"{result.topic}: reverted {what}, {records}, in version {result.version}; epoch {result.epoch}")
         line(f"  keys: {result.added} added, {result.changed} changed, {result.removed} removed")
-        line(f"  the records are in the quarantine: lakelog quarantine list {result.topic} --source '{result.source}'")
+        command = spell_cli("quarantine list", result.topic, source=result.source)
+        line(f"  the records are in the quarantine: {command}")
     for sample in result.samples:
         before, after = (
             "no row" if sample["change"] == absent else output.format_cell(sample[side])

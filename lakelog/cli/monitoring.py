@@ -19,6 +19,7 @@ from lakelog.cli.console.status import TopicFailure, describe_state, print_statu
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import CheckFlags, VerifyFlags
+from lakelog.model.hints import cli_hint
 from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
@@ -119,7 +120,9 @@ def check(
     if folder is not None and not init:
         raise InvalidRequest("--folder requires --init. An audit reads the directory set in quality.suites.")
     if flags.page is not None and (all or len(topic or ()) > 1):
-        raise InvalidRequest("--page shows one topic. Name that topic, or use `lakelog status --html` for all.")
+        raise InvalidRequest(
+            f"--page shows one topic. Name that topic, or use {cli_hint('status', html='FILE')} for all."
+        )
     if init:
         return run_on_topics(
             call,

@@ -20,6 +20,7 @@ from lakelog.cli.console.context import (
 )
 from lakelog.cli.console.input import open_stdin, parse_key, parse_settings, require_choice
 from lakelog.errors import InvalidRequest, LakelogWarning, NotFound
+from lakelog.model.hints import cli_hint
 from lakelog.model.point_in_time import is_snapshot_reference, parse_published_version, parse_version_or_time
 from lakelog.model.queries import classify_statement
 from lakelog.model.warning import redirect_warnings, warn
@@ -70,7 +71,7 @@ def sql(
     if at is not None and (at.isdecimal() or parse_published_version(at) is not None) and len(lake.topics()) > 1:
         raise InvalidRequest(
             f"--at {at}: each topic has its own version numbers. Pass a time, write VERSION AS OF '{at}' after"
-            f" the topic's name, or read one topic with `lakelog latest TOPIC --at {at}`."
+            f" the topic's name, or read one topic with {cli_hint('latest', 'TOPIC', at=at)}."
         )
     with _defer_warnings(), output.show_spinner("querying"), _translate_query_errors(engine), lake.reading(at):
         result = lake.sql(query, at=at, engine=engine)

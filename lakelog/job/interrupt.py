@@ -14,6 +14,7 @@ from types import FrameType
 from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
+from lakelog.model.hints import cli_hint
 from lakelog.storage.errors import translate_python_mismatch
 from lakelog.storage.local_spark.crashes import translate_crash, translate_full_disk
 from lakelog.storage.session_state import get_user_session
@@ -35,7 +36,8 @@ class Interrupted(LakelogError):
     def __init__(self, number: int) -> None:
         cause = SIGNAL_NAMES.get(signal.Signals(number), "a signal")
         super().__init__(
-            f"Stopped by {cause}. A write in progress was committed completely or not at all. Check `lakelog status`."
+            f"Stopped by {cause}. A write in progress was committed completely or not at all."
+            f" Check {cli_hint('status')}."
         )
         self.exit_code = 128 + number
 

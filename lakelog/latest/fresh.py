@@ -17,10 +17,10 @@ from lakelog.latest.ordering_sql import IS_KEYED_RECORD, build_from_offsets_sql,
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import LogEnd, read_log_end
+from lakelog.model.hints import command_hint
 from lakelog.model.limits import BROADCAST_MAX_KEYS
 from lakelog.model.log_state import TRUNCATE
 from lakelog.model.ordering import OrderingRule
-from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_widening_sql
 from lakelog.storage import history, tables
@@ -92,7 +92,7 @@ def read_topic_state(log: TopicLog, known: LogEnd | None = None) -> TopicState:
 
 def format_merge_hint(log: TopicLog) -> str:
     """Name the call or command that merges the topic."""
-    return choose_hint("merge()", f"`lakelog merge {log.name}`")
+    return command_hint("merge()", "merge", log.name)
 
 
 def read_fresh_rows(log: TopicLog, state: TopicState) -> DataFrame:

@@ -17,6 +17,7 @@ from lakelog.errors import NotFound
 from lakelog.metadata import published_table
 from lakelog.metadata.log_rows import RECORD_COLUMNS
 from lakelog.model.config import did_you_mean
+from lakelog.model.hints import cli_hint
 from lakelog.model.names import TableRef, quote_identifier, quote_literal, quote_schema
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.spark_functions import F
@@ -154,7 +155,7 @@ def create(log: TopicLog) -> None:
                     comment = existing.description
             log.spark.sql(f"CREATE OR REPLACE VIEW {qualified} COMMENT {quote_literal(comment)} AS {select}")
     if skipped:
-        log_warning("%s Query the topic with `lakelog sql` or Lake.sql().", skipped[0])
+        log_warning("%s Query the topic with %s or Lake.sql().", skipped[0], cli_hint("sql"))
 
 
 def find_reader_view(log: TopicLog) -> str | None:

@@ -12,10 +12,9 @@ from lakelog.metadata import inspection
 from lakelog.metadata.commit_metadata import build_metadata
 from lakelog.metadata.log_rows import STATE_SEGMENT, build_control_frame
 from lakelog.metadata.tail import LogEnd, read_log_end
-from lakelog.model.hints import verify_hint
+from lakelog.model.hints import command_hint, verify_hint
 from lakelog.model.log_state import Intent, PartitionState
 from lakelog.model.retry import Attempts, raise_if_locked
-from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import table_properties, tables
 
@@ -88,7 +87,7 @@ def require_writable(log: TopicLog, end: LogEnd) -> None:
     if end.format < table_properties.FORMAT_VERSION:
         raise InvalidConfig(
             f"{log.table}: the log has format {end.format}, but this version of lakelog writes format"
-            f" {table_properties.FORMAT_VERSION}. Run {choose_hint('Lake.upgrade()', '`lakelog lake upgrade`')} once."
+            f" {table_properties.FORMAT_VERSION}. Run {command_hint('Lake.upgrade()', 'lake upgrade')} once."
             " Until then, the topic is read-only."
         )
     if end.intent is not None:

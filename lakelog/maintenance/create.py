@@ -17,11 +17,10 @@ from lakelog.latest import derived_views, evolution, rebuild, views
 from lakelog.log import bronze
 from lakelog.metadata.progress import ROLLBACK_SEARCH_LIMIT, LogPosition, read_stored_progress
 from lakelog.metadata.tail import LogEnd, read_log_end
-from lakelog.model.hints import repair_hint
+from lakelog.model.hints import command_hint, repair_hint
 from lakelog.model.names import TableRef
 from lakelog.model.records import Types
 from lakelog.model.retry import MAX_ATTEMPTS, Attempts, raise_if_locked
-from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import target
 from lakelog.snapshots import restore
@@ -123,7 +122,7 @@ def complete(log: TopicLog, *, now: int, unmerged: bool = False) -> None:
 def _require_empty(log: TopicLog, end: LogEnd) -> None:
     """Raise `Damaged` if an empty latest table would be wrong, because the log has had records or was imported."""
     if parse_import_marker(table_properties.read(log.spark, log.table) or {}) is not None:
-        delete = choose_hint("delete_topic()", f"`lakelog topic delete {log.name}`")
+        delete = command_hint("delete_topic()", "topic delete", log.name)
         raise Damaged(
             f"{log.silver}: the latest table of the imported topic {log.name} is missing, and the log does not go back"
             " far enough to rebuild it.",
@@ -252,7 +251,7 @@ def require_no_orphaned_data(spark: SparkSession, root: str, name: str) -> None:
         with table_lock(spark, log):
             remaining = _find_orphaned_tables(spark, root, name)
         if remaining:
-            delete = choose_hint("delete_topic()", f"`lakelog topic delete {name}`")
+            delete = command_hint("delete_topic()", "topic delete", name)
             raise Damaged(
                 f"The topic {name} is listed in {root} and the Delta log of {log} is missing, but data remains in"
                 f" {', '.join(map(str, remaining))}.",

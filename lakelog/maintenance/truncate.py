@@ -17,13 +17,12 @@ from lakelog.metadata.positions import Registration
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model import positions
-from lakelog.model.hints import verify_hint
+from lakelog.model.hints import command_hint, verify_hint
 from lakelog.model.log_state import TRUNCATE, Intent, PartitionState
 from lakelog.model.positions import SnapshotPosition
 from lakelog.model.results import Truncated
 from lakelog.model.retry import Attempts
 from lakelog.model.spark_functions import F
-from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, history, tables
 
@@ -154,8 +153,8 @@ def require_truncatable(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, 
 
 def _build_blocked_error(snapshot: SnapshotPosition, planned: Truncated) -> Refused:
     """Build the error for a blocked truncation, without the topic's name before it."""
-    forget = choose_hint("forget()", f"`lakelog commit {planned.topic} GROUP --forget`")
-    delete = choose_hint("delete_snapshot()", f"`lakelog snapshot delete {planned.topic} NAME`")
+    forget = command_hint("forget()", "commit", planned.topic, "GROUP", forget=True)
+    delete = command_hint("delete_snapshot()", "snapshot delete", planned.topic, "NAME")
     return Refused(
         f"the log is still needed below {snapshot}: {'; '.join(planned.blockers)}.",
         effect="Nothing was changed.",

@@ -8,8 +8,8 @@ import re
 
 from lakelog.errors import InvalidRequest
 from lakelog.model.arguments import is_int
+from lakelog.model.hints import command_hint
 from lakelog.model.snapshot_id import ID, NAME
-from lakelog.model.text import choose_hint
 
 # A version, a timestamp, or a snapshot name or ID. Each may be given as a string. None means the current version.
 At = int | str | datetime.date | datetime.datetime | None
@@ -23,7 +23,7 @@ PUBLISHED_VERSION = re.compile(rf"published:(\d{{1,{MAX_VERSION_DIGITS}}})", re.
 
 def versions_hint(topic: str) -> str:
     """Return the call or command that lists a topic's versions."""
-    return choose_hint(f"lake.topic({topic!r}).versions()", f"`lakelog versions {topic}`")
+    return command_hint(f"lake.topic({topic!r}).versions()", "versions", topic)
 
 
 def parse_published_version(at: object) -> int | None:

@@ -7,7 +7,7 @@ import re
 from lakelog.errors import InvalidRequest
 from lakelog.model.arguments import validate_text
 from lakelog.model.config import did_you_mean
-from lakelog.model.text import choose_hint
+from lakelog.model.hints import command_hint
 
 COMMENT = r"--[^\n]*(?:\n|\Z)|/\*.*?\*/"
 LEADING_COMMENTS = re.compile(rf"(?:\s|{COMMENT})*", re.DOTALL)
@@ -44,7 +44,7 @@ def classify_statement(text: str) -> tuple[str, str]:
     elif keyword not in ALLOWED_KEYWORDS:
         hint = "" if keyword in ("DELETE", "SET") else did_you_mean(keyword, ALLOWED_KEYWORDS)
         if keyword == "RESTORE":
-            hint = f" To restore a topic, use {choose_hint('Topic.restore()', '`lakelog restore TOPIC --to VERSION`')}."
+            hint = f" To restore a topic, use {command_hint('Topic.restore()', 'restore', 'TOPIC', to='VERSION')}."
         raise build_not_a_query_error(
             f"A query cannot start with {keyword or repr(text[0])}" if text else "The SQL text is empty", hint
         )

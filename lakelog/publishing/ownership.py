@@ -11,9 +11,9 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from lakelog.errors import Refused
+from lakelog.model.hints import cli_hint, command_hint
 from lakelog.model.names import TableRef
 from lakelog.model.retry import retry_on_conflict
-from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import columns, copies
 from lakelog.publishing.copies import OtherLake
@@ -185,7 +185,7 @@ def require_own_lake(log: TopicLog, table: TableRef, state: TableState | None, *
         f"{log.name}: {table} was published from {other.root}, but this lake is at {log.root}, so it was copied or"
         " moved.",
         effect="Nothing was published.",
-        fix=f"Set {SETTING} to a table of its own, which `lakelog apply` does for a relative path. {takeover}",
+        fix=f"Set {SETTING} to a table of its own, which {cli_hint('apply')} does for a relative path. {takeover}",
         name=NOT_MANAGED,
         table=str(table),
     )
@@ -205,7 +205,7 @@ def record(log: TopicLog, table_id: str, cursor: Cursor) -> None:
 
 def format_overwrite_hint(topic: str) -> str:
     """Return the call that discards the changes of other writers."""
-    return choose_hint("publish(overwrite=True)", f"`lakelog publish {topic} --overwrite`")
+    return command_hint("publish(overwrite=True)", "publish", topic, overwrite=True)
 
 
 def build_changed_error(log: TopicLog, table: TableRef, state: TableState) -> Refused:
@@ -233,7 +233,7 @@ def build_unmanaged_error(log: TopicLog, table: TableRef, state: TableState) -> 
         problem = f"was published by another topic named {log.name}, which may have been deleted"
     else:
         problem = f"is the published table of the topic {state.cursor.topic}"
-    adopt = choose_hint("lake.adopt()", "`lakelog adopt`")
+    adopt = command_hint("lake.adopt()", "adopt")
     advice = f"To keep its rows, create a topic from it with {adopt}, which also resumes an interrupted adoption."
     if is_original(log, state):
         problem = "was published by the topic that this one was imported from"

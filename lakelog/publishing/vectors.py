@@ -6,8 +6,9 @@ from typing import Any
 
 from lakelog.latest.upsert import ADVICE_ROWS_PER_CHANGE
 from lakelog.model.config import ALL_VECTORS, PUBLISHED_VECTORS, format_setting
+from lakelog.model.hints import command_hint
 from lakelog.model.names import TableRef
-from lakelog.model.text import choose_hint, format_count, format_size
+from lakelog.model.text import format_count, format_size
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import warn
 from lakelog.publishing.layout import Layout
@@ -36,9 +37,8 @@ def suggest(log: TopicLog, table: TableRef, before: TableState, commit: Any) -> 
     if log.config.is_set(PUBLISHED_VECTORS) or was_suggested(before) or (waste := _describe_waste(commit)) is None:
         return
     names = [name for name in ALL_VECTORS if not log.config.is_set(name)]
-    command = choose_hint(
-        f"configure({dict.fromkeys(names, True)})",
-        f"`lakelog topic configure {log.name} {' '.join(f'{name}=true' for name in names)}`",
+    command = command_hint(
+        f"configure({dict.fromkeys(names, True)})", "topic configure", log.name, *(f"{name}=true" for name in names)
     )
     warn(f"{log.name}: {waste} If all readers of {table} support them, run {command}. This is not reported again.")
 

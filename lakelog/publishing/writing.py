@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING
 from lakelog.errors import Conflict, Refused
 from lakelog.latest import layout
 from lakelog.model import limits
+from lakelog.model.hints import command_hint
 from lakelog.model.names import quote_identifier
 from lakelog.model.results import Published
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.spark_functions import F
-from lakelog.model.text import choose_hint, format_count
+from lakelog.model.text import format_count
 from lakelog.publishing import alteration, columns, copies, ownership, rewrite, rows, vectors
 from lakelog.publishing.alteration import Alteration
 from lakelog.publishing.attempt import Attempt
@@ -89,7 +90,7 @@ def claim(attempt: Attempt) -> None:
     with tables.translate_errors(table):
         differences = rows.compare(attempt.conversion, attempt.live, attempt.stored).count()
     if differences:
-        delete = choose_hint(f"delete_topic({log.name!r})", f"`lakelog topic delete {log.name}`")
+        delete = command_hint(f"delete_topic({log.name!r})", "topic delete", log.name)
         raise Refused(
             f"{table} differs from the topic {log.name} in {format_count(differences, 'key')}, so it was not"
             " adopted and is unchanged. One of them was written to after the rows were loaded, or a quality rule"

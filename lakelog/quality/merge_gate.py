@@ -19,12 +19,12 @@ from lakelog.latest import silver
 from lakelog.latest.merge import MergeRange
 from lakelog.latest.upsert import PendingChanges
 from lakelog.metadata import verdicts
+from lakelog.model.hints import command_hint
 from lakelog.model.names import format_json_key
 from lakelog.model.records import as_datetime
 from lakelog.model.results import ACCEPTED, FAILED, Finding, Merged, Verdict
 from lakelog.model.row_rules import RowRules, evaluate_rules, parse_violation_counts, violates_rule
 from lakelog.model.spark_functions import F
-from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import conditions, deletes, engine
 from lakelog.quality.findings import (
@@ -138,9 +138,12 @@ class MergeGate:
             verdicts.record(self.log, self.verdict, now=self.now)
             remedy = BROKEN_RULE_ADVICE.format("merge")
             if outcome == FAILED:
-                accept = choose_hint(
+                accept = command_hint(
                     f"merge(accept='{self.verdict.run}', reason=…)",
-                    f"`lakelog merge {self.log.name} --accept {self.verdict.run} --reason …`",
+                    "merge",
+                    self.log.name,
+                    accept=self.verdict.run,
+                    reason="REASON",
                 )
                 remedy = f"Append corrected records and merge again, or accept it: {accept}."
                 if self.acceptance is not None:

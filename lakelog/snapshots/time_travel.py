@@ -18,13 +18,13 @@ from lakelog.metadata import snapshot_registry
 from lakelog.metadata.control_rows import collect_control_rows, read_last_merge_time
 from lakelog.metadata.retained_versions import find_retained_version, iterate_commits, keeps_live_rows, read_retained
 from lakelog.metadata.snapshot_registry import SnapshotEntry
+from lakelog.model.hints import command_hint
 from lakelog.model.names import TableRef, strip_file_scheme
 from lakelog.model.point_in_time import At, is_snapshot_reference, parse_published_version, parse_version_or_time
 from lakelog.model.positions import SnapshotPosition
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Snapshot
 from lakelog.model.spark_functions import F
-from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots.published_versions import find_source_version
 from lakelog.snapshots.time_checks import warn_about_zone
@@ -213,7 +213,7 @@ def _describe_loss(log: TopicLog, entry: SnapshotEntry) -> str | None:
         if not _has_missing_files(log, table, version):
             control_rows = collect_control_rows(open_table(log.spark, table, version))
     if control_rows is None:
-        delete = choose_hint(f"delete_snapshot({name!r})", f"`lakelog snapshot delete {log.name} {name}`")
+        delete = command_hint(f"delete_snapshot({name!r})", "snapshot delete", log.name, name)
         return (
             f"The snapshot {name} is lost: its files were removed, for example by a VACUUM outside"
             f" lakelog. Recover them from a backup, or remove the snapshot with {delete}."
@@ -337,7 +337,7 @@ def translate_snapshot_errors(log: TopicLog, entry: SnapshotEntry) -> Iterator[N
             yield
     except (Damaged, NotFound) as error:
         name = entry.name or entry.id.text
-        delete = choose_hint("delete_snapshot()", f"`lakelog snapshot delete {log.name} {name}`")
+        delete = command_hint("delete_snapshot()", "snapshot delete", log.name, name)
         raise Damaged(
             f"{log.name}: snapshot {name} has missing or corrupt files. Recover the files or delete the snapshot"
             f" with {delete}, then try again. Cause: {error}",

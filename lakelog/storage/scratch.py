@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidRequest, NotReady
+from lakelog.model.hints import command_hint
 from lakelog.model.names import quote_schema
-from lakelog.model.text import choose_hint
 from lakelog.model.warning import log_warning
 from lakelog.storage import filesystem
 from lakelog.storage.errors import summarize_error
@@ -57,7 +57,7 @@ class ScratchSpace:
                 spark.sql(f"CREATE VOLUME IF NOT EXISTS {quote_schema(self.root)}.{VOLUME}").collect()
             self.sweep(spark)
         except Exception as error:
-            command = choose_hint("Lake.configure()", "`lakelog lake configure`")
+            command = command_hint("Lake.configure()", "lake configure")
             raise NotReady(
                 f"This Spark session needs a directory for temporary files, and {parent} cannot be used:"
                 f" {summarize_error(error).rstrip('.')}. Use {command} to set {SETTING} to a directory that both Spark"

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from lakelog.errors import Conflict, Damaged, InvalidConfig, NotFound
 from lakelog.model.config import Setting
+from lakelog.model.hints import command_hint
 from lakelog.model.names import TableRef, quote_literal
-from lakelog.model.text import choose_hint
 from lakelog.storage import commit_cache
 from lakelog.storage.catalog import join_split_values, split_long_values
 from lakelog.storage.commit_file import is_absent
@@ -125,8 +125,7 @@ def require_writable(subject: str, stored: Mapping[str, str]) -> None:
             f"{subject} has format {stored_format} and is read-only, because this version of lakelog writes format"
             f" {FORMAT_VERSION}.",
             effect="Nothing was changed.",
-            fix=f"Stop all older lakelog writers, then run {choose_hint('Lake.upgrade()', '`lakelog lake upgrade`')}"
-            " once.",
+            fix=f"Stop all older lakelog writers, then run {command_hint('Lake.upgrade()', 'lake upgrade')} once.",
             name="UNSUPPORTED_VERSION",
         )
 

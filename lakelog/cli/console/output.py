@@ -15,6 +15,7 @@ from decimal import Decimal
 from typing import Any
 
 from lakelog.errors import LakelogError
+from lakelog.model.hints import cli_hint, spell_cli
 from lakelog.model.results import (
     Appended,
     Loaded,
@@ -226,7 +227,7 @@ def print_synced(result: Synced) -> None:
 def print_quarantined(topic: str, records: int) -> None:
     """Print how many records were quarantined, if any, and how to list them."""
     if records:
-        print_message(f"{format_count(records, 'record')} quarantined. See `lakelog quarantine list {topic}`.")
+        print_message(f"{format_count(records, 'record')} quarantined. See {cli_hint('quarantine list', topic)}.")
 
 
 def print_warnings(warnings: Mapping[str, int]) -> None:
@@ -274,7 +275,7 @@ def print_verified(result: Verified) -> None:
     for warning in result.warnings:
         print_message(f"Warning: {warning}")
     if result.unproved is not None:
-        print_message(f"{result.topic}: {result.unproved}: lakelog snapshot create {result.topic}")
+        print_message(f"{result.topic}: {result.unproved}: {spell_cli('snapshot create', result.topic)}")
     elif result.share < 1:
         print_message(f"{result.share:.2%} of the keys were recomputed.")
     if result.base is not None:

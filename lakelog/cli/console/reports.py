@@ -16,6 +16,7 @@ from lakelog.cli.console.output import (
 )
 from lakelog.cli.console.removed_inputs import describe_removed
 from lakelog.model.cleaning_policy import NO_COMPACTION
+from lakelog.model.hints import cli_hint, spell_cli
 from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.results import (
     PASSED,
@@ -114,7 +115,7 @@ def print_snapshot_deleted(result: SnapshotDeleted) -> None:
     name = f"{result.name} ({result.id})" if result.name else result.id
     print_line(f"{result.topic}: {'would delete' if result.dry_run else 'deleted'} snapshot {name}")
     if result.warning is not None:
-        print_message(f"{result.topic}: {result.warning}: lakelog snapshot create {result.topic}")
+        print_message(f"{result.topic}: {result.warning}: {spell_cli('snapshot create', result.topic)}")
 
 
 def print_restored(result: Restored, *, line: Callable[[str], None] = print_line) -> None:
@@ -309,7 +310,7 @@ def print_erased(result: Erased, *, line: Callable[[str], None] = print_line) ->
     if result.unread and not result.dry_run:
         line(
             f"  not searched: {format_count(result.unread, 'quarantined row')} that could not be parsed."
-            f" See `lakelog quarantine list {result.topic}`."
+            f" See {cli_hint('quarantine list', result.topic)}."
         )
     if result.verified:
         line("  complete: no table, snapshot or old file of the topic contains the key")

@@ -10,6 +10,7 @@ import typer
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext
 from lakelog.job.commands.republish import Republished, find_worst_error, republish
+from lakelog.model.hints import cli_hint
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
@@ -54,7 +55,9 @@ def _publish(call: CommandContext, lake: BaseLake, change: Reverted | Restored, 
     name = change.topic
     if no_publish:
         if is_due(lake.topic(name).log):
-            output.print_message(f"{name}: the published table follows at the next run, or `lakelog publish {name}`.")
+            output.print_message(
+                f"{name}: the published table follows at the next run, or {cli_hint('publish', name)}."
+            )
         return Republished(change)
     with output.show_spinner(f"{name}: publishing"):
         result = republish(lake, change)

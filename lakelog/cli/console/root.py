@@ -13,6 +13,7 @@ from lakelog.cli.console.input import require_choice
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, NotFound, NotReady, TopicNotFound
 from lakelog.job.config.settings import Settings
 from lakelog.model.config import did_you_mean
+from lakelog.model.hints import cli_hint
 from lakelog.model.names import check_root, get_scheme
 from lakelog.model.text import Diagnosis
 from lakelog.storage import databricks_connect
@@ -124,7 +125,7 @@ def explain_not_a_lake(root: str, folder: Path) -> Diagnosis:
     """Explain why a directory is not a lake and how to fix that."""
     if not os.path.exists(folder):
         return Diagnosis(
-            f"{root} is not a lake: the directory does not exist.", "Run `lakelog init` to create a lake there."
+            f"{root} is not a lake: the directory does not exist.", f"Run {cli_hint('init')} to create a lake there."
         )
     topics = sorted(name for name in list_topic_directories(folder) if _is_topic(folder / name))
     if topics:
@@ -144,7 +145,7 @@ def explain_not_a_lake(root: str, folder: Path) -> Diagnosis:
         return Diagnosis(
             f"{root} is not a lake and is not empty.", "Use the root of an existing lake, or a new or empty directory."
         )
-    return Diagnosis(f"{root} is not a lake: it is empty.", "Run `lakelog init` to create a lake there.")
+    return Diagnosis(f"{root} is not a lake: it is empty.", f"Run {cli_hint('init')} to create a lake there.")
 
 
 def list_topic_directories(folder: Path) -> Iterator[str]:

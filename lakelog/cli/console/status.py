@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from lakelog.cli.console import output
 from lakelog.cli.console.removed_inputs import describe_lost_files
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, TopicNotFound
+from lakelog.model.hints import cli_hint
 from lakelog.model.results import BROKEN, FAILED, INTERRUPTED
 from lakelog.model.results.run_display import describe_unloaded_files
 from lakelog.model.text import drop_subject, format_count, format_size, hints_for_topic
@@ -112,7 +113,7 @@ def print_status(
             output.print_message(
                 f"{topic.topic}: another writer changed {topic.published.table} in"
                 f" {topic.published.foreign_commits[-1]}. To discard that change, run"
-                f" `lakelog publish {topic.topic} --overwrite`."
+                f" {cli_hint('publish', topic.topic, overwrite=True)}."
             )
         for sentence in describe_lost_files(topic.topic, topic.lost_files):
             output.print_message(f"{topic.topic}: {sentence}")

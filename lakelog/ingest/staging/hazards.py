@@ -16,7 +16,7 @@ from lakelog.ingest.inputs.tabular import DELETE_FLAGS, flatten_type
 from lakelog.ingest.request import DOUBTFUL_DELETE, LEADING_ZEROS, Request
 from lakelog.ingest.values.texts import is_number
 from lakelog.model.config import INFERRED, TopicConfig
-from lakelog.model.hints import locate_source_option
+from lakelog.model.hints import cli_hint, locate_source_option
 from lakelog.model.input_settings import EMPTY_ORDER
 from lakelog.model.records import UNUSED_FIELD
 from lakelog.model.text import choose_hint, format_count
@@ -198,7 +198,7 @@ def _describe_new_flags(new_columns: Sequence[str]) -> list[str]:
 
 
 def _advise_declaration(names: Sequence[str]) -> str:
-    how = choose_hint("with configure()", "in lakelog.toml, and run `lakelog apply`")
+    how = choose_hint("with configure()", f"in lakelog.toml, and run {cli_hint('apply')}")
     return f"add {','.join(names)} to the topic's setting {INFERRED} {how}."
 
 

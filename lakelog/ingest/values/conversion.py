@@ -14,7 +14,7 @@ from lakelog.ingest.values.numbers import FLOATS, has_same_digits
 from lakelog.ingest.values.texts import NO_FORMATS, describe_mismatch, is_number, is_parsed, parse_text
 from lakelog.ingest.values.times import DATETIME_PATTERNS
 from lakelog.model.config import did_you_mean
-from lakelog.model.hints import copy_hint
+from lakelog.model.hints import command_hint, copy_hint
 from lakelog.model.problems import MISMATCH_PREFIX
 from lakelog.model.records import (
     LTZ,
@@ -25,7 +25,7 @@ from lakelog.model.records import (
     make_nullable,
 )
 from lakelog.model.spark_functions import F
-from lakelog.model.text import choose_hint, get_hinted_topic
+from lakelog.model.text import get_hinted_topic
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
@@ -40,9 +40,8 @@ def build_unknown_column_error(
     unknown: Sequence[str], known: Sequence[str], parent: str = "", *, remedy: str | None = None
 ) -> InvalidRequest:
     """Build the error for columns that the topic lacks. ``parent`` is the path of their struct, with a final dot."""
-    setting = choose_hint(
-        "configure({'unknown.columns': 'add'})",
-        f"`lakelog topic configure {get_hinted_topic()} --set unknown.columns=add`",
+    setting = command_hint(
+        "configure({'unknown.columns': 'add'})", "topic configure", get_hinted_topic(), set="unknown.columns=add"
     )
     remedy = remedy or f"To add new columns, run {setting}. To drop them, set unknown.columns=ignore."
     if parent.startswith("key."):

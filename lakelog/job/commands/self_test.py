@@ -22,6 +22,7 @@ from lakelog.job.running.start import list_runs, start_run
 from lakelog.maintenance.erasure.receipt import RESTRICTED_REMEDY
 from lakelog.model.checks import Check
 from lakelog.model.config import SETTINGS
+from lakelog.model.hints import cli_hint
 from lakelog.model.names import TableRef, quote_schema, resolve_folder
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.warning import omit_warnings
@@ -85,7 +86,7 @@ def run_self_test(lake: BaseLake, files_dir: str | None = None, *, debug: bool =
                 passed.add(name)
             yield check
     finally:
-        removal = _run_step("remove", test.remove, debug, f"Remove it with `lakelog topic delete {test.name}`.")
+        removal = _run_step("remove", test.remove, debug, f"Remove it with {cli_hint('topic delete', test.name)}.")
     yield removal
 
 
@@ -216,7 +217,7 @@ class SelfTest:
             raise Skipped("the lake is not in a catalog")
         view = f"{quote_schema(self.lake.root)}.{self.name}"
         if not self.spark.catalog.tableExists(view):
-            raise Skipped("the catalog does not allow views from this Spark; query with `lakelog sql`")
+            raise Skipped(f"the catalog does not allow views from this Spark; query with {cli_hint('sql')}")
         _expect_rows(self.spark.table(view), self.rows)
         return "read the topic's view in the catalog"
 

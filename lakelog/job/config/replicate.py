@@ -10,6 +10,7 @@ from urllib.parse import unquote
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.job.config.draft import ConfigDraft
+from lakelog.model.hints import cli_hint
 from lakelog.model.toml_text import format_value
 from lakelog.sources.jdbc.connection import JdbcConnection
 
@@ -53,13 +54,14 @@ class Draft(ConfigDraft):
             raise InvalidConfig(
                 f"{self.file} already has [databases.{name}] with other settings.",
                 effect=NOTHING_WRITTEN,
-                fix="Edit that section and run `lakelog run --all`, or add another database with --name.",
+                fix=f"Edit that section and run {cli_hint('run', all=True)}, or add another database with --name.",
                 setting=f"databases.{name}",
             )
         elif not section.get("settings", {}).items() <= self.settings.databases[name].section["settings"].items():
             raise InvalidConfig(
                 f"{self.file} already has [databases.{name}] with other topic settings.",
                 effect=NOTHING_WRITTEN,
-                fix=f"Add `settings = {format_value(section['settings'])}` to that section, and run `lakelog apply`.",
+                fix=f"Add `settings = {format_value(section['settings'])}` to that section, and run"
+                f" {cli_hint('apply')}.",
                 setting=f"databases.{name}",
             )

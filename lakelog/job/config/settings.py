@@ -50,6 +50,7 @@ from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, extend_m
 from lakelog.ingest.messages.credentials import REFERENCE
 from lakelog.model.config import SETTINGS, TopicConfig, did_you_mean, parse
 from lakelog.model.declarations import TopicDeclaration
+from lakelog.model.hints import cli_hint
 from lakelog.model.names import TableRef, get_scheme, resolve_root, to_local_path
 from lakelog.model.ordering import add_order_by
 from lakelog.model.toml_tables import SettingType, flatten_table, validate_table
@@ -146,7 +147,7 @@ class Settings:
 
     @property
     def _apply_hint(self) -> str:
-        return f"lake.apply({MAPPING_NAME})" if self.is_mapping else "`lakelog apply`"
+        return f"lake.apply({MAPPING_NAME})" if self.is_mapping else cli_hint("apply")
 
     def lake_root(self) -> str:
         """Return the lake root. Raises `InvalidRequest` if it is not set."""
@@ -222,7 +223,7 @@ class Settings:
             return
         config = MAPPING_NAME if self.is_mapping else CONFIG_FILE
         if self.databases and topic not in self.topics:
-            run = f"lake.run({config})" if self.is_mapping else "`lakelog run --all`"
+            run = f"lake.run({config})" if self.is_mapping else cli_hint("run", all=True)
             advice = f"{run} creates the topics of the databases in {config}."
         elif any(declared.key for name, declared in self.topics.items() if topic in (None, name)):
             advice = f"Run {self._apply_hint} to create the topics that {config} declares."

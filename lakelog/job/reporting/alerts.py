@@ -20,6 +20,7 @@ from lakelog.job.interrupt import Interrupted
 from lakelog.job.leases import lease, runs_table
 from lakelog.job.reporting.freshness import read_last_runs
 from lakelog.metadata.pause import TOPIC_PAUSED
+from lakelog.model.hints import cli_hint
 from lakelog.model.results import Run
 from lakelog.model.text import drop_subject
 from lakelog.storage.reader import open_table
@@ -102,7 +103,7 @@ def build_body(root: str, errors: Mapping[str | None, Mapping[str, Any] | None])
         events.append({"topic": topic, "event": "failed", "error": error["error"], "message": message})
         lines.append(f"{subject} failed with {error['error']}: {message}")
     if len(lines) > MAX_LINES:
-        lines[MAX_LINES:] = [f"And {len(lines) - MAX_LINES} more. See `lakelog status`."]
+        lines[MAX_LINES:] = [f"And {len(lines) - MAX_LINES} more. See {cli_hint('status')}."]
     host = socket.gethostname()
     # Slack would turn <...> into links and mentions, and messages can quote the data.
     text = html.escape("\n".join([f"lakelog on {host}, lake {root}", *lines]), quote=False)

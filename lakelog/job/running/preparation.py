@@ -30,7 +30,7 @@ from lakelog.job.running.run_all import RunSummary
 from lakelog.job.running.workload import is_little_work
 from lakelog.model.arguments import is_int
 from lakelog.model.durations import parse_duration_ms
-from lakelog.model.hints import name_option, spell_option
+from lakelog.model.hints import cli_hint, command_hint, name_option, spell_option
 from lakelog.model.snapshot_id import check_name
 from lakelog.model.text import choose_hint, hints_for_topic
 from lakelog.model.warning import warn
@@ -185,7 +185,7 @@ def _require_table_in_project(settings: Settings, topic: Topic) -> None:
             f"{topic.name} would publish to {stored}, but {settings.file} names {declared}. The project was probably"
             " copied or moved.",
             effect=NOTHING_WRITTEN,
-            fix="Run `lakelog apply`.",
+            fix=f"Run {cli_hint('apply')}.",
             name="TABLE_NOT_MANAGED",
             table=stored,
         )
@@ -225,7 +225,7 @@ def _validate(settings: Settings, options: RunOptions) -> tuple[dict[str, Sequen
         raise InvalidRequest(f"{keep} requires {spell_option('snapshot', 'NAME')}.")
     if options.snapshot is not None:
         if options.topic is not None:
-            alone = choose_hint("its snapshot()", f"`lakelog snapshot create {options.topic}`")
+            alone = command_hint("its snapshot()", "snapshot create", options.topic)
             raise InvalidRequest(
                 f"{snapshot} requires {choose_hint('a run of all topics', '--all')}.",
                 fix=f"For one topic, use {alone}.",

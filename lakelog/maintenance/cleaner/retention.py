@@ -14,10 +14,10 @@ from lakelog.metadata import segments
 from lakelog.metadata.log_rows import any_of
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.cleaning_policy import PartitionLog, Segment, compute_retention_start
+from lakelog.model.hints import command_hint
 from lakelog.model.log_state import TRUNCATE, Intent
 from lakelog.model.retry import Attempts
 from lakelog.model.spark_functions import F
-from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import tables
 
@@ -182,8 +182,8 @@ def require_deletable(log: TopicLog, end: LogEnd, dependents: LogDependents, par
     requested = tail.end if offset == -1 else offset
     blocked = apply_blockers(log, end, {partition: requested}, dependents).blocked.get(partition)
     if blocked:
-        forget = choose_hint("forget()", f"`lakelog commit {log.name} GROUP --forget`")
-        delete = choose_hint("delete_snapshot()", f"`lakelog snapshot delete {log.name} NAME`")
+        forget = command_hint("forget()", "commit", log.name, "GROUP", forget=True)
+        delete = command_hint("delete_snapshot()", "snapshot delete", log.name, "NAME")
         raise Refused(
             f"{log.name}: the log is still needed below offset {requested} of partition {partition}:"
             f" {'; '.join(blocked)}.",

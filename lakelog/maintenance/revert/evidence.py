@@ -23,10 +23,11 @@ from lakelog.metadata.log_rows import RECORD_COLUMNS, open_log
 from lakelog.metadata.progress import Progress
 from lakelog.metadata.progress_history import walk_back
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.hints import command_hint
 from lakelog.model.loads import OffsetRange
 from lakelog.model.snapshot_id import is_on_epoch_history
 from lakelog.model.spark_functions import F
-from lakelog.model.text import choose_hint, format_count
+from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
 from lakelog.storage import frames, history, tables
@@ -290,7 +291,7 @@ def _settle(log: TopicLog, state: TopicState, target: Target, cause: str, settin
     raise LogIncomplete(
         f"{log.name}: the table without this load cannot be computed: {cause}, and time travel no longer reaches them.",
         effect="Nothing was changed.",
-        fix=f"Append corrected records, or use {choose_hint('restore()', '`lakelog restore`')} with an earlier"
+        fix=f"Append corrected records, or use {command_hint('restore()', 'restore')} with an earlier"
         f" snapshot. To keep loads revertible, set {setting} and snapshot.retention.ms to at least the age up to which"
         " you may need to revert one.",
     )

@@ -5,8 +5,8 @@ from __future__ import annotations
 import datetime
 from dataclasses import dataclass
 
+from lakelog.model.hints import command_hint
 from lakelog.model.results.result import Result
-from lakelog.model.text import choose_hint
 
 
 @dataclass(frozen=True)
@@ -31,5 +31,5 @@ class Pause(Result):
         if not self.paused:
             return "not paused." if self.repeated else "resumed. The next run loads what its sources have."
         reason = f" ({self.reason})" if self.reason else ""
-        resume = choose_hint(f"lake.topic({self.topic!r}).resume()", f"`lakelog resume {self.topic}`")
+        resume = command_hint(f"lake.topic({self.topic!r}).resume()", "resume", self.topic)
         return f"paused since {self.since:%Y-%m-%d %H:%M:%S} UTC{reason}. Runs skip it until you run {resume}."

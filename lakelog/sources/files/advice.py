@@ -9,7 +9,12 @@ from collections.abc import Mapping, Sequence
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.staging.hazards import Hazard
 from lakelog.log.ledger import LedgerEntry
-from lakelog.model.hints import locate_source_option, quote_argument, spell_source_option
+from lakelog.model.hints import (
+    cli_hint,
+    command_hint,
+    locate_source_option,
+    spell_source_option,
+)
 from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.files.listing import File
@@ -26,7 +31,7 @@ def describe_reverted(topic: str, name: str) -> str:
     """Say why a reverted file is skipped, and how to load it again."""
     how = choose_hint(
         f"call lake.topic({topic!r}).revert({name!r}, reload=True)",
-        f"run `lakelog revert {topic} {quote_argument(name)} --reload`",
+        f"run {cli_hint('revert', topic, name, reload=True)}",
     )
     return f"reverted; to load it again, {how}"
 
@@ -145,8 +150,8 @@ def advise_on_mass_deletes(topic: str, allowed_hazards: Sequence[str], *, is_emp
     if is_empty:
         settings[ALLOWED_HAZARDS] = ",".join([*allowed_hazards, EMPTY_DUMP])
         condition = "the table often loses most or all of its rows"
-    assignments = " ".join(f"{name}={value}" for name, value in settings.items())
-    command = choose_hint(f"configure({json.dumps(settings)})", f"`lakelog topic configure {topic} {assignments}`")
+    assignments = [f"{name}={value}" for name, value in settings.items()]
+    command = command_hint(f"configure({json.dumps(settings)})", "topic configure", topic, *assignments)
     return f"If {condition}, accept such dumps from now on with {command}."
 
 

@@ -19,7 +19,7 @@ from lakelog.ingest.files.tasks import get_codec
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import flatten_types
 from lakelog.ingest.sharing import MustSplit
-from lakelog.model.hints import locate_source_option
+from lakelog.model.hints import cli_hint, locate_source_option
 from lakelog.model.mapping import find_references
 from lakelog.model.problems import MISMATCH
 from lakelog.model.text import choose_hint, drop_subject, format_count
@@ -127,6 +127,7 @@ def _advise_type_change() -> str:
     """Say how to load a valid file whose values have outgrown a column's type."""
     return choose_hint(
         "If the file is right, widen the column with configure(), or change its type with lake.copy_topic().",
-        "If the file is right, widen the column with `lakelog topic configure`. For another type, use `lakelog topic"
-        " copy`, or, if the directory still has all files, repeat `lakelog init` with --replace and --types.",
+        f"If the file is right, widen the column with {cli_hint('topic configure')}. For another type, use"
+        f" {cli_hint('topic copy')}, or, if the directory still has all files, repeat {cli_hint('init')} with"
+        " --replace and --types.",
     )

@@ -17,12 +17,12 @@ from lakelog.ingest.request import Request
 from lakelog.ingest.staging import hazards
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.log.loads import Appends
-from lakelog.model.hints import locate_source_option
+from lakelog.model.hints import command_hint, locate_source_option
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import build_schema
 from lakelog.model.results import Appended
 from lakelog.model.spark_functions import F
-from lakelog.model.text import choose_hint, format_count
+from lakelog.model.text import format_count
 from lakelog.sources.kafka import reader as kafka_reader
 from lakelog.sources.kafka.compaction import Cleanup
 from lakelog.storage import frames, tables
@@ -78,7 +78,7 @@ def resync(
         f"{source} no longer has {format_count(count, 'key')} that the topic has. Kafka may have removed their"
         " tombstones before they were read (delete.retention.ms)."
     )
-    command = choose_hint("one load with resync=True", f"`lakelog append {topic.name} --resync`")
+    command = command_hint("one load with resync=True", "append", topic.name, resync=True)
     choices = ("delete", "keep") if is_certain else ("keep",)
     remedy = f"Delete these keys with {command}, or set {locate_source_option('missing_keys', *choices)}."
     if source.mirror:
