@@ -25,6 +25,11 @@ INFERRED = "inferred.columns"
 LATEST_VECTORS = "deletion.vectors"
 AUTO_VECTORS = "deletion.vectors.auto"
 PUBLISHED_VECTORS = "publish.deletion.vectors"
+KEPT_COLUMNS = "keep.columns"
+INSERT_ONLY_COLUMNS = "insert.only.columns"
+HISTORY_COLUMNS = "history.columns"
+UNPUBLISHED_COLUMNS = "publish.exclude.columns"
+PUBLISHED_LAYOUT = "publish.layout"
 # The settings that --deletion-vectors stands for.
 ALL_VECTORS: Mapping[str, bool] = {LATEST_VECTORS: True, PUBLISHED_VECTORS: True}
 STRATEGIES = ("offset", "timestamp", "header", "column")
@@ -202,6 +207,16 @@ SETTINGS: Mapping[str, Setting] = {
             "other names under which flat input may have a column, as in title=name,sku=id",
         ),
         Setting(
+            KEPT_COLUMNS,
+            "",
+            str,
+            "value columns that keep their current value if a record lacks them or has NULL; an adopted topic lists"
+            " the columns that its source lacks",
+        ),
+        Setting(
+            INSERT_ONLY_COLUMNS, "", str, "value columns that are set when a key is inserted, and that updates ignore"
+        ),
+        Setting(
             "input.hazards",
             "warn",
             _build_choice_parser("warn", "fail", "fail_except_missing", "ignore"),
@@ -278,6 +293,13 @@ SETTINGS: Mapping[str, Setting] = {
             False,
             _parse_boolean,
             "keep every record for the topic's history: the cleaner removes nothing, regardless of cleanup.policy",
+        ),
+        Setting(
+            HISTORY_COLUMNS,
+            "",
+            str,
+            "value columns whose changes start a new period in the history; other columns show their last value in"
+            " the period; blank = all",
         ),
         Setting(
             "delete.retention.ms",
@@ -466,6 +488,19 @@ SETTINGS: Mapping[str, Setting] = {
             "",
             _parse_column,
             "column of the published table for the time of the publish that last changed the row; blank = none",
+        ),
+        Setting(
+            UNPUBLISHED_COLUMNS,
+            "",
+            str,
+            "value columns that are not published, such as an ordering column that an adopted table lacks",
+        ),
+        Setting(
+            PUBLISHED_LAYOUT,
+            "key",
+            _build_choice_parser("key", "keep"),
+            "key: maintenance sorts the published table by key, unless it is partitioned, clustered or Z-ordered;"
+            " keep: it never does; adopt sets keep",
         ),
         Setting(
             "replica.of",
