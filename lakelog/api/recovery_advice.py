@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from lakelog.log import ledger
 from lakelog.log.loads import Appends
+from lakelog.log.source_positions import is_database_read
 from lakelog.maintenance.revert.target import is_named
 from lakelog.model.hints import spell_command
 from lakelog.model.loads import SHORT_ID_LENGTH
@@ -87,11 +88,11 @@ def add_requeues(log: TopicLog, result: Restored) -> Restored:
 
 def _is_database_read(removal: Removal) -> bool:
     """Return whether the source will read the table as it is by then, and not repeat what it had read."""
-    return removal.entry is not None and "layout" in removal.entry["more"]
+    return removal.entry is not None and is_database_read(removal.entry.position)
 
 
 def _is_dump(removal: Removal) -> bool:
-    return removal.entry is not None and removal.entry.get("compared") == ledger.DUMP
+    return removal.entry is not None and removal.entry.compared == ledger.DUMP
 
 
 def _is_part_of(removal: Removal, suspect: Removal) -> bool:

@@ -216,7 +216,7 @@ def _add_advice(context: TopicContext, planned: _Planned, report: Restored, end:
     if planned.reinstatement is not None:
         earlier = Appends(context.log, planned.reinstatement.version)
         batches -= {row.batch for row in earlier.rows if row.end <= cuts[row.partition].end}
-    entries = planned.plan_ledger(context, end, appends).list_forgotten(removed_inputs.list_token_rows(appends))
+    entries = planned.plan_ledger(context, end, appends).list_forgotten(appends.entries)
     removals = removed_inputs.list_removals(appends, batches, entries)
     report = recovery_advice.add_inputs(report, removals)
     if planned.is_undo:

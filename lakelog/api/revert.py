@@ -69,7 +69,7 @@ def revert_loads(context: TopicContext, names: Sequence[str], *, dry_run: bool, 
 
 
 def _list_reloads(topic: str, target: Target) -> list[str]:
-    names = sorted(content["name"] for _, content in entries.list_reloads(target))
+    names = sorted(file.name for file in entries.list_reloads(target))
     if not names:
         raise InvalidRequest(
             f"{topic}: that load did not come from a directory source, or a later file has replaced it there.",

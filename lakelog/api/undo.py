@@ -12,7 +12,7 @@ from lakelog.api.context import TopicContext
 from lakelog.api.recovery_advice import spell_restore
 from lakelog.errors import Conflict, InvalidRequest
 from lakelog.log.state import require_writable
-from lakelog.log.withdrawn import StoredRow
+from lakelog.log.stored_rows import LedgerRow
 from lakelog.maintenance.revert import withdrawn_files
 from lakelog.metadata.progress import read_progress
 from lakelog.model.hints import name_invocation
@@ -43,7 +43,7 @@ def revert_inputs(context: TopicContext, loads: Sequence[Any], *, dry_run: bool,
     if reload:
         # Their source loads them again anyway.
         files = [item for items in removed.values() for item in items]
-        result = replace(_add_files(result, files), reloads=[*result.reloads, *(entry["name"] for _, entry in files)])
+        result = replace(_add_files(result, files), reloads=[*result.reloads, *(file.name for file in files)])
     elif removed:
         result = _revert_removed(context, list(removed), result)
     if dry_run or result.repeated:
@@ -81,11 +81,11 @@ def _revert_removed(context: TopicContext, names: Sequence[str], result: Reverte
                 f"{context.name}: {min({*names} - {*chosen})} was loaded or reverted by another process meanwhile.",
                 fix=f"Repeat {name_invocation()}.",
             )
-        files = list({item[1]["digest"]: item for items in chosen.values() for item in items}.values())
+        files = list({item.digest: item for items in chosen.values() for item in items}.values())
         if result.dry_run or withdrawn_files.mark_reverted(context.log, end, files, now=context.clock()):
             return replace(_add_files(result, files), epoch=max(result.epoch, end.epoch) + 1, repeated=False)
 
 
-def _add_files(result: Reverted, files: Sequence[StoredRow]) -> Reverted:
-    loads = list(dict.fromkeys([*result.loads, *(row["batch"] for row, _ in files)]))
+def _add_files(result: Reverted, files: Sequence[LedgerRow]) -> Reverted:
+    loads = list(dict.fromkeys([*result.loads, *(file.batch for file in files)]))
     return replace(result, loads=loads, files=[*result.files, *map(withdrawn_files.get_path, files)])

@@ -18,13 +18,13 @@ from typing import Any, NamedTuple
 
 from lakelog.ingest.identity import InputIdentity
 from lakelog.log.source_positions import find_superseded
-from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, Token, TokenRow, encode_result, read_token_rows
-from lakelog.metadata.log_rows import build_control_row
+from lakelog.log.stored_rows import LEDGER_ROW_TYPE, LedgerRow, build_entry_key, select_entries
+from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, Token, encode_result, read_token_rows
 from lakelog.model.names import format_sql_list
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import commit_cache
 
-ROW_TYPE = "source"
+ROW_TYPE = LEDGER_ROW_TYPE
 # The kinds of input whose records are chosen by comparing it with the topic's rows.
 DUMP = "dump"
 CORRECTION = "correction"
@@ -107,7 +107,7 @@ class LedgerEntry:
     @property
     def key(self) -> str:
         """What a source loads only once: the name, and the revision if the name is reused."""
-        return f"{self.name}\n{self.revision}" if self.revision else self.name
+        return build_entry_key(self.name, self.revision)
 
 
 def _skip_change_check() -> None:
@@ -149,7 +149,7 @@ class SourceToken(Token):
         return {path: self.of(self.source, [entry]).text for path, entry in zip(self.paths, self.entries, strict=True)}
 
     def mark_empty(self, filled: Collection[str | None]) -> SourceToken:
-        """Note in the entries of a shared append which files are not among those with records."""
+        """Mark each file that contributed no records to a shared append as empty."""
         files = zip(self.paths, self.entries, strict=True)
         return replace(self, entries=tuple(replace(entry, is_empty=path not in filled) for path, entry in files))
 
@@ -199,9 +199,10 @@ class SourceToken(Token):
                 **({"before": self.placement.later[0]} if self.placement and self.placement.is_certain else {}),
                 **encode_result(offsets, records),
             }
+            row = LedgerRow(self.segment, row_offset, epoch, batch, entry.taken_ms, content)
             if entry.reverted:
-                content = mark_reverted(content, entry.taken_ms) | {"unplaced": entry.unplaced}
-            control_rows.append(build_control_row(TOKEN_PARTITION, self.segment, row_offset, epoch, content, batch))
+                row = mark_reverted(row).with_fields(unplaced=entry.unplaced)
+            control_rows.append(row.encode())
         return control_rows
 
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
@@ -211,10 +212,9 @@ class SourceToken(Token):
         if not row_offsets or _is_known_to_be_new(log, self.source, self.entries):
             return None
         condition = f"segment = {self.segment} AND `offset` IN ({format_sql_list(row_offsets.values())})"
-        for row, content in read_token_rows(log, condition):
-            if content["digest"] in row_offsets:
-                found = TokenRow(row["batch"], content, row["ms"])
-                return {"batch": found.batch, "records": found.records, "offsets": found.offsets}
+        for row in read_token_rows(log, condition):
+            if row.digest in row_offsets:
+                return {"batch": row.batch, "records": row.records, "offsets": row.offsets}
         return None
 
     def forgotten(self, log: TopicLog, now: int) -> int | None:
@@ -269,7 +269,7 @@ def read_entries(log: TopicLog, *source: str) -> dict[str, LedgerEntry]:
 
     def read() -> dict[str, LedgerEntry]:
         rows = read_token_rows(log, f"segment IN ({format_sql_list(map(compute_source_segment, source))})")
-        return index_entries(_parse_entry(content, row["ms"]) for row, content in rows if content["source"] in source)
+        return index_entries(to_entry(row) for row in select_entries(rows) if row.source in source)
 
     return dict(commit_cache.recall(log.spark, log.table, _CacheKey(source), read))
 
@@ -300,6 +300,11 @@ def _is_known_to_be_new(log: TopicLog, source: str, new: Sequence[LedgerEntry]) 
     )
 
 
+def to_entry(row: LedgerRow) -> LedgerEntry:
+    """Return a stored entry in the form that its source works with."""
+    return _parse_entry(row.content, row.appended_ms)
+
+
 def _parse_entry(content: Mapping[str, Any], appended_ms: int) -> LedgerEntry:
     return LedgerEntry(
         name=content["name"],
@@ -321,7 +326,7 @@ def _parse_entry(content: Mapping[str, Any], appended_ms: int) -> LedgerEntry:
 
 
 def index_entries(entries: Iterable[LedgerEntry]) -> dict[str, LedgerEntry]:
-    """Return the newest entry of each name. That of a file holds the earlier ones."""
+    """Return the newest entry of each name. A file's entry lists the entries that it replaced in ``earlier``."""
     ordered = sorted(entries, key=lambda entry: (entry.revision, not entry.reverted, entry.taken_ms))
     revisions: dict[str, list[LedgerEntry]] = {}
     for entry in ordered:
@@ -336,29 +341,19 @@ def index_entries(entries: Iterable[LedgerEntry]) -> dict[str, LedgerEntry]:
     return {name: entry for index, (name, entry) in enumerate(by_name.items()) if index not in superseded}
 
 
-def get_key(content: Mapping[str, Any]) -> str:
-    """Return the `LedgerEntry.key` of a control row."""
-    return _parse_entry(content, 0).key
-
-
-def is_file_entry(content: Mapping[str, Any]) -> bool:
-    """Return whether a control row is the entry of a file. The entries of other sources hold a position."""
-    return bool(content["type"] == ROW_TYPE and not content["more"])
-
-
-def mark_reverted(content: Mapping[str, Any], taken_ms: int) -> dict[str, Any]:
+def mark_reverted(row: LedgerRow) -> LedgerRow:
     """Return a file's entry after a revert.
 
     It gets another digest, so that it does not block a corrected file, and no offsets, so that it outlasts restores.
     """
-    digest = _hash_entry_name(content["source"], f"{content['name']}\n{content['content']}")
-    return {"taken": taken_ms, **content, "reverted": True, "digest": digest, **encode_result({}, 0)}
+    digest = _hash_entry_name(row.source, f"{row.name}\n{row.checksum}")
+    return row.with_fields(taken=row.taken_ms, reverted=True, digest=digest, **encode_result({}, 0))
 
 
 def list_sources(log: TopicLog) -> list[str]:
     """List the sources that have ledger entries, sorted."""
     rows = read_token_rows(log, f"segment BETWEEN {TOKEN_SEGMENTS} AND {2 * TOKEN_SEGMENTS - 1}")
-    return sorted({str(content["source"]) for _, content in rows})
+    return sorted({row.source for row in select_entries(rows)})
 
 
 def compute_source_segment(source: str) -> int:

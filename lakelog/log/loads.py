@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from graphlib import CycleError, TopologicalSorter
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from lakelog.log import ledger
+from lakelog.log.stored_rows import LedgerRow, StoredRow, decode_row, select_entries
 from lakelog.log.tokens import TOKEN_PARTITION
 from lakelog.metadata.log_rows import open_log
 from lakelog.metadata.progress import Progress
@@ -29,7 +29,7 @@ class Appends:
 
     Attributes:
         batches: The batch rows of each load, newest load first.
-        tokens: The token and ledger rows of each load, each with its parsed content.
+        tokens: The token and ledger rows of each load.
         has_versions: The topic's ordering rule compares versions.
     """
 
@@ -39,13 +39,13 @@ class Appends:
             " WHERE segment >= 0 AND control IS NOT NULL AND batch IS NOT NULL ORDER BY `partition`, `offset`"
         )
         self.has_versions = log.rule.versioned
-        self.tokens: dict[str, list[tuple[dict[str, Any], dict[str, Any]]]] = {}
+        self.tokens: dict[str, list[StoredRow]] = {}
         batches: dict[str, list[BatchRow]] = {}
         for row in stored:
-            content = json.loads(row["control"])
             if row["partition"] == TOKEN_PARTITION:
-                self.tokens.setdefault(row["batch"], []).append((row, content))
+                self.tokens.setdefault(row["batch"], []).append(decode_row(row))
                 continue
+            content = json.loads(row["control"])
             part = BatchRow(
                 row["batch"], row["partition"], row["segment"], row["offset"] + 1, row["epoch"], row["ms"], content
             )
@@ -59,13 +59,27 @@ class Appends:
         """The batch rows of all loads."""
         return [row for rows in self.batches.values() for row in rows]
 
+    @property
+    def token_rows(self) -> list[StoredRow]:
+        """The tokens, markers and ledger entries of all loads."""
+        return [row for rows in self.tokens.values() for row in rows]
+
+    @property
+    def entries(self) -> list[LedgerRow]:
+        """The ledger entries of all loads."""
+        return select_entries(self.token_rows)
+
+    def get_entries(self, batch: str) -> list[LedgerRow]:
+        """Return the ledger entries of one load. A direct append has none."""
+        return select_entries(self.tokens.get(batch, ()))
+
     def list_loads(self) -> list[Load]:
         """Describe the loads that appended records, newest first, without their merges."""
         return [load for load in map(self._describe, self.batches) if load.records]
 
     def get_bulk_load(self, batch: str) -> str:
         """Return an id that the chunks of a bulk load share. Any other load has its own."""
-        return next((content["load"] for _, content in self.tokens.get(batch, ()) if "load" in content), batch)
+        return next((row.bulk_load for row in self.tokens.get(batch, ()) if row.bulk_load), batch)
 
     def is_dump(self, batch: str) -> bool:
         """Return whether a load has the differences of a dump, and is not reverted."""
@@ -73,20 +87,19 @@ class Appends:
 
     def _describe(self, batch: str) -> Load:
         rows = self.batches[batch]
-        contents = [content for _, content in self.tokens.get(batch, ())]
-        entries = [content for content in contents if content["type"] == ledger.ROW_TYPE]
+        entries = self.get_entries(batch)
         reverts = [revert for row in rows for revert in row.reverts]
         remaining = sum(row.records - row.kept for row in rows)
-        files = _list_files(rows) or sorted(entry["name"] for entry in entries if ledger.is_file_entry(entry))
+        files = _list_files(rows) or sorted(entry.name for entry in entries if entry.is_file)
         reverted = {part.file for row in rows for part in row.file_ranges if row.is_reverted(part.first)}
         copied = rows[0].content.get("copy_of")
         return Load(
             batch,
             as_datetime(rows[0].appended_ms),
-            entries[0]["source"] if entries else copied and f"copy of {copied}",
+            entries[0].source if entries else copied and f"copy of {copied}",
             files,
-            next((_describe_position(entry) for entry in entries if not ledger.is_file_entry(entry)), None),
-            next((content["token"] for content in contents if content["type"] == "token"), None),
+            next((_describe_position(entry) for entry in entries if not entry.is_file), None),
+            next((row.token for row in self.tokens.get(batch, ()) if row.token), None),
             remaining + sum(revert["records"] for revert in reverts),
             {row.partition: (row.first, row.end) for row in rows},
             reverted=bool(reverts) and not remaining,
@@ -115,17 +128,17 @@ def _list_files(rows: Sequence[BatchRow]) -> list[str]:
         return names
 
 
-def _describe_position(entry: Mapping[str, Any]) -> str:
+def _describe_position(entry: LedgerRow) -> str:
     """Describe what a ledger entry consumed of a table, a database, a Kafka topic or a stream."""
-    if "label" in entry["more"]:
-        return str(entry["more"]["label"])
-    reached = entry["more"].get("to")
+    if "label" in entry.position:
+        return str(entry.position["label"])
+    reached = entry.position.get("to")
     if isinstance(reached, int):
         return f"version {reached}"
     if not isinstance(reached, dict):
-        return str(entry["name"])
+        return entry.name
     # A Kafka entry is named after the previous position.
-    starts = {**dict(pair.split(":") for pair in entry["name"].split(",") if ":" in pair), **entry["more"]["from"]}
+    starts = {**dict(pair.split(":") for pair in entry.name.split(",") if ":" in pair), **entry.position["from"]}
     return ", ".join(
         f"partition {index} [{starts[index]}, {end})"
         for index, end in sorted(reached.items(), key=lambda item: int(item[0]))

@@ -26,8 +26,13 @@ def find_superseded(states: Sequence[Mapping[str, Any] | None]) -> set[int]:
     return positions - {index for _, index in highest.values()}
 
 
+def is_database_read(state: Mapping[str, Any]) -> bool:
+    """Return whether a position belongs to a database table, which can be read only as it is now."""
+    return "layout" in state
+
+
 def _list_fields(state: Mapping[str, Any]) -> dict[Hashable, Any]:
-    if "layout" in state:  # a JDBC table
+    if is_database_read(state):
         return {"number": state["number"]}
     if "offsets" in state:  # a table in a database's change stream
         return {(topic, partition): offset for topic, partition, offset in state["offsets"]}

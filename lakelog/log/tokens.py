@@ -13,12 +13,14 @@ from dataclasses import dataclass
 from typing import Any
 
 from lakelog.errors import InvalidRequest
+from lakelog.log import stored_rows
+from lakelog.log.stored_rows import ROW_COLUMNS, StoredRow, decode_row
 from lakelog.metadata.log_rows import open_log
 from lakelog.model.arguments import is_text
 from lakelog.model.names import format_sql_list
 from lakelog.model.topic_log import TopicLog
 
-TOKEN_PARTITION = -1
+TOKEN_PARTITION = stored_rows.TOKEN_PARTITION
 TOKEN_SEGMENTS = 16
 # Row types of a `QuarantineMarker`: committed with its batch, or written instead of it to fence it.
 MARKER_TYPES = QUARANTINED, VOID = "aside", "void"
@@ -90,7 +92,7 @@ class Token:
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
         """Return the original result (``batch``, ``records``, ``offsets``), or None if unknown or expired."""
         for row in _read_token_rows(log, self.hash):
-            if row.content["digest"] == self.digest and row.appended_ms > compute_expiry_cutoff(log, now):
+            if row.digest == self.digest and row.appended_ms > compute_expiry_cutoff(log, now):
                 return {"batch": row.batch, "records": row.records, "offsets": row.offsets}
         return None
 
@@ -114,9 +116,9 @@ def encode_result(offsets: Mapping[int, tuple[int, int]], records: int) -> dict[
     return {"records": records, "offsets": {str(index): list(span) for index, span in sorted(offsets.items())}}
 
 
-def find_token_row(log: TopicLog, token: Token) -> TokenRow | None:
+def find_token_row(log: TopicLog, token: Token) -> StoredRow | None:
     """Return a token's newest row, even if expired, or None."""
-    rows = [row for row in _read_token_rows(log, token.hash) if row.content["digest"] == token.digest]
+    rows = [row for row in _read_token_rows(log, token.hash) if row.digest == token.digest]
     return max(rows, key=lambda row: row.appended_ms, default=None)
 
 
@@ -144,26 +146,6 @@ class ChunkToken(Token):
     def more(self) -> dict[str, Any]:
         """The fields that identify the load and the chunk's position in it."""
         return {"load": _compute_digest(self.identity), "first": self.first}
-
-
-@dataclass(frozen=True)
-class TokenRow:
-    """A token's row in the log."""
-
-    batch: str
-    content: Mapping[str, Any]
-    appended_ms: int
-
-    @property
-    def records(self) -> int:
-        """The number of records committed with the token."""
-        return int(self.content["records"])
-
-    @property
-    def offsets(self) -> dict[int, tuple[int, int]]:
-        """The (first, end) offsets of those records by partition."""
-        spans = self.content["offsets"].items()
-        return {int(index): (int(low), int(high)) for index, (low, high) in spans if low < high}
 
 
 @dataclass(frozen=True)
@@ -249,29 +231,28 @@ def find_marked_batches(log: TopicLog, batches: Collection[str]) -> set[str]:
     segments = {mark.segment for mark in marks.values()}
     hashes = {mark.hash for mark in marks.values()}
     rows = read_token_rows(log, f"segment IN ({format_sql_list(segments)}) AND `offset` IN ({format_sql_list(hashes)})")
-    committed = {content["digest"] for _, content in rows if content["type"] == QUARANTINED}
+    committed = {row.digest for row in rows if row.type == QUARANTINED}
     return {mark.batch for digest, mark in marks.items() if digest in committed}
 
 
 def has_token(log: TopicLog, batch: str) -> bool:
     """Return whether a batch was committed with a token (even an expired one) or a ledger entry."""
     rows = read_token_rows(log, f"segment BETWEEN 0 AND {2 * TOKEN_SEGMENTS - 1} AND batch = :batch", batch=batch)
-    return any(content["type"] not in MARKER_TYPES for _, content in rows)
+    return any(row.type not in MARKER_TYPES for row in rows)
 
 
-def read_chunk_tokens(log: TopicLog, identity: str) -> list[TokenRow]:
+def read_chunk_tokens(log: TopicLog, identity: str) -> list[StoredRow]:
     """Read a bulk load's chunk tokens in record order, including expired ones."""
     load = _compute_digest(identity)
     return sorted(
-        (row for row in _read_token_rows(log, _digest_to_offset(load)) if row.content.get("load") == load),
+        (row for row in _read_token_rows(log, _digest_to_offset(load)) if row.bulk_load == load),
         key=lambda row: int(row.content["first"]),
     )
 
 
-def _read_token_rows(log: TopicLog, token_hash: int) -> list[TokenRow]:
+def _read_token_rows(log: TopicLog, token_hash: int) -> list[StoredRow]:
     """Read the token rows with the given hash."""
-    rows = read_token_rows(log, f"segment = {token_hash % TOKEN_SEGMENTS} AND `offset` = {token_hash}")
-    return [TokenRow(row["batch"], content, row["ms"]) for row, content in rows]
+    return read_token_rows(log, f"segment = {token_hash % TOKEN_SEGMENTS} AND `offset` = {token_hash}")
 
 
 def _compute_digest(text: str) -> str:
@@ -299,12 +280,12 @@ class TokenAlreadyCommitted(Exception):  # control flow, not an error
         self.answer = answer
 
 
-def read_token_rows(log: TopicLog, condition: str, **strings: str) -> list[tuple[dict[str, Any], dict[str, Any]]]:
-    """Read the matching rows of the token partition, each with its parsed content. ``ms`` is the append time."""
+def read_token_rows(log: TopicLog, condition: str, **strings: str) -> list[StoredRow]:
+    """Read the matching rows of the token partition."""
     rows = open_log(log).select(
-        "SELECT segment, `offset`, epoch, batch, control, unix_millis(appended_at) AS ms FROM t"
+        f"SELECT {ROW_COLUMNS} FROM t"
         # With a filter on partition columns alone, Delta would run another job to total the table's files.
         f" WHERE `partition` = {TOKEN_PARTITION} AND control IS NOT NULL AND ({condition})",
         **strings,
     )
-    return [(row, json.loads(row["control"])) for row in rows]
+    return [decode_row(row) for row in rows]

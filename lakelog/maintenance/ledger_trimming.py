@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 from lakelog.latest import silver
-from lakelog.log import ledger, truncation
+from lakelog.log import truncation
 from lakelog.log.source_positions import find_superseded
+from lakelog.log.stored_rows import LedgerRow, select_entries
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, read_token_rows
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.commit_metadata import build_metadata
@@ -26,8 +26,6 @@ from lakelog.snapshots.retention import DAY_MS, read_required_retention_ms
 MARGIN_MS = 2 * DAY_MS
 # Fewer entries are not worth a commit.
 MIN_ENTRIES = 100
-# A row of the ledger, and its parsed content.
-StoredEntry = tuple[Mapping[str, Any], Mapping[str, Any]]
 
 
 def trim_ledger(log: TopicLog, *, now: int) -> int:
@@ -43,22 +41,19 @@ def trim_ledger(log: TopicLog, *, now: int) -> int:
     rows = select_unneeded(_read_entries(log, before_ms=now - kept_ms - MARGIN_MS), restore_points)
     if len(rows) < MIN_ENTRIES:
         return 0
-    removed = [(TOKEN_PARTITION, row["segment"], row["offset"], row["offset"], row["batch"], True) for row in rows]
+    removed = [(TOKEN_PARTITION, row.segment, row.offset, row.offset, row.batch, True) for row in rows]
     nothing = build_control_frame(log.spark, log.types, [], now)
     metadata = build_metadata("maintain", checked=end.version, ends=end.ends())
     return len(rows) if truncation.replace_rows(log, end, removed, nothing, user_metadata=metadata) else 0
 
 
-def _read_entries(log: TopicLog, *, before_ms: int) -> Sequence[StoredEntry]:
+def _read_entries(log: TopicLog, *, before_ms: int) -> Sequence[LedgerRow]:
     """Read the entries that hold a position and were written before a time."""
     condition = f"segment >= {TOKEN_SEGMENTS} AND unix_millis(appended_at) < {max(before_ms, 0)}"
-    rows = read_token_rows(log, condition)
-    return [(row, content) for row, content in rows if content["type"] == ledger.ROW_TYPE and content["more"]]
+    return [entry for entry in select_entries(read_token_rows(log, condition)) if entry.position]
 
 
-def select_unneeded(
-    entries: Sequence[StoredEntry], restore_points: Sequence[Mapping[int, int]]
-) -> list[Mapping[str, Any]]:
+def select_unneeded(entries: Sequence[LedgerRow], restore_points: Sequence[Mapping[int, int]]) -> list[LedgerRow]:
     """Return the rows that are superseded by entries which no restore can separate from them.
 
     Args:
@@ -67,17 +62,17 @@ def select_unneeded(
     """
     points = [dict(ends) for ends in {tuple(sorted(point.items())) for point in restore_points}]
     groups = defaultdict(list)
-    for row, content in sorted(entries, key=lambda entry: entry[0]["ms"]):
+    for entry in sorted(entries, key=lambda entry: entry.appended_ms):
         # A comparison that appended nothing has no other trace, and a revert looks for it.
-        is_only_trace = "compared" in content and not content["records"]
+        is_only_trace = entry.compared and not entry.records
         # An entry that a restore has reinstated may belong to several epochs.
-        if not is_only_trace and "lives" not in content:
-            within = sum(1 << number for number, ends in enumerate(points) if _is_within(content["offsets"], ends))
-            groups[content["source"], row["epoch"], within].append((row, content["more"]))
+        if not is_only_trace and not entry.lives:
+            within = sum(1 << number for number, ends in enumerate(points) if _is_within(entry, ends))
+            groups[entry.source, entry.epoch, within].append(entry)
     return [
-        group[index][0] for group in groups.values() for index in sorted(find_superseded([more for _, more in group]))
+        group[index] for group in groups.values() for index in sorted(find_superseded([row.position for row in group]))
     ]
 
 
-def _is_within(offsets: Mapping[str, Sequence[int]], ends: Mapping[int, int]) -> bool:
-    return all(end <= ends.get(int(index), 0) for index, (_, end) in offsets.items())
+def _is_within(entry: LedgerRow, ends: Mapping[int, int]) -> bool:
+    return all(span.end <= ends.get(index, 0) for index, span in entry.spans.items())

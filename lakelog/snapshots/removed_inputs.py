@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 from lakelog.errors import InvalidRequest
 from lakelog.log import ledger, withdrawn
 from lakelog.log.loads import Appends
-from lakelog.log.withdrawn import StoredRow
+from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.hints import spell_command
 from lakelog.model.loads import SHORT_ID_LENGTH, Load
 from lakelog.model.results import RemovedInput
@@ -24,13 +24,13 @@ class Removal(NamedTuple):
 
     input: RemovedInput
     is_lost: bool
-    entry: Mapping[str, Any] | None = None
+    entry: LedgerRow | None = None
     path: str | None = None
 
     @property
     def is_source_file(self) -> bool:
         """Whether it is a file that a source loaded."""
-        return self.entry is not None and ledger.is_file_entry(self.entry)
+        return self.entry is not None and self.entry.is_file
 
 
 class _Directories:
@@ -64,24 +64,19 @@ def locate_directories(appends: Appends) -> dict[str, str]:
     for load in appends.list_loads():
         if load.source is None or load.source in directories:
             continue
-        names = [content["name"] for _, content in appends.tokens.get(load.id, ()) if ledger.is_file_entry(content)]
+        names = [entry.name for entry in appends.get_entries(load.id) if entry.is_file]
         paths = [spelling for path in load.files[:1] for spelling in (path, unquote(path))]
         found = [path.removesuffix(f"/{name}") for path in paths for name in names if path.endswith(f"/{name}")]
         if found:
             directories[load.source] = min(found, key=len)
-    for _, content in list_token_rows(appends):
-        kind, _, location = content.get("source", "").partition(" ")
+    for entry in appends.entries:
+        kind, _, location = entry.source.partition(" ")
         if kind == "directory" and (location.startswith("/") or "://" in location):
-            directories[content["source"]] = location
+            directories[entry.source] = location
     return directories
 
 
-def list_token_rows(appends: Appends) -> list[StoredRow]:
-    """List the tokens and ledger entries of all loads."""
-    return [stored for rows in appends.tokens.values() for stored in rows]
-
-
-def list_removals(appends: Appends, batches: Iterable[str], entries: Sequence[StoredRow]) -> list[Removal]:
+def list_removals(appends: Appends, batches: Iterable[str], entries: Sequence[LedgerRow]) -> list[Removal]:
     """Describe what leaves the log, in the order in which it was loaded.
 
     Args:
@@ -92,28 +87,27 @@ def list_removals(appends: Appends, batches: Iterable[str], entries: Sequence[St
     loads = {load.id: load for load in appends.list_loads()}
     directories = locate_directories(appends)
     listing = _Directories()
-    revisions = {(entry["source"], entry["name"], entry.get("revision", 0)) for _, entry in entries}
+    revisions = {(entry.source, entry.name, entry.revision) for entry in entries}
     removals = []
-    for row, entry in entries:
-        load = loads.get(row["batch"])
-        source = entry["source"]
-        if ledger.is_file_entry(entry) and not entry.get("skipped"):
-            path = f"{directories[source]}/{entry['name']}" if source in directories else None
-            is_overwritten = (source, entry["name"], entry.get("revision", 0) + 1) in revisions
-            removed = RemovedInput(entry["name"], source, row["batch"], _count_records(appends, row["batch"], path))
+    for entry in entries:
+        load = loads.get(entry.batch)
+        source = entry.source
+        if entry.is_file and not entry.is_skipped:
+            path = f"{directories[source]}/{entry.name}" if source in directories else None
+            is_overwritten = (source, entry.name, entry.revision + 1) in revisions
+            removed = RemovedInput(entry.name, source, entry.batch, _count_records(appends, entry.batch, path))
             removals.append(Removal(removed, is_overwritten or listing.lacks(path), entry, path))
         elif load is not None and load.position is not None:
             removed = RemovedInput(load.position, source, load.id, _count_records(appends, load.id))
             # A streaming query keeps its position in its own checkpoint.
             removals.append(Removal(removed, source.startswith("stream "), entry))
     for load in (loads[batch] for batch in batches if batch in loads):
-        has_source = any(content["type"] == ledger.ROW_TYPE for _, content in appends.tokens.get(load.id, ()))
-        if not has_source and not load.reverted:
+        if not appends.get_entries(load.id) and not load.reverted:
             removed = RemovedInput(_name_append(load), None, load.id, _count_records(appends, load.id))
             removals.append(Removal(removed, is_lost=True))
 
     ranks = {batch: rank for rank, batch in enumerate(reversed(loads))}
-    times = {row["batch"]: row["ms"] for row, _ in entries} | {row.batch: row.appended_ms for row in appends.rows}
+    times = {entry.batch: entry.appended_ms for entry in entries} | {row.batch: row.appended_ms for row in appends.rows}
 
     def get_place(removal: Removal) -> tuple[int, int, int, str]:
         batch = removal.input.load
@@ -146,38 +140,38 @@ def find_lost_files(log: TopicLog) -> list[RemovedInput]:
     files = withdrawn.read_withdrawn_files(log)
     listing = _Directories()
     newest_dumps = {
-        entry["source"]: entry.get("dump") or entry["name"]
-        for _, entry in sorted([*files.pending, *files.loaded], key=_get_age)
-        if entry.get("compared") == ledger.DUMP
+        entry.source: entry.dump or entry.name
+        for entry in sorted([*files.pending, *files.loaded], key=_get_age)
+        if entry.compared == ledger.DUMP
     }
     gone = [
-        (row, entry)
-        for row, entry in sorted(files.pending, key=_get_age)
-        if entry.get("compared") != ledger.DUMP or newest_dumps[entry["source"]] in (entry.get("dump"), entry["name"])
-        if listing.lacks(entry.get("path"))
+        entry
+        for entry in sorted(files.pending, key=_get_age)
+        if entry.compared != ledger.DUMP or newest_dumps[entry.source] in (entry.dump, entry.name)
+        if listing.lacks(entry.path)
     ]
     groups = _count_quarantined(log) if gone else {}
     lost = []
-    for row, entry in gone:
-        is_dump = entry.get("compared") == ledger.DUMP
+    for entry in gone:
+        is_dump = entry.compared == ledger.DUMP
         own = [
             group
-            for group in groups.get(row["batch"], ())
-            if is_dump or group["file"] is None or entry["path"] in (group["file"], unquote(group["file"]))
+            for group in groups.get(entry.batch, ())
+            if is_dump or group["file"] is None or entry.path in (group["file"], unquote(group["file"]))
         ]
-        if not own and (entry["records"] or not is_dump):
+        if not own and (entry.records or not is_dump):
             continue
         requeue = None
         # The records of a dump are only its differences from the rows that it met.
         if not is_dump and own[0]["file"] is not None:
             requeue = spell_command("quarantine requeue", log.name, source=own[0]["source"], file=own[0]["file"])
         records = sum(group["records"] for group in own)
-        lost.append(RemovedInput(entry["name"], entry["source"], row["batch"], records, requeue))
+        lost.append(RemovedInput(entry.name, entry.source, entry.batch, records, requeue))
     return lost
 
 
-def _get_age(stored: StoredRow) -> tuple[int, str]:
-    return stored[1]["modified"], stored[1]["name"]
+def _get_age(file: LedgerRow) -> tuple[int, str]:
+    return file.modified_ns, file.name
 
 
 def _count_quarantined(log: TopicLog) -> dict[str, list[dict[str, Any]]]:

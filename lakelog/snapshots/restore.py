@@ -28,7 +28,7 @@ from lakelog.log import batch_rows, bronze, state, withdrawn
 from lakelog.log.batch_rows import BatchRows
 from lakelog.log.loads import Appends
 from lakelog.log.truncation import Truncation, truncate_tail
-from lakelog.log.withdrawn import LedgerChanges
+from lakelog.log.withdrawn import LedgerChanges, RestorePoint
 from lakelog.metadata import inspection
 from lakelog.metadata.log_rows import build_control_frame
 from lakelog.metadata.progress import Progress, read_progress
@@ -112,15 +112,15 @@ class RestorePlan:
     def plan_ledger(self, log: TopicLog, end: LogEnd, appends: Appends) -> LedgerChanges:
         """Plan the changes to the tokens and the ledger of the log at ``end``, whose ``appends`` are given."""
         assert self.epoch is not None
-        rows = removed_inputs.list_token_rows(appends)
+        rows = appends.token_rows
         directories = removed_inputs.locate_directories(appends)
         if self.reinstatement is None:
             # Only a restore withdraws entries, and it starts an epoch.
             rows += withdrawn.read_withdrawn_rows(log, end.version) if end.epoch else []
-            points = {index: (cut.leave, cut.end, self.last.get(index)) for index, cut in self.cuts.items()}
+            points = {index: RestorePoint(cut.leave, cut.end, self.last.get(index)) for index, cut in self.cuts.items()}
             return withdrawn.compute_ledger_changes(rows, points, self.epoch, directories)
         version = self.reinstatement.version
-        earlier = removed_inputs.list_token_rows(Appends(log, version))
+        earlier = Appends(log, version).token_rows
         earlier += withdrawn.read_withdrawn_rows(log, version) if self.reinstatement.is_undo else []
         return withdrawn.compute_ledger_return(
             rows,
@@ -259,7 +259,7 @@ def _truncate_log(
         earlier = {} if plan.reinstatement is None else plan.reinstatement.read_tails(log)
         changes = plan.plan_ledger(log, end, appends)
         states = {}
-        control_rows = list(changes.written)
+        control_rows = [row.encode() for row in changes.written]
         for index, cut in sorted(plan.cuts.items()):
             before = end.tails[index].state
             batch = plan.batches.get(index, intent.id)

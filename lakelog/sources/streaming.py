@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
@@ -15,6 +15,7 @@ from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.log import ledger, withdrawn
 from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.mapping import RowMapping
 from lakelog.model.spark_functions import F
 from lakelog.quality import quarantine
@@ -117,14 +118,14 @@ def require_not_rewound(topic: Topic, query: str, number: int) -> None:
         )
 
 
-def _find_quarantined_batches(topic: Topic, missing: Mapping[int, Sequence[Mapping[str, Any]]]) -> list[int]:
+def _find_quarantined_batches(topic: Topic, missing: Mapping[int, Sequence[LedgerRow]]) -> list[int]:
     """Return the batches that still have quarantined records, given each batch's withdrawn ledger entries."""
     ranges = [
-        (number, int(index), first, end, begun, ended)
+        (number, index, first, end, begun, ended)
         for number, entries in missing.items()
         for entry in entries
-        for index, (first, end) in entry["offsets"].items()
-        for begun, ended in entry["lives"]
+        for index, (first, end) in entry.spans.items()
+        for begun, ended in entry.lives
     ]
     log = topic.log
     if not ranges or not quarantine.exists(log):
@@ -146,8 +147,8 @@ def _find_quarantined_batches(topic: Topic, missing: Mapping[int, Sequence[Mappi
 
 
 def find_rewound_batches(
-    withdrawn_entries: Sequence[Mapping[str, Any]], known: Collection[str], number: int
-) -> dict[int, list[Mapping[str, Any]]]:
+    withdrawn_entries: Sequence[LedgerRow], known: Collection[str], number: int
+) -> dict[int, list[LedgerRow]]:
     """Group by batch number the withdrawn entries of earlier batches that are not back in the log.
 
     Args:
@@ -155,10 +156,10 @@ def find_rewound_batches(
         known: The names of its entries in the ledger.
         number: The batch about to be appended.
     """
-    batches: dict[int, list[Mapping[str, Any]]] = {}
+    batches: dict[int, list[LedgerRow]] = {}
     for entry in withdrawn_entries:
-        earlier = int(entry["more"].get("number", entry["name"].removeprefix("batch ")))
-        if earlier < number and entry["name"] not in known:
+        earlier = int(entry.position.get("number", entry.name.removeprefix("batch ")))
+        if earlier < number and entry.name not in known:
             batches.setdefault(earlier, []).append(entry)
     return dict(sorted(batches.items()))
 

@@ -9,6 +9,7 @@ import pytest
 
 from lakelog import InvalidRequest, Lake
 from lakelog.log.loads import _describe_position
+from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.loads import BatchRow
 from lakelog.sources.append import append_from
 from lakelog.sources.files.directory import DirectorySource
@@ -87,7 +88,7 @@ def test_loads_follow_restores(lake, tmp_path, monkeypatch, reader):
     ],
 )
 def test_source_positions(name, more, text):
-    assert _describe_position({"name": name, "more": more}) == text
+    assert _describe_position(LedgerRow(16, 0, 0, "batch", 0, {"name": name, "more": more})) == text
 
 
 def test_a_reverted_file_leaves_the_other_ranges():

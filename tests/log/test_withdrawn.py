@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import json
-from typing import Any
 
-from lakelog.log.withdrawn import compute_ledger_changes
-from lakelog.metadata.log_rows import WITHDRAWN_SEGMENT
+from lakelog.log.ledger import mark_reverted
+from lakelog.log.stored_rows import LedgerRow, StoredRow, decode_row
+from lakelog.log.withdrawn import RestorePoint, compute_ledger_changes
 
-Rows = list[tuple[dict[str, Any], dict[str, Any]]]
+Rows = list[LedgerRow]
 
 
-def make_ledger_entry(name: str, epoch: int, low: int, high: int) -> tuple[dict[str, Any], dict[str, Any]]:
+def make_ledger_entry(name: str, epoch: int, low: int, high: int) -> LedgerRow:
     """Build a ledger entry as an append would write it."""
     control = {
         "type": "source",
@@ -21,24 +21,21 @@ def make_ledger_entry(name: str, epoch: int, low: int, high: int) -> tuple[dict[
         "offsets": {"0": [low, high]},
         "records": high - low,
     }
-    return {"segment": 16, "offset": ord(name), "epoch": epoch, "batch": name, "ms": 1}, control
+    return LedgerRow(16, ord(name), epoch, name, 1, control)
 
 
 def simulate_restore(rows: Rows, *, leave: int, end: int, epoch: int, number: int) -> Rows:
     """Return the log's rows after a restore."""
-    gone, written = compute_ledger_changes(rows, {0: (leave, end, epoch)}, number)
-    left = [(row, control) for row, control in rows if (row["segment"], row["offset"], row["batch"]) not in gone]
-    for _, segment, offset, _, row_epoch, batch, control in written:
-        left.append(
-            ({"segment": segment, "offset": offset, "epoch": row_epoch, "batch": batch, "ms": 2}, json.loads(control))
-        )
+    gone, written = compute_ledger_changes(rows, {0: RestorePoint(leave, end, epoch)}, number)
+    left = [row for row in rows if row.address not in gone]
+    for row in written:
+        columns = ("partition", "segment", "offset", "tombstone", "epoch", "batch", "control")
+        left.append(decode_row(dict(zip(columns, row.encode(), strict=True), ms=2)))
     return left
 
 
 def list_entries(rows: Rows) -> list[tuple[str, list[int]]]:
-    return sorted(
-        (control["name"], control["offsets"]["0"]) for row, control in rows if row["segment"] != WITHDRAWN_SEGMENT
-    )
+    return sorted((row.name, list(row.spans[0])) for row in rows if not row.is_withdrawn)
 
 
 def test_entries_follow_their_records() -> None:
@@ -48,7 +45,7 @@ def test_entries_follow_their_records() -> None:
     assert list_entries(rows) == [("a", [0, 5])]
     rows = simulate_restore(rows, leave=5, end=10, epoch=0, number=2)
     assert list_entries(rows) == [("a", [0, 5]), ("b", [5, 10])]
-    assert [control["taken"] for row, control in rows if row["segment"] == 16 and control["name"] == "b"] == [1]
+    assert [row.taken_ms for row in rows if row.segment == 16 and row.name == "b"] == [1]
 
     # Restore back again. This branch ingests c, and b a second time, and ends at 3@12.
     rows = simulate_restore(rows, leave=5, end=5, epoch=0, number=3)
@@ -65,14 +62,18 @@ def test_entries_follow_their_records() -> None:
     # An intent from an older release has no epochs, so nothing is reinstated.
     rows = simulate_restore(rows, leave=0, end=0, epoch=0, number=8)
     assert list_entries(rows) == []
-    assert compute_ledger_changes(rows, {0: (0, 10, None)}, 9) == ([], [])
+    assert compute_ledger_changes(rows, {0: RestorePoint(0, 10, None)}, 9) == ([], [])
 
 
 def test_tokens_are_not_reinstated() -> None:
-    row = {"segment": 3, "offset": 9, "epoch": 0, "batch": "t", "ms": 1}
-    assert compute_ledger_changes(
-        [(row, {"type": "token", "digest": "t", "offsets": {"0": [5, 6]}})], {0: (5, 5, 0)}, 1
-    ) == (
-        [(3, 9, "t")],
-        [],
-    )
+    row = StoredRow(3, 9, 0, "t", 1, {"type": "token", "digest": "t", "offsets": {"0": [5, 6]}})
+    assert compute_ledger_changes([row], {0: RestorePoint(5, 5, 0)}, 1) == ([(3, 9, "t")], [])
+
+
+def test_unknown_fields_survive_restores_and_reverts() -> None:
+    loaded = make_ledger_entry("a", 0, 0, 5).with_fields(content="sha", of_a_later_release={"x": [1, None]})
+    rows = simulate_restore([loaded], leave=0, end=0, epoch=0, number=1)
+    withdrawn, reinstated = simulate_restore(rows, leave=0, end=5, epoch=0, number=2)
+    assert withdrawn.content == {**loaded.content, "taken": 1, "lives": [[0, 1]], "segment": 16}
+    assert reinstated.content == {**loaded.content, "taken": 1, "lives": [[0, 1]]}
+    assert json.loads(mark_reverted(reinstated).encode()[-1])["of_a_later_release"] == {"x": [1, None]}

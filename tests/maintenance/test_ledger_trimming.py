@@ -9,6 +9,7 @@ from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.loads import Appends
 from lakelog.log.source_positions import find_superseded
+from lakelog.log.stored_rows import LedgerRow
 from lakelog.maintenance import ledger_trimming
 from lakelog.sources.jdbc.state import ReadState, read_last_state
 from lakelog.sources.kafka import offsets
@@ -66,13 +67,17 @@ def test_superseded_entries_of_each_kind(states, superseded):
 def select_unneeded(restore_points=(), epochs=(0, 0, 0, 0), **fields):
     """Return which of four loads, of one record each, need no entry."""
     entries = [
-        (
-            {"ms": number, "epoch": epoch},
-            {"source": "s", "offsets": {"0": [number, number + 1]}, "more": {"to": number}, **fields},
+        LedgerRow(
+            segment=16,
+            offset=number,
+            epoch=epoch,
+            batch=str(number),
+            appended_ms=number,
+            content={"source": "s", "offsets": {"0": [number, number + 1]}, "more": {"to": number}, **fields},
         )
         for number, epoch in enumerate(epochs)
     ]
-    return [row["ms"] for row in ledger_trimming.select_unneeded(entries, restore_points)]
+    return [row.appended_ms for row in ledger_trimming.select_unneeded(entries, restore_points)]
 
 
 def test_the_last_entry_of_each_snapshot_and_epoch_stays():
@@ -102,7 +107,7 @@ def test_maintain_trims_the_ledger_and_a_restore_finds_its_position(lake, clock,
             native.append([{"key": "k", "value": str(number)}], token=token)
 
     def list_stored():
-        return sorted(content["name"] for rows in Appends(topic.log).tokens.values() for _, content in rows)
+        return sorted(entry.name for entry in Appends(topic.log).entries)
 
     native.append([{"key": "f", "value": "x"}], token=SourceToken.of("folder", [LedgerEntry("a.csv", 1, "digest")]))
     load(1, 2, 3)

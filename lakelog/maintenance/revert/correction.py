@@ -22,6 +22,7 @@ from lakelog.latest.partial import complete_again
 from lakelog.log import ledger
 from lakelog.log.ledger import Placement, SourceToken
 from lakelog.log.loads import Appends
+from lakelog.log.stored_rows import LedgerRow
 from lakelog.maintenance.revert.evidence import Evidence, is_compacted, recover
 from lakelog.maintenance.revert.places import LoadOrder, Part, Place
 from lakelog.maintenance.revert.target import is_named
@@ -173,10 +174,8 @@ def _place_late_file(
     keys = set(placement.later)
     appends = order.appends
     is_lost = any(
-        ledger.get_key(content) in keys
-        for batch, rows in appends.tokens.items()
-        for _, content in rows
-        if content.get("source") == source and content["records"] and _has_lost_rows(appends, batch, content["offsets"])
+        entry.source == source and entry.key in keys and entry.records and _has_lost_rows(appends, entry)
+        for entry in appends.entries
     )
     if is_lost:
         everything = [OffsetRange("", index, 0, stop, 0) for index, stop in end.ends().items() if stop]
@@ -202,28 +201,24 @@ def _place_late_file(
     )
 
 
-def _has_lost_rows(appends: Appends, batch: str, offsets: Mapping[str, Sequence[int]]) -> bool:
+def _has_lost_rows(appends: Appends, entry: LedgerRow) -> bool:
     """Return whether a load was removed from any of the partitions that its ledger entry names."""
-    remaining = {row.partition for row in appends.batches.get(batch, ())}
-    return not remaining or any(first < end and int(index) not in remaining for index, (first, end) in offsets.items())
+    remaining = {row.partition for row in appends.batches.get(entry.batch, ())}
+    return not remaining or not remaining.issuperset(entry.offsets)
 
 
 def _is_entry_of(order: LoadOrder, part: Part, token: SourceToken | None) -> bool:
     """Return whether a reverted file is the token's, whose directory may have moved since."""
     if token is None or not is_named(part.path or "", token.entries[0].name):
         return False
-    contents = [content for _, content in order.appends.tokens.get(part.load.id, ())]
-    return any((entry.get("source"), entry.get("name")) == (token.source, token.entries[0].name) for entry in contents)
+    entries = order.appends.get_entries(part.load.id)
+    return any(entry.source == token.source and entry.name == token.entries[0].name for entry in entries)
 
 
 def _guess_place(order: LoadOrder, end: LogEnd, paths: Sequence[str], token: SourceToken) -> Correction | None:
     """Describe the correction of a load that a restore, retention or a copy has taken out of the log."""
-    epochs = [
-        row["epoch"]
-        for rows in order.appends.tokens.values()
-        for row, content in rows
-        if content.get("reverted") and content["name"] == token.entries[0].name
-    ]
+    name = token.entries[0].name
+    epochs = [entry.epoch for entry in order.appends.entries if entry.is_reverted and entry.name == name]
     rows = order.appends.rows
     if any(end.starts().values()) or any("copy_of" in row.content for row in rows):
         later = [OffsetRange("", index, 0, stop, 0) for index, stop in end.ends().items() if stop]

@@ -47,11 +47,10 @@ def list_dumps(appends: Appends) -> list[Dump]:
 def _list_empty_dumps(appends: Appends) -> Iterator[Dump]:
     # A copy has its original's tokens, but those dumps came before its records.
     copied_ms = max((row.appended_ms for row in appends.rows if "copy_of" in row.content), default=-1)
-    for batch, rows in appends.tokens.items():
-        for row, content in rows:
-            if WHOLE in content and not content.get("reverted") and row["ms"] > copied_ms:
-                starts = {int(index): first for index, (first, _) in content["offsets"].items()}
-                yield Dump(batch, content[WHOLE], starts, row["ms"], is_empty=True)
+    for row in appends.token_rows:
+        if row.empty_dump_files is not None and not row.is_reverted and row.appended_ms > copied_ms:
+            starts = {index: span.first for index, span in row.spans.items()}
+            yield Dump(row.batch, row.empty_dump_files, starts, row.appended_ms, is_empty=True)
 
 
 def _is_whole(appends: Appends, batch: str) -> bool:
@@ -61,7 +60,7 @@ def _is_whole(appends: Appends, batch: str) -> bool:
     if WHOLE in content:
         return True
     # Releases up to 0.5 wrote no mark, and left out late rows. Without versions, no row is late.
-    is_correction = any(entry.get("compared") == ledger.CORRECTION for _, entry in appends.tokens.get(batch, ()))
+    is_correction = any(entry.compared == ledger.CORRECTION for entry in appends.get_entries(batch))
     return bool(content["dump"]) and not appends.has_versions and not is_correction
 
 

@@ -2,64 +2,57 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from lakelog.log import ledger
-from lakelog.log.append_conditions import WHOLE
 from lakelog.log.loads import Appends
+from lakelog.log.stored_rows import LedgerRow, StoredRow
 from lakelog.maintenance.revert.target import Target, is_named
 
-# A stored control row, and its content.
-Entry = tuple[dict[str, Any], dict[str, Any]]
 
-
-def plan_entries(target: Target, *, reload: bool) -> list[Entry]:
-    """Return the rows to rewrite, each with its new content. With ``reload``, the files are to be loaded again."""
+def plan_entries(target: Target, *, reload: bool) -> list[StoredRow]:
+    """Return the rows to rewrite, with their new content. With ``reload``, the files are to be loaded again."""
     appends = target.appends
     reloads = list_reloads(target) if reload else []
-    planned = [
-        (stored, {**_mark_file(appends, stored, content), "reload": True})
-        for stored, content in reloads
-        if not content.get("reload")
+    planned: list[StoredRow] = [
+        _mark_file(appends, file).with_fields(reload=True) for file in reloads if not file.is_reloading
     ]
-    for stored, content in _list_file_entries(target):
+    for file in _list_file_entries(target):
         # A plain revert also takes back a pending reload.
-        if (content.get("reload") or not content.get("reverted")) and (stored, content) not in reloads:
-            planned.append((stored, _mark_file(appends, stored, content)))
+        if (file.is_reloading or not file.is_reverted) and file not in reloads:
+            planned.append(_mark_file(appends, file))
     for batch in target.choice:
-        for stored, content in appends.tokens.get(batch, ()):
-            if WHOLE in content and not ledger.is_file_entry(content) and not content.get("reverted"):
-                planned.append((stored, {**content, "reverted": True}))
+        for row in appends.tokens.get(batch, ()):
+            is_file = isinstance(row, LedgerRow) and row.is_file
+            if row.empty_dump_files is not None and not is_file and not row.is_reverted:
+                planned.append(row.with_fields(reverted=True))
     return planned
 
 
-def list_reloads(target: Target) -> list[Entry]:
-    """List the newest entry under the name of each chosen file, unless it is that of a later load with records."""
+def list_reloads(target: Target) -> list[LedgerRow]:
+    """List the newest entry under the name of each chosen file, unless a later load with records has the name."""
     chosen = _list_file_entries(target)
-    entries = [pair for rows in target.appends.tokens.values() for pair in rows if ledger.is_file_entry(pair[1])]
-    entries.sort(key=lambda pair: (pair[1].get("revision", 0), pair[0]["ms"]))
-    newest = {(content["source"], content["name"]): (stored, content) for stored, content in entries}
-    names = {(content["source"], content["name"]) for _, content in chosen}
-    return [pair for name, pair in newest.items() if name in names and (pair in chosen or not pair[1]["records"])]
+    files = [entry for entry in target.appends.entries if entry.is_file]
+    files.sort(key=lambda file: (file.revision, file.appended_ms))
+    newest = {(file.source, file.name): file for file in files}
+    names = {(file.source, file.name) for file in chosen}
+    return [file for name, file in newest.items() if name in names and (file in chosen or not file.records)]
 
 
-def _list_file_entries(target: Target) -> list[Entry]:
+def _list_file_entries(target: Target) -> list[LedgerRow]:
     chosen = []
     for batch, paths in target.choice.items():
-        entries = [pair for pair in target.appends.tokens.get(batch, ()) if ledger.is_file_entry(pair[1])]
+        files = [entry for entry in target.appends.get_entries(batch) if entry.is_file]
         if paths is not None:
             # Both a.csv and day/a.csv end the path /in/day/a.csv.
-            matches = ([pair for pair in entries if is_named(path, pair[1]["name"])] for path in paths)
-            entries = [max(pairs, key=lambda pair: len(pair[1]["name"])) for pairs in matches if pairs]
-        chosen += entries
+            matches = [[file for file in files if is_named(path, file.name)] for path in paths]
+            files = [max(named, key=lambda file: len(file.name)) for named in matches if named]
+        chosen += files
     return chosen
 
 
-def _mark_file(appends: Appends, stored: dict[str, Any], content: dict[str, Any]) -> dict[str, Any]:
-    """Mark a file as reverted. If it has no offsets to give it a place among the loads, its name has to."""
-    marked = ledger.mark_reverted(content, stored["ms"])
-    marked.pop("reload", None)
+def _mark_file(appends: Appends, file: LedgerRow) -> LedgerRow:
+    """Mark a file as reverted. Without a load in the log, only the file's name can give a correction its place."""
+    marked = ledger.mark_reverted(file).without_fields("reload")
     # A copy no longer knows which records came from which file.
-    if stored["batch"] in appends.batches or any("copy_of" in row.content for row in appends.rows):
+    if file.batch in appends.batches or any("copy_of" in row.content for row in appends.rows):
         return marked
-    return {**marked, "unplaced": True}
+    return marked.with_fields(unplaced=True)

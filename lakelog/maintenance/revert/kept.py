@@ -88,7 +88,7 @@ def _add_quarantined(log: TopicLog, target: Target, rows: DataFrame) -> DataFram
     gated = [
         dump.id
         for dump in target.later_dumps
-        if any(content["type"] == QUARANTINED for _, content in target.appends.tokens.get(dump.id, ()))
+        if any(row.type == QUARANTINED for row in target.appends.tokens.get(dump.id, ()))
     ]
     if not gated or not quarantine.exists(log):
         return rows

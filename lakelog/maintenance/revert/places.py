@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from urllib.parse import unquote
 
 from lakelog.log import ledger
 from lakelog.log.loads import Appends
+from lakelog.log.stored_rows import StoredRow
 from lakelog.maintenance.revert.target import is_named
 from lakelog.model.loads import Load, OffsetRange
 
@@ -63,10 +64,10 @@ class LoadOrder:
 
     def _find_place(self, part: Part, earlier: Sequence[Part]) -> Place:
         """Return a part's own place, unless its ledger entry names a file that it went before."""
-        for _, content in self.appends.tokens.get(part.load.id, ())[:1]:
-            if "before" in content:
+        for entry in self.appends.get_entries(part.load.id)[:1]:
+            if entry.placed_before is not None:
                 for other in earlier:
-                    if self._has_entry(other, [content["source"]], {content["before"]}):
+                    if self._has_entry(other, [entry.source], {entry.placed_before}):
                         load, file = other.place
                         ahead = [item.place.file for item in earlier if Place(load, -1) < item.place < other.place]
                         return Place(load, (max(ahead, default=-1) + file) / 2)
@@ -78,13 +79,12 @@ class LoadOrder:
 
     def _has_entry(self, part: Part, sources: Collection[str], keys: Collection[str]) -> bool:
         base = unquote(part.path or "").rpartition("/")[2]
-        rows = self.appends.tokens.get(part.load.id, ())
-        entries = [content for _, content in rows if content.get("source") in sources]
+        entries = [entry for entry in self.appends.get_entries(part.load.id) if entry.source in sources]
         if part.path is not None and len(entries) > 1:
             # Both a.csv and day/a.csv end the path /in/day/a.csv.
-            named = [entry for entry in entries if entry["name"].endswith(base) and is_named(part.path, entry["name"])]
-            entries = sorted(named, key=lambda entry: len(entry["name"]))[-1:]
-        return any(ledger.get_key(entry) in keys for entry in entries)
+            named = [entry for entry in entries if entry.name.endswith(base) and is_named(part.path, entry.name)]
+            entries = sorted(named, key=lambda entry: len(entry.name))[-1:]
+        return any(entry.key in keys for entry in entries)
 
     def _split_loads(self) -> Iterator[Part]:
         for index, load in enumerate(reversed(self.appends.list_loads())):
@@ -126,18 +126,15 @@ class LoadOrder:
     def list_empty_comparisons(self, after: Part, *, without: Collection[str] = ()) -> list[str]:
         """List the kind of each later dump or correction that appended nothing, and so left only its token."""
         ends = {index: end for index, (_, end) in after.load.offsets.items()}
-        contents = [
-            content for batch, rows in self.appends.tokens.items() if batch not in without for _, content in rows
-        ]
         return [
-            content.get("compared", ledger.DUMP)
-            for content in contents
-            if _is_empty_comparison(content)
-            and all(content["offsets"].get(str(index), [end])[0] >= end for index, end in ends.items())
+            row.compared or ledger.DUMP
+            for row in self.appends.token_rows
+            if row.batch not in without and _is_empty_comparison(row)
+            if all(span.first >= ends.get(index, 0) for index, span in row.spans.items())
         ]
 
 
-def _is_empty_comparison(content: Mapping[str, Any]) -> bool:
-    # Of the tokens without records, only that of a sync has offsets.
-    is_comparison = content["type"] == "token" or "compared" in content
-    return is_comparison and not content["records"] and bool(content["offsets"]) and not content.get("reverted")
+def _is_empty_comparison(row: StoredRow) -> bool:
+    # A token without records has offsets only if a sync wrote it.
+    is_comparison = row.token is not None or bool(row.compared)
+    return is_comparison and not row.records and bool(row.spans) and not row.is_reverted

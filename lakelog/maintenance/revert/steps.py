@@ -158,10 +158,9 @@ def _update_log(log: TopicLog, intent: Intent, end: LogEnd, target: Target, kept
             row.partition, row.segment, row.end - 1, row.epoch, row.revert(ranges, at, kept.ranges), row.batch
         )
         written.append((rewritten, row.appended_ms))
-    for stored, marked in plan_entries(target, reload=intent.arguments.get("reload", False)):
-        place = (TOKEN_PARTITION, stored["segment"], stored["offset"])
-        removed.append((*place, stored["offset"], stored["batch"], True))
-        written.append((build_control_row(*place, stored["epoch"], marked, stored["batch"]), stored["ms"]))
+    for entry in plan_entries(target, reload=intent.arguments.get("reload", False)):
+        removed.append((TOKEN_PARTITION, entry.segment, entry.offset, entry.offset, entry.batch, True))
+        written.append((entry.encode(), entry.appended_ms))
     if not removed:
         # The token of an empty dump has expired since the revert was planned.
         state.complete_intent(log, intent, now=now)

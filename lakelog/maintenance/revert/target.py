@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
 from lakelog.errors import InvalidRequest, NotFound
-from lakelog.log.append_conditions import WHOLE
 from lakelog.log.loads import Appends
+from lakelog.log.stored_rows import select_entries
 from lakelog.maintenance.revert.dumps import Dump, find_repeats, list_dumps
 from lakelog.metadata.log_rows import any_of
 from lakelog.model.config import did_you_mean
@@ -110,12 +110,12 @@ def list_revertible(appends: Appends) -> list[Load]:
     """List the loads, the dumps that changed nothing, and the reverted files that only the ledger has; newest first."""
     others = []
     for batch, rows in appends.tokens.items():
-        dump = next((content for _, content in rows if WHOLE in content), None)
-        reverted = [content for _, content in rows if content.get("reverted")]
+        dump = next((row.empty_dump_files for row in rows if row.empty_dump_files is not None), None)
+        reverted = [row for row in rows if row.is_reverted]
         if batch in appends.batches or (dump is None and not reverted):
             continue
-        files = [content["name"] for content in reverted] if dump is None else dump[WHOLE]
-        time = as_datetime(rows[0][0]["ms"])
+        files = [entry.name for entry in select_entries(reverted)] if dump is None else dump
+        time = as_datetime(rows[0].appended_ms)
         load = Load(batch, time, source=None, files=files, position=None, token=None, records=0, offsets={})
         others.append(replace(load, reverted=True, reverted_files=files) if reverted else load)
     return sorted([*others, *appends.list_loads()], key=lambda load: load.time, reverse=True)
@@ -135,7 +135,7 @@ def _match_dump(topic: str, appends: Appends, loads: Sequence[Load], name: str) 
     """Find a source's dump in parts by its name, such as ``2026-05-06/part-*``, or by its folder."""
 
     def has_name(load: Load) -> bool:
-        dumps = {entry["dump"] for _, entry in appends.tokens.get(load.id, ()) if "dump" in entry}
+        dumps = {entry.dump for entry in appends.get_entries(load.id) if entry.dump}
         return name in dumps or any(dump.rpartition("/")[0] == name.removesuffix("/") for dump in dumps if "/" in dump)
 
     matches = list(filter(has_name, loads))
@@ -163,9 +163,8 @@ def _match_id(topic: str, appends: Appends, loads: Sequence[Load], name: str) ->
         )
     if not matches:
         known = sorted({path.rpartition("/")[2] for load in loads for path in load.files})
-        entries = [content for rows in appends.tokens.values() for _, content in rows if "name" in content]
         # The name of a file that was loaded is no misspelling, and a similar one is probably that of a good file.
-        was_loaded = any(is_named(entry["name"], name) or is_named(name, entry["name"]) for entry in entries)
+        was_loaded = any(is_named(entry.name, name) or is_named(name, entry.name) for entry in appends.entries)
         hint = (
             " Its source has read it, but the log has none of its records." if was_loaded else did_you_mean(name, known)
         )

@@ -123,7 +123,7 @@ def find_new_files(
 def _read_withdrawn(topic: Topic, source: DirectorySettings) -> dict[str, int]:
     """Return when each file that a restore removed was first loaded."""
     entries = [entry for name in source.identities for entry in withdrawn.read_withdrawn_entries(topic.log, name)]
-    times = [(entry["name"], entry.get("taken", 0)) for entry in entries if not entry.get("skipped")]
+    times = [(entry.name, entry.taken_ms) for entry in entries if not entry.is_skipped]
     return dict(sorted(times, reverse=True))
 
 

@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from lakelog import BatchAppender, Lake, Refused
+from lakelog.log.stored_rows import LedgerRow
+from lakelog.metadata.log_rows import WITHDRAWN_SEGMENT
 from lakelog.sources import streaming
 
 
-def entry(number: int, *, epoch: int = 0) -> dict[str, Any]:
-    return {
+def entry(number: int, *, epoch: int = 0) -> LedgerRow:
+    content = {
         "name": f"batch {number}",
         "more": {"number": number},
         "offsets": {"0": [number, number + 1]},
         "lives": [[epoch, epoch + 1]],
     }
+    return LedgerRow(WITHDRAWN_SEGMENT, number, epoch, str(number), 0, content)
 
 
 def test_rewound_batches_are_found() -> None:
@@ -25,7 +26,7 @@ def test_rewound_batches_are_found() -> None:
     assert {number: len(lives) for number, lives in rewound.items()} == {2: 1, 3: 2}
     assert list(rewound) == [2, 3]
     assert streaming.find_rewound_batches(aside, {}, 1) == {}, "the query sends these again"
-    assert list(streaming.find_rewound_batches([{**entry(4), "more": {}}], {}, 5)) == [4], (
+    assert list(streaming.find_rewound_batches([entry(4).with_fields(more={})], {}, 5)) == [4], (
         "older entries have no number"
     )
 
