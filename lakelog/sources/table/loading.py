@@ -43,7 +43,7 @@ def ingest(topic: Topic, source: TableSettings, *, on_progress: ProgressCallback
     position = find_position(topic, source)
     consumed = position.taken
     try:
-        if are_due_to_pass(position.commits.values()):
+        if are_due_to_pass(source, position.commits.values()):
             entry = LedgerEntry(str(consumed), 0, position.identity, more={"to": max(position.commits)})
             if try_record(topic, SourceToken.of(source.identity, [entry]), position.epoch) is not None:
                 consumed = max(position.commits)

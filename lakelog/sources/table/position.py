@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import NOTHING_WRITTEN, Refused
 from lakelog.log import ledger
@@ -12,7 +12,7 @@ from lakelog.log.ledger import LedgerEntry
 from lakelog.metadata.commit_metadata import describe_commit
 from lakelog.metadata.tail import read_log_end
 from lakelog.sources.moved import require_unmoved
-from lakelog.sources.table.commits import changes_rows, is_append, is_unlabeled
+from lakelog.sources.table.commits import is_append, is_unlabeled, needs_load
 from lakelog.sources.table.settings import TableSettings
 from lakelog.storage import tables
 from lakelog.storage.session_conf import run_foreign_query
@@ -36,11 +36,12 @@ class TablePosition:
     Attributes:
         identity: The table's id.
         taken: The last consumed version, or None before the first load.
-        versions: The later versions that changed rows.
+        versions: The later versions that may have records.
         epoch: The log epoch in which the position is valid. A restore rewinds it.
         rewrites: A description of each of those versions that is not known to be a plain append.
         unlabeled: Those among ``rewrites`` whose writer did not say whether it appended.
         commits: The rows of the history after ``taken``, by version.
+        detail: The result of ``DESCRIBE DETAIL``.
     """
 
     identity: str
@@ -50,6 +51,7 @@ class TablePosition:
     rewrites: dict[int, str]
     unlabeled: Collection[int] = ()
     commits: Mapping[int, Row] = field(default_factory=dict)
+    detail: Mapping[str, Any] = field(default_factory=dict)
 
 
 def find_position(topic: Topic, source: TableSettings) -> TablePosition:
@@ -62,7 +64,8 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
     """
     end = read_log_end(topic.log)
     with run_foreign_query(topic.spark):
-        identity = tables.read_table_id(topic.spark, source.ref)
+        detail = tables.read_detail(topic.spark, source.ref)
+    identity = str(detail["id"])
     last = read_last_entry(topic, source)
     if last is None:
         require_unmoved(
@@ -107,11 +110,11 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
             name="SOURCE_EXPIRED",
             source=str(source),
         )
-    versions = [version for version in wanted if changes_rows(commits[version])]
+    versions = [version for version in wanted if needs_load(source, commits[version])]
     rewrites = {version: describe_commit(commits[version]) for version in versions if not is_append(commits[version])}
     unlabeled = [version for version in rewrites if is_unlabeled(commits[version])]
     later = {version: commits[version] for version in wanted}
-    return TablePosition(identity, consumed, versions, end.epoch, rewrites, unlabeled, later)
+    return TablePosition(identity, consumed, versions, end.epoch, rewrites, unlabeled, later, detail.asDict())
 
 
 def read_last_entry(topic: Topic, source: TableSettings) -> LedgerEntry | None:

@@ -9,13 +9,14 @@ from typing import TYPE_CHECKING, ClassVar
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import TableRef
 from lakelog.model.toml_tables import SettingType
-from lakelog.sources.protocol import (
-    Source,
-    list_identities,
-)
+from lakelog.sources.protocol import Source, list_identities, normalize_location
 
 if TYPE_CHECKING:
     pass
+
+# The values of ``removed_rows``.
+IGNORE = "ignore"
+DELETE = "delete"
 
 
 @dataclass(frozen=True)
@@ -27,10 +28,16 @@ class TableSettings(Source):
         starting_version: No earlier version is read, even after a restore. By default, the first read takes all rows.
         reload_without_feed: Reload the table when a version changed rows and has no change data feed.
         declared: The ledger keys of all the topic's sources, if this one is from lakelog.toml.
+        removed_rows: Whether a key is deleted when its last row leaves the table. None deletes it too, but warns or
+            stops if the table looks like events.
     """
 
     KIND: ClassVar[str] = "table"
-    SETTINGS: ClassVar[Mapping[str, SettingType]] = {"starting_version": int, "reload_without_feed": bool}
+    SETTINGS: ClassVar[Mapping[str, SettingType]] = {
+        "starting_version": int,
+        "reload_without_feed": bool,
+        "removed_rows": str,
+    }
 
     table: str
     name: str | None = None
@@ -38,6 +45,7 @@ class TableSettings(Source):
     reload_without_feed: bool = False
     mapping: RowMapping = RowMapping()
     declared: tuple[str, ...] = field(default=(), compare=False)
+    removed_rows: str | None = None
 
     @property
     def identity(self) -> str:
@@ -53,6 +61,14 @@ class TableSettings(Source):
     def ref(self) -> TableRef:
         """The table's path or catalog name."""
         return TableRef(path=self.table) if "/" in self.table else TableRef(name=tuple(self.table.split(".")))
+
+    def name_version(self, version: int) -> str:
+        """Return the name under which a load lists a version among its files, and under which it is reverted.
+
+        A file's name has a slash, so a catalog name gets a scheme. ``shop.bronze@v7`` is enough to refer to it.
+        """
+        table = f"delta:/{self.table}" if self.ref.path is None else normalize_location(self.table).rstrip("/")
+        return f"{table}@v{version}"
 
     def __str__(self) -> str:
         return self.table

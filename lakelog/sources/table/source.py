@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from lakelog.errors import InvalidConfig
 from lakelog.model.names import resolve_root
 from lakelog.model.results import Taken
 from lakelog.sources.protocol import (
@@ -13,7 +14,7 @@ from lakelog.sources.protocol import (
     ProgressCallback,
     ignore_progress,
 )
-from lakelog.sources.table.commits import are_due_to_pass, changes_rows
+from lakelog.sources.table.commits import are_due_to_pass, needs_load
 from lakelog.sources.table.loading import ingest, report_versions
 from lakelog.sources.table.position import (
     find_consumed_version,
@@ -21,7 +22,7 @@ from lakelog.sources.table.position import (
     get_version,
     read_last_entry,
 )
-from lakelog.sources.table.settings import TableSettings
+from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
 from lakelog.storage import tables
 from lakelog.storage.deltars.stores import explain_unreadable
 from lakelog.storage.deltars.table import Table
@@ -40,6 +41,11 @@ class TableSource(TableSettings):
     @classmethod
     def parse(cls, settings: Mapping[str, Any], where: str, folder: Any) -> TableSource:
         """Build a source from its table in lakelog.toml."""
+        if settings.get("removed_rows", IGNORE) not in (IGNORE, DELETE):
+            raise InvalidConfig(
+                f"{where}.removed_rows must be {IGNORE} or {DELETE}, got {settings['removed_rows']!r}.",
+                setting=f"{where}.removed_rows",
+            )
         return cls(**{**settings, "table": resolve_root(settings["table"], folder)})
 
     def check(self, topic: Topic) -> None:
@@ -54,9 +60,10 @@ class TableSource(TableSettings):
             return None
         count = table.version - (find_consumed_version(self, last) or 0)
         later: list[Any] = table.history(count) if count > 0 else []
-        if len(later) != count or are_due_to_pass(later):
+        if len(later) != count or are_due_to_pass(self, later):
             return None
-        return Backlog(sum(map(changes_rows, later)), None, report_versions(topic.name, self, [], get_version(last)))
+        pending = sum(needs_load(self, commit) for commit in later)
+        return Backlog(pending, None, report_versions(topic.name, self, [], get_version(last)))
 
     def read_digest(self, spark: SparkSession | None) -> str | None:
         """Return the id and version of a local table, or the newest commit of another if there is a session."""

@@ -1,0 +1,89 @@
+"""Tell a table of events, whose old rows are trimmed, from a table of current rows, whose removed rows are deletes."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from lakelog.errors import Refused
+from lakelog.metadata.commit_metadata import is_restore
+from lakelog.model.hints import locate_source_option, spell_command, spell_source_option
+from lakelog.sources.table.commits import changes_rows, is_append, is_removal
+from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
+from lakelog.storage import tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+EXAMINED_COMMITS = 1000
+
+
+class Choice(NamedTuple):
+    """A value of ``removed_rows``, and a sentence that says what it does and why it was chosen."""
+
+    value: str
+    reason: str
+
+
+def list_signs(source: TableSettings, *, has_repeated_keys: bool) -> list[str]:
+    """List up to two reasons to take a table for events: a way to mark deletes, and repeated keys."""
+    signs = []
+    if source.mapping.delete_when:
+        signs.append("a delete condition")
+    elif source.mapping.preset:
+        signs.append("a change format")
+    if has_repeated_keys:
+        signs.append("repeated keys")
+    return signs
+
+
+def choose_removed_rows(spark: SparkSession, source: TableSettings, *, has_repeated_keys: bool) -> Choice:
+    """Choose ``removed_rows`` for a new source. Cost: at most one read of the table's history.
+
+    A table with both signs holds events even if someone has once corrected it with an UPDATE.
+    """
+    signs = list_signs(source, has_repeated_keys=has_repeated_keys)
+    objection = None if signs else "no delete condition and no repeated keys"
+    if len(signs) == 1:
+        for commit in tables.read_history(spark, source.ref, EXAMINED_COMMITS):
+            if changes_rows(commit) and not (is_append(commit) or is_removal(commit) or is_restore(commit)):
+                objection = f"rows that version {commit['version']} ({commit['operation']}) rewrote"
+                break
+    if objection is None:
+        return Choice(
+            IGNORE,
+            f"{source} has {' and '.join(signs)}, so it counts as a table of events: removing rows from it deletes no"
+            f" key ({spell_source_option('removed_rows', IGNORE)}).",
+        )
+    return Choice(
+        DELETE,
+        f"{source} has {objection}, so it counts as a table of current rows: removing a row from it deletes its key"
+        f" ({spell_source_option('removed_rows', DELETE)}).",
+    )
+
+
+def check_deletes(topic: str, source: TableSettings, version: int, *, has_repeated_keys: bool) -> list[str]:
+    """Return the warnings for a version that deletes keys, in a source that does not set ``removed_rows``.
+
+    Raises:
+        Refused: The table has both signs of events (SOURCE_REWRITTEN).
+    """
+    signs = list_signs(source, has_repeated_keys=has_repeated_keys)
+    if not signs:
+        return []
+    doubt = f"but the table looks like events, because it has {' and '.join(signs)}"
+    advice = f"If old events were trimmed, set {locate_source_option('removed_rows', IGNORE)}"
+    alternative = f"If removed rows are deletes, set {spell_source_option('removed_rows', DELETE)}."
+    if len(signs) > 1:
+        raise Refused(
+            f"{topic}: version {version} of {source} would delete the keys whose last rows it removed, {doubt}.",
+            effect="This version was not written.",
+            fix=f"{advice}. {alternative}",
+            name="SOURCE_REWRITTEN",
+            source=str(source),
+            version=version,
+        )
+    revert = spell_command("revert", topic, source.name_version(version))
+    return [
+        f"Version {version} of {source} deleted the keys whose last rows it removed, {doubt}. {advice}, and bring the"
+        f" keys back with `{revert}`. {alternative}"
+    ]
