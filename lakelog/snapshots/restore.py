@@ -33,10 +33,10 @@ from lakelog.metadata import inspection
 from lakelog.metadata.log_rows import build_control_frame
 from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import LogEnd, read_log_end, scan_log_end
+from lakelog.model.hints import command_hint
 from lakelog.model.log_state import RESTORE, Intent, PartitionState
 from lakelog.model.names import TableRef
 from lakelog.model.retry import Attempts
-from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine, requeue
 from lakelog.snapshots import epochs, removed_inputs, retention
@@ -357,7 +357,7 @@ def _restore_silver(
             if error.name != Conflict.name:
                 raise
         except (NotFound, Damaged) as error:
-            repair = choose_hint("repair()", f"`lakelog verify {log.name} --repair`")
+            repair = command_hint("repair()", "verify", log.name, repair=True)
             raise Damaged(
                 f"{log.name}: cannot finish the pending restore because files of version {plan.version} of the"
                 f" latest table were removed: {error} Run {repair} to abandon the restore and rebuild the table.",

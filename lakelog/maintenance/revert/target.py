@@ -14,10 +14,11 @@ from lakelog.log.stored_rows import select_entries
 from lakelog.maintenance.revert.dumps import Dump, find_repeats, list_dumps
 from lakelog.metadata.log_rows import any_of
 from lakelog.model.config import did_you_mean
+from lakelog.model.hints import command_hint
 from lakelog.model.loads import SHORT_ID_LENGTH, BatchRow, Load, OffsetRange
 from lakelog.model.records import as_datetime
 from lakelog.model.spark_functions import F
-from lakelog.model.text import choose_hint, format_count
+from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
@@ -172,7 +173,7 @@ def _match_id(topic: str, appends: Appends, loads: Sequence[Load], name: str) ->
             f"{topic}: the log has no load or file {name!r}.{hint}",
             effect="Nothing was changed.",
             fix=f"Give a file name or at least {MIN_PREFIX_LENGTH} characters of an id from"
-            f" {choose_hint('loads()', f'`lakelog loads {topic}`')}. A load that retention or a restore removed from"
+            f" {command_hint('loads()', 'loads', topic)}. A load that retention or a restore removed from"
             " the log cannot be reverted.",
             name="LOAD_NOT_FOUND",
         )
