@@ -10,6 +10,7 @@ import os
 import re
 import shlex
 from collections.abc import Mapping
+from typing import Any
 
 from lakelog.model.text import choose_hint, choose_source_hint, get_hinted_lake, get_hinted_topic
 from lakelog.model.toml_text import format_value
@@ -34,6 +35,9 @@ _RENAMED_METHODS = {
     "topic list": "topics",
 }
 _ESCAPES = {"\t": r"\t", "\n": r"\n", "\r": r"\r", "\\": r"\\", "'": r"\'"}
+# A word as `quote_argument` writes it, and a command as `cli_hint` writes it.
+_WORD = r"""(?:\$'(?:\\.|[^'\\])*'|'[^']*'|"[^"]*"|[^\s`'"$])+"""
+_HINT = re.compile(rf"`{PROGRAM}(?: --(?:config|root) {_WORD})*(?P<rest>(?: {_WORD})+)`")
 _URL_PASSWORD = re.compile(r"\A([\w+.:-]+://[^/:@\s]*:)[^/@\s]+(?=@)")
 
 
@@ -153,6 +157,26 @@ def cli_hint(command: str, /, *arguments: object, **options: object) -> str:
 def command_hint(python: str, command: str, /, *arguments: object, **options: object) -> str:
     """Return `cli_hint` on the command line, and otherwise ``python``: a call that takes different arguments."""
     return choose_hint(python, cli_hint(command, *arguments, **options))
+
+
+def readdress_commands(stored: Any) -> Any:
+    """Give the commands in a stored report this invocation's lake options. In Python, they stay as they are.
+
+    The run that wrote the report may have had another working directory, or run on another machine.
+    """
+    if isinstance(stored, dict):
+        return {name: readdress_commands(value) for name, value in stored.items()}
+    if isinstance(stored, list):
+        return [readdress_commands(item) for item in stored]
+    if isinstance(stored, str):
+        return _HINT.sub(lambda hint: choose_hint(hint[0], f"`{_spell_program()}{hint['rest']}`"), stored)
+    return stored
+
+
+def shorten_message(message: str, limit: int) -> str:
+    """Cut a message after ``limit`` characters, or after the command at that place: half a command could do harm."""
+    ends = [hint.end() for hint in _HINT.finditer(message) if hint.start() < limit]
+    return message[: max([limit, *ends])]
 
 
 def name_invocation() -> str:

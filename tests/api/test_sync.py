@@ -1,7 +1,6 @@
 """Full dumps: safeguards, the command, and directory sources."""
 
 import json
-import re
 
 import pytest
 from pyspark.sql import functions as F
@@ -10,6 +9,7 @@ from lakelog import InvalidRecords, Lake, Refused
 from lakelog.latest.sync import encode_version
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.ordering import OrderingRule
+from tests.printed import run_printed
 
 
 @pytest.mark.long
@@ -56,24 +56,24 @@ def test_confirming_a_dump_uses_the_options_of_its_source(lake, cli, tmp_path):
     topic = lake.create_topic("t", key="id BIGINT", value="price DECIMAL(5,2)")
     Lake(lake.root).topic("t").append([{"id": 1}, {"id": 2}])
     (tmp_path / "my dumps").mkdir()
-    (tmp_path / "my dumps" / "1.txt").write_text("no|price|shop\n3|1,50|berlin\n4|2,50|paris\n")
+    (tmp_path / "my dumps" / "1.txt").write_text("no\tprice\tshop\n3\t1,50\tberlin  west\n4\t2,50\tparis\n")
     (tmp_path / "lakelog.toml").write_text(
         f"""root = "{lake.root}"
         [[topics.t.sources]]
         directory = "./my dumps"
         sync = true
         format = "csv"
-        delimiter = "|"
+        delimiter = "\\t"
         decimal_comma = true
         select = ["no AS id", "price"]
-        where = "shop = 'berlin'"
+        where = "shop = 'rome' -- closed\\nOR `shop` = 'berlin  west'"
         """
     )
     config = f"--config {tmp_path / 'lakelog.toml'}"
     rejected = cli(f"{config} append t")
     assert (rejected.code, "my dumps/1.txt: the dump would delete" in rejected.err) == (4, True), rejected.err
-    assert "`lakelog topic configure t sync.max.delete.ratio=1`" in rejected.err
-    confirmed = cli(f"{config} {re.search('`lakelog (.*?)`', rejected.err)[1]}")
+    assert f"`lakelog {config} topic configure t sync.max.delete.ratio=1`" in rejected.err
+    confirmed = run_printed(cli, rejected.err, "--confirm")
     assert confirmed.out.startswith("t: 1 new, 0 changed, 2 deleted"), confirmed.err
     assert cli(f"{config} append t").code == 0
     assert topic.status().records == 5

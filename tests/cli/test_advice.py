@@ -21,6 +21,7 @@ from lakelog.model.hints import rebuild_hint, spell_options
 from lakelog.model.text import command_line_hints, hints_for_topic
 from tests.conftest import CliResult
 from tests.conventions.modules import get_module_name, parse_modules
+from tests.printed import find_commands, run_printed, split_command
 
 Cli = Callable[..., CliResult]
 # Python calls and keyword arguments, which mean nothing on the command line.
@@ -28,11 +29,17 @@ PYTHON = re.compile(
     r"\b(merge|append|read|latest|verify|repair|topic|configure|create_topic|delete_topic|rebuild)\(|\w_topic\b"
     r"|(?<![\w.])(rebuild|format|at|encoding|delimiter|null|key_columns|decode|wait_ms|report|metrics)="
 )
+# The functions that build a command, with the position of the command's name among their arguments.
+BUILDERS = {"spell_cli": 0, "spell_command": 0, "cli_hint": 0, "command_hint": 1}
 NAMED = {"create": " extra", "init": " extra ./in --key-columns id --yes"}
 
 
+def get_function(node: ast.AST) -> str:
+    return getattr(node.func, "id", "") if isinstance(node, ast.Call) else ""
+
+
 def is_hint(node: ast.AST) -> bool:
-    return isinstance(node, ast.Call) and getattr(node.func, "id", "") == "choose_hint"
+    return get_function(node) == "choose_hint"
 
 
 def messages() -> Iterator[tuple[str, str]]:
@@ -92,14 +99,22 @@ def test_python_errors_have_no_cli_options() -> None:
 
 
 def list_advised_commands() -> Iterator[tuple[str, str]]:
-    """Yield the location and arguments of each command in backticks in any message, with x for other values."""
+    """Yield the location and arguments of each command in backticks or built by `hints`, with x for other values."""
     for path, tree in parse_modules():
         docstrings = {node.value for node in ast.walk(tree) if isinstance(node, ast.Expr)}
+        hinted = [node for node in ast.walk(tree) if is_hint(node) or get_function(node) == "command_hint"]
+        python_only = {part for node in hinted for part in ast.walk(node.args[0])}
         parts = {part for node in ast.walk(tree) if isinstance(node, ast.JoinedStr) for part in node.values}
         for node in ast.walk(tree):
             if isinstance(node, (ast.Constant, ast.JoinedStr)) and node not in docstrings and node not in parts:
                 for command in re.findall(r"`lakelog ([^`]+)`", _text(node)):
                     yield f"{get_module_name(path)}:{node.lineno}", command
+            if get_function(node) in BUILDERS and node not in python_only:
+                command, *arguments = [_text(argument) or "x" for argument in node.args[BUILDERS[node.func.id] :]]
+                flags = [f"--{option.arg.rstrip('_').replace('_', '-')}" for option in node.keywords if option.arg]
+                # Each option is tried alone, because the call does not show whether it takes a value.
+                for flag in flags or [""]:
+                    yield f"{get_module_name(path)}:{node.lineno}", f"{command} {shlex.join(arguments)} {flag}"
 
 
 def find_parse_error(command: str) -> str | None:
@@ -156,6 +171,35 @@ def test_options_are_spelled_for_the_interface() -> None:
     assert spell_options(**options) == """null=['NA', 'n a'], sync=False, dry_run=True, where="id = 'Total'\""""
     with command_line_hints():
         assert spell_options(**options) == """--null NA --null 'n a' --no-sync --dry-run --where "id = 'Total'\""""
+
+
+@pytest.mark.parametrize("name", ["root", "config"])
+@pytest.mark.parametrize("place", ["before", "after", "environment"])
+def test_advice_names_the_lake_however_it_was_chosen(name, place, cli, tmp_path, monkeypatch) -> None:
+    (tmp_path / "prod.toml").write_text('root = "./my lake"\n')
+    monkeypatch.chdir(tmp_path)
+    value = "./my lake" if name == "root" else "prod.toml"
+    if place == "environment":
+        monkeypatch.setenv(f"LAKELOG_{name.upper()}", value)
+    call = {"before": [f"--{name}", value, "status"], "after": ["status", f"--{name}", value]}.get(place, ["status"])
+
+    (command,) = find_commands(cli(call).err)
+    assert split_command(command) == [f"--{name}", str(tmp_path / value), "init"]
+
+
+@pytest.mark.long
+def test_stored_advice_reaches_the_lake_from_another_directory(here, cli, monkeypatch, tmp_path_factory) -> None:
+    (here / "in").mkdir()
+    (here / "in" / "-1.csv").write_text("id,name\n1,a\n")
+    for command in ("init t ./in --key-columns id", "run t", "revert t -- -1.csv", "run t"):
+        result = cli(f"--yes {command}")
+        assert result.code == 0, result
+    monkeypatch.chdir(tmp_path_factory.mktemp("elsewhere"))
+
+    # Without the configuration, the status knows the source only from the last run's report.
+    run_printed(cli, cli(f"--root {here}/lake status t").out, "--reload")
+    assert cli(f"--config {here}/lakelog.toml run t").code == 0
+    assert Lake(str(here / "lake")).topic("t").get(1)["name"] == "a"
 
 
 def follow(cli: Cli, call: str) -> None:

@@ -15,6 +15,7 @@ from pyspark.sql import SparkSession
 from lakelog import Lake
 from lakelog.model.config import SETTINGS
 from tests.conftest import CliResult
+from tests.printed import drop_lake_options
 from tests.tables import read_versions, write_lines
 
 Cli = Callable[..., CliResult]
@@ -581,7 +582,7 @@ def check(case: Case, cli: Cli) -> None:
         or "--json" in case.call
     ), answer
     assert [line.startswith(f"Error ({case.name}): ") for line in lines] == [True], answer
-    assert case.fragment in answer.err
+    assert case.fragment in drop_lake_options(answer.err)
     assert "Traceback" not in answer.err and "\tat " not in answer.err
     assert len(answer.err) < 1200
     if "--json" in case.call:

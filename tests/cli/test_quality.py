@@ -75,7 +75,7 @@ def test_accept_rejected_merge(orders: Topic, cli: Cli) -> None:
         ["few_deletes"],
         ["a", "b"],
     )
-    assert f"`lakelog merge orders --accept {report['run']} --reason …`" in report["message"]
+    assert f"`lakelog merge orders --accept {report['run']} --reason REASON`" in report["message"]
     for wrong in (f"--accept {report['run']}", f"--accept {report['run']} --reason ' '"):
         answer = cli(f"merge orders {wrong}")
         assert (answer.code, "requires exactly one topic and a --reason" in answer.err) == (2, True)

@@ -19,6 +19,7 @@ from lakelog.cli.console import root
 from lakelog.job.config.settings import Settings
 from tests.cli.processes import NO_SPARK
 from tests.conftest import CliResult
+from tests.printed import drop_lake_options
 
 ROOT = Path(__file__).parent.parent.parent
 Cli = Callable[..., CliResult]
@@ -111,7 +112,7 @@ def test_early_errors_do_not_start_spark(
 
     assert (answer.code, answer.out) == (code, "")
     assert answer.err.count("\n") == 1
-    assert fragment in answer.err
+    assert fragment in drop_lake_options(answer.err)
     assert len(answer.err) < 500
     assert sorted(place.rglob("*")) == before
     document = json.loads(cli(f"{call} --json").out)

@@ -46,7 +46,10 @@ def test_missing_file_is_reported_and_rebuild_fixes_it(lake: Lake, cli: Callable
         answer = cli(
             f"--root {lake.root} {command.replace(' ', ' orders ', 1) if ' ' in command else f'{command} orders'}"
         )
-        assert (answer.code, "with `lakelog merge orders --rebuild`." in answer.err) == (70, True), answer
+        assert (answer.code, f"with `lakelog --root {lake.root} merge orders --rebuild`." in answer.err) == (
+            70,
+            True,
+        ), answer
     assert topic.merge(rebuild=True).inserted == 3
     assert topic.verify().ok
     again = delete_data_files(lake, "silver")

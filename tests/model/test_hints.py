@@ -3,7 +3,7 @@
 import pytest
 
 from lakelog.cli.console.output import print_error
-from lakelog.model.hints import cli_hint, spell_cli, spell_command
+from lakelog.model.hints import cli_hint, readdress_commands, shorten_message, spell_cli, spell_command
 from lakelog.model.text import command_line_hints, set_hinted_lake
 from tests.printed import find_commands, split_command
 
@@ -33,6 +33,24 @@ def test_lake_options_precede_the_command_until_the_invocation_ends():
 
     assert command == "lakelog --config '/my project/lakelog.toml' --root main.shop run --all"
     assert spell_cli("status") == "lakelog status"
+
+
+def test_stored_commands_address_the_lake_of_the_reader():
+    with command_line_hints():
+        set_hinted_lake(config="/it's `here`/lakelog.toml", root="/old")
+        stored = {"errors": [f"Run {cli_hint('sync', 't', where='`lakelog x` > 1')} or `lakelog apply`.", 3]}
+        set_hinted_lake(config=None, root="/new")
+        message, number = readdress_commands(stored)["errors"]
+
+    assert message == "Run `lakelog --root /new sync t --where '`lakelog x` > 1'` or `lakelog --root /new apply`."
+    assert number == 3
+    assert readdress_commands(stored) == stored
+
+
+def test_shortened_message_keeps_a_command_whole():
+    hint = cli_hint("sync", "t", where="`a` > 1", confirm=True)
+    assert shorten_message(f"Run {hint}, or wait.", 20) == f"Run {hint}"
+    assert shorten_message(f"Run {hint}, or wait.", 3) == "Run"
 
 
 def test_password_in_a_url_is_hidden():

@@ -13,6 +13,7 @@ from lakelog.storage.home import Home, Relation
 from lakelog.storage.session_state import get_state
 from tests.job import catalogs
 from tests.platforms.connect_server import connect_to
+from tests.printed import run_printed
 from tests.publishing.tables import create_customers, create_published, put, read_published
 from tests.tables import expire_history
 
@@ -58,11 +59,11 @@ def test_a_copied_or_moved_project_publishes_only_its_own_table(spark, clock, cl
     copied = Lake(spark, str(copy / "lake"), clock=clock).topic("customers")
     put(copied, k1="copy")
     stopped = cli(f"--config {copy}/lakelog.toml run --all")
-    assert stopped.code == 4 and "lakelog apply" in stopped.err
+    assert stopped.code == 4
     with pytest.raises(Refused, match=f"was published from {original}/lake"):
         copied.publish(overwrite=True)
     assert find_owned(copied.log) is None
-    assert cli(f"--config {copy}/lakelog.toml apply").code == 0
+    run_printed(cli, stopped.err, "apply")
     assert copied.publish().table == str(copy / "out/customers")
     assert read_published(copied)[0] == (1, "copy")
     assert list_files(original) == before

@@ -13,6 +13,7 @@ from lakelog import InvalidConfig, Lake, Refused
 from lakelog.model import config
 from lakelog.publishing import state, writing
 from tests.interleaving import run_before_first_call
+from tests.printed import run_printed
 from tests.publishing.tables import (
     create_customers,
     create_published,
@@ -164,10 +165,9 @@ def test_another_writer_is_named_and_overwritten_only_on_request(lake, tmp_path,
     refused = cli(f"--root {lake.root} publish customers")
     assert refused.code == 4
     assert "version 2 (UPDATE with Apache-Spark" in " ".join(refused.err.split())
-    assert "`lakelog publish customers --overwrite`" in " ".join(refused.err.split())
     assert "published table changed" in cli(f"--root {lake.root} status").out
     assert "version 2 (UPDATE" in customers.verify().problems[0]
-    assert "1 updated" in cli(f"--root {lake.root} publish customers --overwrite").out
+    assert "1 updated" in run_printed(cli, refused.err, "publish customers --overwrite").out
 
     lake.spark.sql(f"INSERT INTO {name} VALUES (2, 'b'), (NULL, 'stray')")
     with pytest.raises(Refused, match="WRITE"):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shlex
 import shutil
 from pathlib import Path
 
@@ -19,6 +18,7 @@ from lakelog.sources.table import TableSource
 from tests.interleaving import run_before_first_call
 from tests.maintenance.revert.lakes import vacuum
 from tests.platforms.connect_server import connect_to
+from tests.printed import run_printed
 from tests.publishing.tables import read_published
 from tests.snapshots.topics import append_records, create_topic, read_live
 
@@ -122,24 +122,23 @@ def test_commands_and_their_undos_work_after_further_runs(lake, tmp_path, cli, c
     shop = Shop(lake, tmp_path)
 
     def run(command):
-        result = cli([*shlex.split(command)[1:], "--root", lake.root, "--yes", "--json"])
-        assert result.code == 0, result.err
-        return json.loads(result.out)
+        return json.loads(run_printed(cli, command, json=True).out)
 
     arguments = ["--root", lake.root, "--to", str(shop.good)]
     preview = cli(["restore", "orders", *arguments, "--dry-run"]).out
-    assert f"{shop.inbox}: d2.csv, d3.csv\n" in preview and "\n    lakelog revert orders d2.csv\n" in preview
+    assert f"{shop.inbox}: d2.csv, d3.csv\n" in preview
+    assert f"\n    lakelog --root {lake.root} revert orders d2.csv\n" in preview
     assert entry.run("restore", ["--topic", "orders", *arguments]) == 0
     restored = json.loads(capsys.readouterr().out)
 
     (shop.inbox / "d3.csv").unlink()
     reverted = run(*restored["keep_out"])
-    (status,) = run("lakelog status")["topics"]
+    (status,) = run(f"lakelog --root {lake.root} status")["topics"]
     assert status["state"] == "rows lost"
     run(status["lost_files"][0]["requeue"])
     shop.run(4)
     shop.assert_publishes(1, 3, 4)
-    assert run("lakelog status")["topics"][0]["state"] == "ok"
+    assert run(f"lakelog --root {lake.root} status")["topics"][0]["state"] == "ok"
 
     assert {item["name"] for item in run(reverted["undo"])["reloading"]} == {"d2.csv", "d4.csv"}
     shop.run()

@@ -18,6 +18,7 @@ from lakelog.errors import LakelogError, NotFound
 from lakelog.job.reporting.freshness import Freshness
 from lakelog.metadata import positions, snapshot_registry
 from lakelog.model.durations import FOREVER
+from lakelog.model.hints import readdress_commands
 from lakelog.model.loads import Load
 from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.records import as_datetime
@@ -147,7 +148,7 @@ def _read_runs(lake: BaseLake, topic: str) -> list[dict[str, Any]]:
     reports = []
     for row in _select(lake, table, "report", predicate, f"ORDER BY started_at DESC LIMIT {MAX_RUNS}"):
         try:
-            report = json.loads(row["report"])
+            report = readdress_commands(json.loads(row["report"]))
             (
                 growth.get_start_time(report),
                 growth.get_end_time(report),

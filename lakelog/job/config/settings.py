@@ -50,7 +50,7 @@ from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, extend_m
 from lakelog.ingest.messages.credentials import REFERENCE
 from lakelog.model.config import SETTINGS, TopicConfig, did_you_mean, parse
 from lakelog.model.declarations import TopicDeclaration
-from lakelog.model.hints import cli_hint
+from lakelog.model.hints import command_hint
 from lakelog.model.names import TableRef, get_scheme, resolve_root, to_local_path
 from lakelog.model.ordering import add_order_by
 from lakelog.model.toml_tables import SettingType, flatten_table, validate_table
@@ -146,8 +146,13 @@ class Settings:
         return MAPPING_NAME if self.is_mapping else str(self.file)
 
     @property
-    def _apply_hint(self) -> str:
-        return f"lake.apply({MAPPING_NAME})" if self.is_mapping else cli_hint("apply")
+    def apply_hint(self) -> str:
+        """The call or command that applies this configuration."""
+        return command_hint(f"lake.apply({self._python_argument})", "apply")
+
+    @property
+    def _python_argument(self) -> str:
+        return MAPPING_NAME if self.is_mapping else repr(str(self.file))
 
     def lake_root(self) -> str:
         """Return the lake root. Raises `InvalidRequest` if it is not set."""
@@ -223,10 +228,10 @@ class Settings:
             return
         config = MAPPING_NAME if self.is_mapping else CONFIG_FILE
         if self.databases and topic not in self.topics:
-            run = f"lake.run({config})" if self.is_mapping else cli_hint("run", all=True)
+            run = command_hint(f"lake.run({self._python_argument})", "run", all=True)
             advice = f"{run} creates the topics of the databases in {config}."
         elif any(declared.key for name, declared in self.topics.items() if topic in (None, name)):
-            advice = f"Run {self._apply_hint} to create the topics that {config} declares."
+            advice = f"Run {self.apply_hint} to create the topics that {config} declares."
         else:
             return
         extend_message(error, after=advice)
@@ -244,7 +249,7 @@ class Settings:
         declared = {name for name, declaration in self.topics.items() if declaration.key}
         return [
             f"{self._name}: there is no topic {name} in {self.root}."
-            + (f" Create it with {self._apply_hint}." if name in declared else did_you_mean(name, known))
+            + (f" Create it with {self.apply_hint}." if name in declared else did_you_mean(name, known))
             for name in missing
         ]
 
@@ -259,7 +264,7 @@ class Settings:
         wanted = TopicConfig(declared)
         actual = topic.config
         stale = ", ".join(f"{name}={actual.text(name)}" for name in declared if actual.text(name) != wanted.text(name))
-        fix = f"Run {self._apply_hint}, or edit the {'mapping' if self.is_mapping else 'file'}."
+        fix = f"Run {self.apply_hint}, or edit the {'mapping' if self.is_mapping else 'file'}."
         return stale and f"{topic.name} runs with {stale}, unlike {self._name}. {fix}"
 
     def open_session(self) -> SparkSession:

@@ -20,9 +20,9 @@ from lakelog.job.interrupt import Interrupted
 from lakelog.job.leases import lease, runs_table
 from lakelog.job.reporting.freshness import read_last_runs
 from lakelog.metadata.pause import TOPIC_PAUSED
-from lakelog.model.hints import cli_hint
+from lakelog.model.hints import cli_hint, shorten_message
 from lakelog.model.results import Run
-from lakelog.model.text import drop_subject
+from lakelog.model.text import drop_subject, join_lines
 from lakelog.storage.reader import open_table
 
 if TYPE_CHECKING:
@@ -95,7 +95,7 @@ def build_body(root: str, errors: Mapping[str | None, Mapping[str, Any] | None])
             events.append({"topic": topic, "event": "recovered", "error": None, "message": None})
             lines.append(f"{subject} recovered.")
             continue
-        message = " ".join(drop_subject(error["message"], topic).split())[:MAX_MESSAGE_LENGTH]
+        message = shorten_message(join_lines(drop_subject(error["message"], topic)), MAX_MESSAGE_LENGTH)
         if error["error"] == TOPIC_PAUSED:
             events.append({"topic": topic, "event": "paused", "error": None, "message": message})
             lines.append(f"{subject} is {message}")

@@ -14,6 +14,7 @@ from lakelog.api.topic import Topic
 from lakelog.errors import LakelogError
 from lakelog.job.leases import lease, runs_table
 from lakelog.job.reporting.backlog import measure_backlog, watch_sources
+from lakelog.model.hints import readdress_commands
 from lakelog.model.names import quote_literal
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Result
@@ -113,7 +114,7 @@ def _build_freshness(
     topic: Topic, sources: Sequence[Source], last: LastRun | None, held: lease.Lease | None, *, is_running: bool
 ) -> Freshness:
     now = topic.clock()
-    report = {} if last is None else last.report
+    report = {} if last is None else readdress_commands(last.report)
     succeeded_ms = None if last is None else last.succeeded_ms
     age_ms = None if succeeded_ms is None else max(0, now - succeeded_ms)
     limit_ms = topic.config.number("max.staleness.ms") or None

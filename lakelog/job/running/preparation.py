@@ -30,7 +30,7 @@ from lakelog.job.running.run_all import RunSummary
 from lakelog.job.running.workload import is_little_work
 from lakelog.model.arguments import is_int
 from lakelog.model.durations import parse_duration_ms
-from lakelog.model.hints import cli_hint, command_hint, name_option, spell_option
+from lakelog.model.hints import command_hint, name_option, spell_option
 from lakelog.model.snapshot_id import check_name
 from lakelog.model.text import choose_hint, hints_for_topic
 from lakelog.model.warning import warn
@@ -185,7 +185,7 @@ def _require_table_in_project(settings: Settings, topic: Topic) -> None:
             f"{topic.name} would publish to {stored}, but {settings.file} names {declared}. The project was probably"
             " copied or moved.",
             effect=NOTHING_WRITTEN,
-            fix=f"Run {cli_hint('apply')}.",
+            fix=f"Run {settings.apply_hint}.",
             name="TABLE_NOT_MANAGED",
             table=stored,
         )

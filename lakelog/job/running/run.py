@@ -32,6 +32,7 @@ from lakelog.job.running.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext
 from lakelog.latest.handover import keep_merged_rows
 from lakelog.latest.views import find_reader_view
 from lakelog.maintenance.cleaner.findings import load_findings
+from lakelog.model.hints import readdress_commands
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, Pause, Result, Run, Step
 from lakelog.model.results.runs import Schedule, TableState
@@ -343,7 +344,7 @@ def _read_published(work: RunContext) -> dict[str, Any] | None:
 
 def _load_previous_schedule(work: RunContext, held: Lease) -> None:
     """Load the previous run's report, and from it when the topic was last maintained."""
-    work.previous = held.report
+    work.previous = readdress_commands(held.report)
     earlier = work.previous.get("schedule") or {}
     # A new topic needs no maintenance yet. After a run that left no record of it, maintenance is due.
     work.schedule = {"maintained_at": work.reader.clock() if held.number == 1 else 0}

@@ -23,6 +23,7 @@ from tests.ingest.debezium.captures import (
     list_columns,
     read_expected,
 )
+from tests.printed import drop_lake_options
 from tests.quality.folders import rows as row_rule
 from tests.quality.folders import write
 from tests.tiers import mark_long
@@ -174,7 +175,7 @@ def test_run_reports_quarantined_messages_and_added_columns(lake, cli, tmp_path)
     (tmp_path / "lakelog.toml").write_text('topics.orders.sources = [{directory = "./in", decode = "debezium"}]')
     result = cli(f"--root {lake.root} --config {tmp_path / 'lakelog.toml'} run orders")
     assert (result.code, read_statuses(topic)) == (0, {1034: "sutime"}), result.err
-    assert "1 record quarantined. See `lakelog quarantine list orders`." in result.err
+    assert "1 record quarantined. See `lakelog quarantine list orders`." in drop_lake_options(result.err)
     assert "val string. If the messages have no schemas" in result.err
 
 

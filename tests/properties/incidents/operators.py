@@ -1,12 +1,12 @@
 """The two ways to handle an incident: in a terminal and in a notebook. Both return results as JSON values."""
 
 import json
-import shlex
 import warnings
 
 from deltalake import DeltaTable
 
 from lakelog import Lake, LakelogWarning
+from tests.printed import split_command
 from tests.properties.incidents.model import DUMPS, ORDERED, UNORDERED
 
 DELETES = "op = 'D'"
@@ -33,7 +33,7 @@ class Terminal:
         return Lake("./lake").topic("orders")
 
     def follow(self, command):
-        result = self.cli([*shlex.split(command)[1:], "--yes", "--json"])
+        result = self.cli(["--yes", "--json", *split_command(command)])
         assert result.code == 0, result
         return json.loads(result.out)
 

@@ -25,6 +25,7 @@ from lakelog.storage.deltars.table import Table
 from lakelog.storage.errors import build_damaged_file_error
 from tests.cli.processes import NO_SPARK
 from tests.conftest import CliResult
+from tests.printed import drop_lake_options
 from tests.races.processes import REPOSITORY
 from tests.storage.deltars.damages import (
     UNREADABLE,
@@ -69,7 +70,8 @@ def test_every_command_reports_missing_log(lake: Path, cli: Cli) -> None:
         answer = cli(f"--root {lake} {command}")
         assert answer.code == 5, (command, answer)
         assert "Error (UNKNOWN_TOPIC): The topic orders is listed in " in answer.err, command
-        assert "Restore it from a backup, or remove the topic with `lakelog topic delete`." in answer.err, command
+        advice = f"Restore it from a backup, or remove the topic with `lakelog --root {lake} topic delete`."
+        assert advice in answer.err, command
     for query in ("SELECT * FROM orders", "DESCRIBE orders_log"):
         answer = cli(["--root", str(lake), "sql", "--engine", "duckdb", query])
         assert (answer.code, "(UNKNOWN_TOPIC): The topic orders is listed in " in answer.err) == (5, True), answer
@@ -97,11 +99,11 @@ def test_missing_data_file_is_reported_with_advice(lake: Path, table: str, remed
         f"orders/{table}: {lost.relative_to(lake / 'orders' / table)} is missing."
         " A file of the table is missing or corrupt. " in answer.err
     )
-    assert "Restore it from a backup before continuing." in answer.err and remedy in answer.err
+    assert "Restore it from a backup before continuing." in answer.err and remedy in drop_lake_options(answer.err)
     with pytest.raises(Damaged, match="is missing"):
         Lake(str(lake)).topic("orders").require_whole()  # type: ignore[attr-defined]
     state, detail = run_checks(cli, lake)["topic orders"]
-    assert state == "fail" and lost.name in detail and remedy in detail
+    assert state == "fail" and lost.name in detail and remedy in drop_lake_options(detail)
 
 
 def test_doctor_finds_corrupt_file_and_truncated_log(lake: Path, cli: Cli) -> None:
@@ -119,10 +121,8 @@ def test_doctor_finds_corrupt_file_and_truncated_log(lake: Path, cli: Cli) -> No
     for file in list_commits(lake / "orders" / "bronze")[1:]:
         file.unlink()
     state, detail = run_checks(cli, Path(f"file://{lake}"))["topic orders"]
-    assert (state, "log ends at 0: the log lost records. Run `lakelog verify orders --repair`" in detail) == (
-        "fail",
-        True,
-    ), detail
+    assert state == "fail"
+    assert f"log ends at 0: the log lost records. Run `lakelog --root file:{lake} verify orders --repair`" in detail
 
 
 def test_lag_and_status_report_damage_per_topic(lake: Path, cli: Cli) -> None:
@@ -148,7 +148,7 @@ def test_external_changes_are_reported_as_damage(damage: str, lake: Path, cli: C
     ):
         answer = cli(f"--root {lake} {command}")
         assert (answer.code, "(DAMAGED)" in answer.err) == (70, True), (command, answer)
-        assert str(place) in answer.err and remedy in answer.err, (command, answer.err)
+        assert str(place) in answer.err and remedy in drop_lake_options(answer.err), (command, answer.err)
 
 
 @pytest.mark.long
@@ -211,7 +211,8 @@ def test_non_lake_directory_gets_specific_advice(lake: Path, cli: Cli) -> None:
     for folder, message in (
         (
             lake / "nowhere",
-            "is not a lake: the directory does not exist. Run `lakelog init` to create a lake there.",
+            "is not a lake: the directory does not exist."
+            f" Run `lakelog --root {lake}/nowhere init` to create a lake there.",
         ),
         (lake.parent, f"is not a lake, but its subdirectory lake is. Use {lake} as the root."),
         (lake / "orders", f"is not a lake, but is inside one. Use {lake} as the root."),
