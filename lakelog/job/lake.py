@@ -77,7 +77,7 @@ class Lake(BaseLake):
         dry_run: bool = False,
         **file_options: Any,
     ) -> dict[str, Any]:
-        """Set up a published table that follows a directory of files or a Kafka topic, as ``lakelog init`` does.
+        """Set up a published table that follows a directory, a Delta table or a Kafka topic, like ``lakelog init``.
 
         The first call infers the columns and creates the topic. It loads nothing and writes no configuration file. A
         repeated call keeps the stored types and settings, and also the key, the order, ``delete_when`` and ``sync``
@@ -85,7 +85,7 @@ class Lake(BaseLake):
 
         Args:
             topic: The topic's name.
-            source: A directory, or ``kafka://HOST:PORT/TOPIC``.
+            source: A directory, the path or ``SCHEMA.TABLE`` of a Delta table, or ``kafka://HOST:PORT/TOPIC``.
             key_columns: The columns that identify a row, as a list or separated by commas.
             order_by: The columns that decide which change is the newest. With ``"none"``, the last to arrive wins.
             delete_when: The SQL condition that marks a row as deleted, or ``"none"``.
@@ -107,7 +107,8 @@ class Lake(BaseLake):
             dry_run: Return the configuration, with any suggestions, and change nothing.
             file_options: Any other option of the source, under its name in lakelog.toml. Examples are ``exclude``,
                 ``file_order`` and ``parts_by_date`` for a directory, ``delimiter``, ``date_format`` and ``record_path``
-                for its files, ``options`` and ``mirror`` for Kafka, and ``select`` and ``name`` for both.
+                for its files, ``removed_rows`` for a Delta table, ``options`` and ``mirror`` for Kafka, and ``select``
+                and ``name`` for all.
 
         Returns:
             A mapping in the shape of lakelog.toml, for `run` and `apply`. The topic is under ``["topics"][topic]``.
