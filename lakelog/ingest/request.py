@@ -72,6 +72,7 @@ class Request:
         read_known_keys: Reads the topic's keys, for the hazards of single rows. None if the rows were checked before.
         find_unused_columns: Returns those of some value columns that an input may lack without a hazard.
         is_whole_dump: The rows are all the differences between a dump and the whole table.
+        is_unordered: The order of the rows within each ``src`` means nothing, as in a version of a table.
     """
 
     rows: DataFrame
@@ -96,6 +97,7 @@ class Request:
     read_known_keys: Callable[[], DataFrame | None] | None = None
     find_unused_columns: Callable[[list[str]], list[str]] = lambda names: []
     is_whole_dump: bool = False
+    is_unordered: bool = False
 
 
 def list_warning_columns(rows: DataFrame) -> list[str]:

@@ -32,6 +32,7 @@ from lakelog.ingest.inputs.tabular import (
     RAW,
     REST,
     SRC,
+    UNORDERED,
     TabularInput,
     flatten_type,
     flatten_types,
@@ -509,4 +510,5 @@ def _open_frame(frame: DataFrame, *, repeatable: bool, held: bool = False) -> Ta
     check_schema(frame.schema)
     arrow.require_unique_names(frame.columns)
     rows = frame.withColumns({SRC: get_column(frame, SRC, "string"), BLOCK: F.lit(0).cast("bigint")})
-    return TabularInput(Request(rows, repeatable, held), flat="key" not in frame.columns)
+    request = Request(rows.drop(UNORDERED), repeatable, held, is_unordered=UNORDERED in frame.columns)
+    return TabularInput(request, flat="key" not in frame.columns)

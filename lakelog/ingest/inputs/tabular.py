@@ -52,6 +52,8 @@ CORRUPT = f"{INTERNAL}corrupt"
 REST = f"{INTERNAL}rest"
 # The value was NULL before it was split into columns.
 NO_VALUE = f"{INTERNAL}no_value"
+# A DataFrame with this column becomes a request with ``is_unordered``.
+UNORDERED = f"{INTERNAL}unordered"
 # The prefix of further columns that pass through to the request.
 EXTRA = f"{INTERNAL}extra_"
 # The input columns, and fields of a value struct, that a row's file or JSON object does not have.
