@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.topic import Topic
+    from lakelog.sources.sample import Sampler
 
 
 @dataclass(frozen=True)
@@ -47,6 +48,12 @@ class TableSource(TableSettings):
                 setting=f"{where}.removed_rows",
             )
         return cls(**{**settings, "table": resolve_root(settings["table"], folder)})
+
+    def create_sampler(self, topic: str, start_spark: Callable[[], SparkSession]) -> Sampler[Any]:
+        """Return the sampler of its schema and rows."""
+        from lakelog.sources.table.sampling import TableSampler
+
+        return TableSampler(self, topic, start_spark)
 
     def check(self, topic: Topic) -> None:
         """Check that the table exists and that its history reaches back to the read position."""

@@ -1,0 +1,125 @@
+"""Read the schema and a sample of a Delta table for the setup of a topic."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import NOTHING_WRITTEN, NotFound
+from lakelog.ingest.columns import clean_name, fold_name
+from lakelog.ingest.inputs.drift import parse_with_drift
+from lakelog.ingest.inputs.inference import clean_names
+from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_errors
+from lakelog.ingest.inputs.opening import FileOptions, open_input
+from lakelog.ingest.inputs.tabular import TabularInput
+from lakelog.ingest.messages.kafka import DerivedTopic
+from lakelog.model.comments import walk_fields
+from lakelog.model.hints import locate_source_option, spell_source_option
+from lakelog.model.names import quote_identifier
+from lakelog.model.records import Types, make_nullable
+from lakelog.model.widening import build_struct
+from lakelog.sources.sample import Additions, Chosen, Sample, Sampler
+from lakelog.sources.table.removals import choose_removed_rows
+from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
+from lakelog.storage import frames, table_properties, tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+# The types are stated, so the rows serve only to propose the key and the delete condition.
+SAMPLE_ROWS = 2000
+# No proposal reads values of these types, which can be large.
+UNSAMPLED_TYPES = ("array", "binary", "map", "variant", "void")
+
+
+class TableSampler(Sampler[TableSettings]):
+    """Examines a Delta table, which may still be empty."""
+
+    def read(self, keys: Sequence[str], named: Collection[str], settings: Mapping[str, Any]) -> Sample:
+        """Take the types and comments from the table's schema, and read some rows."""
+        from pyspark.sql.types import BinaryType
+
+        self._require_table()
+        with tables.translate_errors(self.source.ref):
+            table = self._read_table()
+            stated = table.schema
+            sampled = ", ".join(
+                f"{quote_identifier(field.name)} AS {quote_identifier(clean_name(field.name))}"
+                for field in stated
+                if field.dataType.typeName() not in UNSAMPLED_TYPES
+            )
+            texts = table.selectExpr(f"to_json(struct({sampled}))").limit(SAMPLE_ROWS).collect()
+        schema = clean_names(build_struct({field.name: make_nullable(field.dataType) for field in stated}))
+        comments = {
+            ".".join((clean_name(path[0]), *path[1:])): field.metadata["comment"]
+            for path, field in walk_fields(stated)
+            if field.metadata.get("comment")
+        }
+        return Sample(
+            schema,
+            rows=[json.loads(text) for (text,) in texts],
+            inputs={str(self.source): lambda: self._open(Types(BinaryType(), schema))},
+            stated=tuple(schema.names),
+            comments=comments,
+        )
+
+    def declare(self, sample: Sample | DerivedTopic, chosen: Chosen) -> Additions:
+        """Choose what the removal of a row means. Cost: a scan of the table's key columns."""
+        given = self.source.removed_rows
+        if given == IGNORE:
+            return Additions()
+        choice = choose_removed_rows(self.start_spark(), self.source, has_repeated_keys=self._repeats(chosen.keys))
+        if given is None:
+            other = locate_source_option("removed_rows", DELETE if choice.value == IGNORE else IGNORE)
+            return Additions(
+                source={"removed_rows": choice.value}, notes=[f"{choice.reason} If that is wrong, set {other}."]
+            )
+        doubt = (
+            f"{self.source} looks like a table of events, but with {spell_source_option('removed_rows', DELETE)},"
+            f" trimming it deletes keys. To keep them, set {locate_source_option('removed_rows', IGNORE)}."
+        )
+        return Additions(warnings=[] if given == choice.value else [doubt])
+
+    def rehearse(self, sample: Sample | DerivedTopic, section: Mapping[str, Any]) -> Sequence[str]:
+        """Check that the table's columns convert to the topic's types. Reads no row."""
+        types = Types(*(frames.parse_type(self.start_spark(), section[side], what=side) for side in ("key", "value")))
+        with tables.translate_input_errors():
+            opened = self._open(types)
+            if self.source.mapping.transforms:
+                opened = apply_mapping(opened, self.source.mapping, types, raw=False, ignore_unknown=True)
+            parse_with_drift(opened, types, "ignore", raw=False)
+        return ()
+
+    def _require_table(self) -> None:
+        if table_properties.read(self.start_spark(), self.source.ref) is None:
+            kinds = (
+                "not a Delta table" if self.source.ref.path else "neither a Delta table in the catalog nor a directory"
+            )
+            raise NotFound(
+                f"{self.source} is {kinds}.",
+                effect=NOTHING_WRITTEN,
+                fix="Name a Delta table as SCHEMA.TABLE or by its path. A view cannot be followed.",
+            )
+
+    def _read_table(self) -> DataFrame:
+        return tables.read(self.start_spark(), self.source.ref)
+
+    def _open(self, types: Types) -> TabularInput:
+        opened = open_input(self.start_spark(), self._read_table(), FileOptions(mapping=self.source.mapping), types)
+        assert isinstance(opened, TabularInput)
+        return opened
+
+    def _repeats(self, keys: Sequence[str]) -> bool:
+        """Return whether several of the rows that the source loads have the same key."""
+        mapping = self.source.mapping
+        with tables.translate_errors(self.source.ref), translate_mapping_errors(mapping):
+            rows = self._read_table()
+            if mapping.where:
+                rows = rows.filter(f"CAST(({mapping.where}\n) AS BOOLEAN)")
+            # A selected column replaces the table's column of the same name, so the columns go by position.
+            rows = rows.selectExpr("*", *(item for item in mapping.select if not item.startswith("*")))
+            places = {fold_name(name): f"c{index}" for index, name in enumerate(rows.columns)}
+            rows = rows.toDF(*(f"c{index}" for index in range(len(rows.columns))))
+            names = [places[fold_name(name)] for name in keys]
+            return not rows.select(names).dropna().groupBy(names).count().filter("`count` > 1").isEmpty()
