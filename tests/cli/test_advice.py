@@ -98,6 +98,11 @@ def test_python_errors_have_no_cli_options() -> None:
     assert not wrong, "give both spellings with lakelog.model.text.choose_hint"
 
 
+def spell_flag(option: ast.keyword) -> str:
+    prefix = "--no-" if "False" in ast.unparse(option.value) else "--"
+    return prefix + option.arg.rstrip("_").replace("_", "-")
+
+
 def list_advised_commands() -> Iterator[tuple[str, str]]:
     """Yield the location and arguments of each command in backticks or built by `hints`, with x for other values."""
     for path, tree in parse_modules():
@@ -111,7 +116,7 @@ def list_advised_commands() -> Iterator[tuple[str, str]]:
                     yield f"{get_module_name(path)}:{node.lineno}", command
             if get_function(node) in BUILDERS and node not in python_only:
                 command, *arguments = [_text(argument) or "x" for argument in node.args[BUILDERS[node.func.id] :]]
-                flags = [f"--{option.arg.rstrip('_').replace('_', '-')}" for option in node.keywords if option.arg]
+                flags = [spell_flag(option) for option in node.keywords if option.arg]
                 # Each option is tried alone, because the call does not show whether it takes a value.
                 for flag in flags or [""]:
                     yield f"{get_module_name(path)}:{node.lineno}", f"{command} {shlex.join(arguments)} {flag}"

@@ -116,7 +116,7 @@ def test_early_errors_do_not_start_spark(
     assert len(answer.err) < 500
     assert sorted(place.rglob("*")) == before
     document = json.loads(cli(f"{call} --json").out)
-    assert fragment.removeprefix("Error (NOT_FOUND): ") in document["message"]
+    assert fragment.removeprefix("Error (NOT_FOUND): ") in drop_lake_options(document["message"])
 
 
 def test_early_errors_do_not_import_pyspark(place: Path) -> None:
