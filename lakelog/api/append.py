@@ -19,8 +19,9 @@ from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.limits import compute_record_limit
 from lakelog.ingest.request import RecordSource, Request
 from lakelog.ingest.sharing import MustSplit
+from lakelog.ingest.staging import hazards
 from lakelog.ingest.staging.spark import Batch
-from lakelog.latest import adopted_keys, redelivery
+from lakelog.latest import adopted_keys, redelivery, revivals
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.latest.key_updates import flag_unknown_keys
 from lakelog.latest.partial import NO_RULES, complete_records
@@ -34,7 +35,7 @@ from lakelog.maintenance.revert import correction
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.changes import UNAVAILABLE
 from lakelog.model.config import INFERRED
-from lakelog.model.input_settings import ALIASES, parse_aliases
+from lakelog.model.input_settings import ALIASES, SKIP_OLDER, parse_aliases
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Appended
 from lakelog.model.retry import MAX_ATTEMPTS, Attempts
@@ -197,6 +198,8 @@ class _Append:
                 parsed = flag_unknown_keys(context.log, parsed, captured.end, mapping)
                 parsed = flag_skipped_rows(context.log, self.opened, mapping, parsed, captured.end, now)
             request = self.rewrite(context.log, parsed, captured.end, now)
+            if context.config.flag(SKIP_OLDER) and _may_be_redelivered(context, request, options):
+                request = revivals.skip_older_records(context.log, request, captured.end, is_shared=options.is_shared)
             if request is not parsed:
                 options = replace(options, as_of=captured.end)
             return _stage_and_commit(context, request, options, captured, now)
@@ -235,6 +238,28 @@ def flag_undone_deletes(context: TopicContext, request: Request, end: LogEnd, *,
     return adopted_keys.flag_late_keys(context.log, request, end, newest, is_shared=is_shared)
 
 
+def _may_be_redelivered(context: TopicContext, request: Request, options: AppendOptions) -> bool:
+    """Return whether `revivals` applies. A dump or a direct append says that its keys exist, so it is not checked."""
+    is_from_source = isinstance(options.token, SourceToken) or request.offsets
+    return is_from_source and options.dump is None and revivals.is_wanted(context.log)
+
+
+def _flag_revivals(
+    context: TopicContext, request: Request, batch: Batch, options: AppendOptions, end: LogEnd
+) -> Request:
+    """Report the deleted keys that a source's staged batch would bring back with an old version."""
+    log = context.log
+    is_checked = _may_be_redelivered(context, request, options)
+    has_barriers = batch.barriers or revivals.HAS_BARRIERS in context.properties
+    if is_checked and has_barriers and not log.config.flag(SKIP_OLDER):
+        warnings = revivals.check_batch(log, batch, end, is_shared=options.is_shared)
+        request = replace(request, warnings={**request.warnings, **warnings})
+    # A topic that rejects hazards also guards the keys that were deleted directly.
+    if batch.barriers and (is_checked or log.config.text(hazards.SETTING).startswith("fail")):
+        revivals.enable_check(log, context.properties)
+    return request
+
+
 def _keep_later_loads(context: TopicContext, paths: list[str], options: AppendOptions, rewrite: Rewrite) -> Rewrite:
     """Extend a rewrite so that a file with the path of a reverted one takes its place in the order of loads."""
     token = options.token if isinstance(options.token, SourceToken) else None
@@ -261,6 +286,7 @@ def _stage_and_commit(
 ) -> Appended:
     log = context.log
     batch = append.stage_batch(log, request, options, captured.end, now, assume=True)
+    request = _flag_revivals(context, request, batch, options, captured.end)
     try:
         result, context.cached_end = append.admit_and_commit(log, request, batch, options, captured, now)
         return result

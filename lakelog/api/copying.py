@@ -22,7 +22,7 @@ from lakelog.errors import (
     Refused,
     extend_message,
 )
-from lakelog.latest import redelivery
+from lakelog.latest import redelivery, revivals
 from lakelog.log.loads import Appends
 from lakelog.maintenance import create
 from lakelog.maintenance.transfer import copy, reshape
@@ -188,7 +188,9 @@ def _create_log(
         )
     marker = {"request": request, "end": _describe_end(state.end)}
     properties = {PREFIX + setting: text for setting, text in stored.items()} | {COPIED: json.dumps(marker)}
-    properties |= {item: text for item, text in old.properties.items() if item == redelivery.TIED_DELETES}
+    properties |= {
+        item: text for item, text in old.properties.items() if item in (redelivery.TIED_DELETES, revivals.HAS_BARRIERS)
+    }
     if comments := _carry_comments(old, reshaping):
         properties[COMMENTS] = json.dumps(comments)
 

@@ -18,9 +18,10 @@ from lakelog.api.lake_table import LakeTable
 from lakelog.errors import NOTHING_WRITTEN, Conflict, NotFound, TopicNotFound, build_needs_spark_error
 from lakelog.ingest.columns import list_awaited
 from lakelog.ingest.staging.native import NativeBatch, collect_input, stage_input
-from lakelog.latest import adopted_keys, known_keys, redelivery
+from lakelog.latest import adopted_keys, known_keys, redelivery, revivals
 from lakelog.log import append, bronze, native_append, state
 from lakelog.log.append import AppendOptions
+from lakelog.log.ledger import SourceToken
 from lakelog.log.native_view import LogView
 from lakelog.metadata.pause import stop_if_paused
 from lakelog.model.config import INFERRED
@@ -121,6 +122,8 @@ class NativeWriter:
                 if view.log is not log:
                     log = view.log
                     batch = stage(log, records, now)
+                if isinstance(options.token, SourceToken) and options.dump is None and _may_revive_keys(view, batch):
+                    raise build_needs_spark_error("Comparing records with the rows of deleted keys", log.root)
                 if redelivery.is_checked(log, view.table.properties):
                     batch = replace(batch, warnings=batch.warnings | redelivery.check_native_records(log, batch.rows))
                 if newest := adopted_keys.find_newest_version(log, view.table.properties):
@@ -132,6 +135,13 @@ class NativeWriter:
                     batch = _add_files(batch, files)
                 if result := _commit(view, batch, options, attempts.retries, now):
                     return result
+
+
+def _may_revive_keys(view: LogView, batch: NativeBatch) -> bool:
+    """Return whether the log or the batch may have a delete without a version. See `revivals`."""
+    return revivals.is_wanted(view.log) and (
+        revivals.HAS_BARRIERS in view.table.properties or any(record.tombstone for record in batch.rows)
+    )
 
 
 def _refuse_hazards(log: TopicLog, keys: object = None) -> NoReturn:

@@ -180,6 +180,12 @@ SETTINGS: Mapping[str, Setting] = {
             "rank of a delete without a version: lose (ignored and counted; default under header) or win_by_offset"
             " (beats earlier records, loses to later ones; default under column)",
         ),
+        Setting(
+            "tombstone.skip.older",
+            False,
+            _parse_boolean,
+            "after a delete without a version, skip a source's records that are not newer than the deleted row",
+        ),
         Setting("tombstone.strict", False, _parse_boolean, "reject a null value without the tombstone flag"),
         Setting(
             "tombstone.version.retention.ms",

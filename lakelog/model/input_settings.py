@@ -4,6 +4,7 @@ from __future__ import annotations
 
 ALIASES = "column.aliases"
 ALLOWED_HAZARDS = "input.hazards.allowed"
+SKIP_OLDER = "tombstone.skip.older"
 
 EMPTY_ORDER = "empty_order"
 FUTURE_ORDER = "future_order"
@@ -12,7 +13,8 @@ ZERO_PADDED = "leading_zeros"
 TOTAL_ROW = "total_row"
 ROW_HAZARDS = (EMPTY_ORDER, FUTURE_ORDER, PADDED_KEY, ZERO_PADDED, TOTAL_ROW)
 EMPTY_DUMP = "empty_dump"
-ALLOWABLE_HAZARDS = (*ROW_HAZARDS, EMPTY_DUMP)
+REVIVED_KEY = "revived_key"
+ALLOWABLE_HAZARDS = (*ROW_HAZARDS, REVIVED_KEY, EMPTY_DUMP)
 
 # In inferred.columns: every column, also one that is added later, and the prefix of an exception.
 ALL_COLUMNS = "*"

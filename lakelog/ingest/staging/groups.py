@@ -20,6 +20,9 @@ from lakelog.storage.statement import plan_once
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
 
+# The column that marks deletes without a version, if the ordering rule has barriers.
+BARRIER = "is_barrier"
+
 
 def collect_groups(rows: DataFrame, now: int, rules: RowRules | None = None) -> list[Row]:
     """Collect the statistics of each group, in input order. ``records`` excludes rows that ``rules`` quarantine."""
@@ -44,6 +47,7 @@ def collect_groups(rows: DataFrame, now: int, rules: RowRules | None = None) -> 
         F.count_if(is_file_problem()).alias("of_files"),
         F.count_if(F.col("expected_offset") > UNCONDITIONAL).alias("conditional"),
         F.count_if(F.col("expected_offset") < UNCONDITIONAL).alias("below"),
+        F.count_if(F.col(BARRIER) & accepted if BARRIER in rows.columns else F.lit(False)).alias("barriers"),
         *[F.struct(F.bit_and(name), F.count(name)).alias(name) for name in list_masks(rows)],
         *[F.count(name).alias(name) for name in list_suspects(rows)],
         *([] if rules is None else [*rules.counts(), F.count_if(~screening.is_accepted(rules)).alias("aside")]),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Conflict, InvalidRequest, OffsetOutOfRange
-from lakelog.latest import adopted_keys, erased, evolution, merge, redelivery, silver
+from lakelog.latest import adopted_keys, erased, evolution, merge, redelivery, revivals, silver
 from lakelog.latest.erased_keys import ANCESTORS
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS
 from lakelog.maintenance.transfer import export_registry, manifest
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 # The log's properties that describe the data. An import stores them as it does the settings.
-PORTABLE_PROPERTIES = (COMMENTS, ANCESTORS, adopted_keys.NEWEST_ADOPTED, redelivery.TIED_DELETES)
+PORTABLE_PROPERTIES = (COMMENTS, ANCESTORS, adopted_keys.NEWEST_ADOPTED, redelivery.TIED_DELETES, revivals.HAS_BARRIERS)
 
 
 def export(
