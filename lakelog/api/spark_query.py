@@ -12,10 +12,13 @@ from typing import TYPE_CHECKING
 from lakelog.errors import InvalidRequest
 from lakelog.model.queries import (
     METADATA_KEYWORDS,
-    TRAILING_SEMICOLONS,
     build_not_a_query_error,
     classify_statement,
     split_explain,
+    strip_trailing_semicolons,
+)
+from lakelog.model.sql_tokens import (
+    scan,
 )
 
 if TYPE_CHECKING:
@@ -35,14 +38,14 @@ def validate_query(spark: SparkSession, text: str) -> str:
     if keyword == "EXPLAIN":
         mode, inner = split_explain(text)
         return f"EXPLAIN {mode} {validate_query(spark, inner)}"
-    trimmed = TRAILING_SEMICOLONS.sub("", text)
+    trimmed = strip_trailing_semicolons(text, "spark")
     for candidate in dict.fromkeys((text, trimmed)):
         if _is_query(spark, candidate):
             return candidate
     error = _find_syntax_error(spark, f"EXPLAIN {trimmed}")
     if error is None:
         raise build_not_a_query_error(f"This {keyword} statement is not read-only")
-    if any(_is_query(spark, text[: end.start()]) for end in re.finditer(";", text)):
+    if any(_is_query(spark, text[: token.start]) for token in scan(text) if token.text == ";"):
         raise build_not_a_query_error("The SQL text contains more than one statement")
     raise InvalidRequest(f"Invalid query: {error}", name="INVALID_QUERY")
 

@@ -8,9 +8,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.lake_context import LakeContext
 from lakelog.api.sql_time_travel import VIEW, NameResolver
-from lakelog.model.queries import TRAILING_SEMICOLONS, strip_leading_comments
+from lakelog.model.queries import strip_leading_comments, strip_trailing_semicolons
 from lakelog.model.results.versions import TopicVersion
-from lakelog.model.table_references import split_name
+from lakelog.model.sql_tokens import (
+    blank_comments,
+)
 
 if TYPE_CHECKING:
     import pyarrow
@@ -27,8 +29,9 @@ class HistoryRequest(NamedTuple):
 
 def parse_history_request(context: LakeContext, query: str, engine: str) -> HistoryRequest | None:
     """Return the request if the statement describes the history of a topic's view. Delta describes that of a table."""
-    match = DESCRIBE_HISTORY.fullmatch(TRAILING_SEMICOLONS.sub("", strip_leading_comments(query)))
-    if match is None or not (parts := split_name(match[1], engine)):
+    statement = strip_trailing_semicolons(strip_leading_comments(query), engine)
+    match = DESCRIBE_HISTORY.fullmatch(blank_comments(statement, engine))
+    if match is None or not (parts := tuple(re.findall(r"\w+", match[1]))):
         return None
     name = NameResolver(context, engine).resolve(parts)
     if name is None or name.kind != VIEW:

@@ -24,7 +24,7 @@ from lakelog.model.point_in_time import (
     parse_written_time,
     versions_hint,
 )
-from lakelog.model.table_references import TableReference, find_references, replace_references
+from lakelog.model.table_references import TableReference, find_references, is_defined_by_query, replace_references
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import warn
@@ -137,7 +137,7 @@ def pin_query(context: LakeContext, query: str, at: At, engine: str) -> PinnedQu
     reads: dict[TableReference, PastRead] = {}
     current = []
     for reference in find_references(query, engine):
-        if reference.travel is None and (not is_past or _is_defined_by(query, reference)):
+        if reference.travel is None and (not is_past or is_defined_by_query(query, engine, reference)):
             continue
         name = resolver.resolve(reference.name)
         is_log = name is not None and name.view == views.list_view_names(name.topic)[2]
@@ -166,21 +166,6 @@ def pin_query(context: LakeContext, query: str, at: At, engine: str) -> PinnedQu
     text = replace_references(query, engine, {reference: names[read] for reference, read in reads.items()})
     others = " ".join(reference.name[-1] for reference in find_references(text, engine))
     return PinnedQuery(text, {name: read for read, name in names.items()}, others)
-
-
-def _is_defined_by(query: str, reference: TableReference) -> bool:
-    """Return whether a WITH clause before the reference has finished defining its name."""
-    if len(reference.name) > 1:
-        return False
-    definition = re.search(rf"(?i)(?<![\w.]){re.escape(reference.name[0])}`?\s+AS\s*\(", query[: reference.start])
-    if definition is None:
-        return False
-    depth = 1
-    for character in query[definition.end() : reference.start]:
-        depth += {"(": 1, ")": -1}.get(character, 0)
-        if not depth:
-            return True
-    return False
 
 
 def _may_be_stored(context: LakeContext, query: str, reference: TableReference) -> bool:

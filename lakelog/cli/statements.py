@@ -6,6 +6,9 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from lakelog.model.queries import ALLOWED_KEYWORDS, QUERY_KEYWORDS, get_first_keyword, strip_leading_comments
+from lakelog.model.sql_tokens import (
+    scan,
+)
 
 EXIT_COMMANDS = ("exit", "quit", r"\q")
 SHELL_COMMANDS = (*EXIT_COMMANDS, "help", "?", "engine")
@@ -16,21 +19,6 @@ LEADING_OPTIONS = re.compile(
     r"\s*(?=(?P<option>--\w+))(?:(?:--(?:json|yes|debug)|--(?:root|config)(?:=|[ \t]+)\S+)[ \t]+)+"
     r"(?P<verb>[\w-]+)(?![\w-])[^\n]*(?:\n|\Z)"
 )
-COMMENT = r"--[^\n]*|/\*.*?\*/"
-# String literals, quoted identifiers and comments, by dialect. A semicolon inside them does not end a statement.
-QUOTED_OR_COMMENT = {
-    "duckdb": re.compile(
-        rf"(?<!\w)[eE]'(?:[^'\\]|\\.|'')*'|'(?:[^']|'')*'|\"(?:[^\"]|\"\")*\"|`[^`]*`"
-        rf"|(?<!\w)\$(?P<tag>[A-Za-z_]*)\$.*?\$(?P=tag)\$|{COMMENT}",
-        re.DOTALL,
-    ),
-    "spark": re.compile(
-        rf"(?<!\w)[rR](?:'[^']*'|\"[^\"]*\")|'(?:[^'\\]|\\.|'')*'|\"(?:[^\"\\]|\\.|\"\")*\"|`(?:[^`]|``)*`|{COMMENT}",
-        re.DOTALL,
-    ),
-}
-# Their opening delimiters. An unmatched one means that the statement continues on the next line.
-OPENING_DELIMITER = {"duckdb": re.compile(r"['\"`]|/\*|(?<!\w)\$[A-Za-z_]*\$"), "spark": re.compile(r"['\"`]|/\*")}
 
 Commands = Mapping[str, Sequence[str]]
 
@@ -85,13 +73,8 @@ def split_first_statement(text: str, verbs: Commands, engine: str) -> tuple[str,
     words = line.rstrip(";").split()
     if words[0].lower() in SHELL_COMMANDS or is_command(line, verbs) or find_unknown_word(body, verbs) is not None:
         return before, line, body[len(line) :]
-    masked = QUOTED_OR_COMMENT[engine].sub(
-        lambda match: (" " if match[0].startswith(("--", "/*")) else "x") * len(match[0]), body
-    )
-    end = masked.find(";")
-    if end < 0 or OPENING_DELIMITER[engine].search(masked, 0, end):
-        return None
-    return before, body[: end + 1], body[end + 1 :]
+    end = next((token.end for token in scan(body, engine) if token.text == ";"), None)
+    return None if end is None else (before, body[:end], body[end:])
 
 
 def split_statements(lines: Iterable[str], verbs: Commands, engine: Callable[[], str]) -> Iterator[tuple[int, str]]:

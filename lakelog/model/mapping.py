@@ -8,6 +8,10 @@ from dataclasses import asdict, dataclass
 from typing import Any, TypeVar
 
 from lakelog.errors import InvalidConfig
+from lakelog.model.sql_tokens import (
+    Token,
+    tokenize,
+)
 
 MAPPING_OPTIONS = ("select", "where", "delete_when", "preset", "partial", "ignore_nulls")
 DMS = "dms"
@@ -16,15 +20,6 @@ DMS_FULL_LOAD = r"(^|/)(LOAD|[^/]*_LOAD[0-9A-F]{8})[^/]*$"
 # The time in the name of a DMS change file.
 DMS_TIME = re.compile(r"(\d{8}-\d{9})[^/]*$")
 T = TypeVar("T")
-
-_NAME = r"(?:`(?:[^`]|``)*`|[^\W\d]\w*)"
-_TOKEN = re.compile(
-    rf"""(?P<comment>--[^\n]*|/\*.*?\*/)
-    |(?P<literal>[rR]'[^']*'|[rR]"[^"]*"|'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|\d[\w.]*)
-    |(?P<path>{_NAME}(?:\.{_NAME})*)
-    |\S""",
-    re.VERBOSE | re.DOTALL,
-)
 
 
 @dataclass(frozen=True)
@@ -120,7 +115,7 @@ class RowMapping:
     def trace_columns(self, targets: Mapping[str, T]) -> dict[str, T]:
         """Rekey a topic's columns by the input columns that reach them unchanged. Computed columns are left out."""
         renames = [names for item in self.select if (names := parse_rename(item))]
-        assigned = {name for item in self.computed for name in _split_path(_tokenize(item)[-1][0])[-1:]}
+        assigned = {name for item in self.computed for name in tokenize(item)[-1].path[-1:]}
         assigned |= {output for _, output in renames}
         unchanged = {name: value for name, value in targets.items() if name not in assigned}
         return unchanged | {source: targets[output] for source, output in renames if output in targets}
@@ -142,28 +137,27 @@ def find_references(*expressions: str | None) -> list[tuple[str, ...]]:
     """List the dotted names that expressions may read. Keywords are included; functions and aliases are not."""
     paths = []
     for expression in expressions:
-        tokens = _tokenize(expression or "")
-        words = ["", *(token[0].upper() for token in tokens), ""]
+        tokens = tokenize(expression or "")
+        words = ["", *(token.word for token in tokens), ""]
         for index, token in enumerate(tokens):
-            if token["path"] and "AS" not in words[index : index + 2] and words[index + 2] != "(":
-                paths.append(_split_path(token[0]))
+            if token.path and "AS" not in words[index : index + 2] and words[index + 2] != "(":
+                paths.append(token.path)
     return paths
 
 
 def parse_rename(expression: str) -> tuple[str, str] | None:
     """Return the input and output names of ``column`` or ``column AS name``, or None for any other expression."""
-    match = re.fullmatch(rf"({_NAME})(?:\s+(?:AS\s+)?({_NAME}))?", expression, re.IGNORECASE)
-    if match is None or match[1].upper() in ("NULL", "TRUE", "FALSE", "NOT"):
-        return None
-    return _split_path(match[1])[0], _split_path(match[2] or match[1])[0]
+    path, output = _parse_column(tokenize(expression)) or ((), "")
+    return (path[0], output) if len(path) == 1 else None
 
 
 def parse_lift(expression: str) -> tuple[tuple[str, ...], str | None] | None:
     """Return the path and output name of ``a.b`` or ``a.b AS name``, the path and None for ``a.*``, or else None."""
-    if star := re.fullmatch(rf"({_NAME}(?:\.{_NAME})*)\.\*(?:\s*EXCEPT\b.*)?", expression, re.IGNORECASE | re.DOTALL):
-        return _split_path(star[1]), None
-    match = re.fullmatch(rf"({_NAME}(?:\.{_NAME})+)(?:\s+(?:AS\s+)?({_NAME}))?", expression, re.IGNORECASE)
-    return match and (_split_path(match[1]), _split_path(match[2] or match[1])[-1])
+    tokens = tokenize(expression)
+    if [token.word for token in tokens[1:4]] in ([".", "*"], [".", "*", "EXCEPT"]) and tokens[0].path:
+        return tokens[0].path, None
+    path, output = _parse_column(tokens) or ((), "")
+    return (path, output) if len(path) > 1 else None
 
 
 def split_conjuncts(condition: str) -> list[str]:
@@ -172,8 +166,8 @@ def split_conjuncts(condition: str) -> list[str]:
     depth = 0
     start = 0
     in_between = False
-    for token in _tokenize(condition):
-        word = token[0].upper()
+    for token in tokenize(condition):
+        word = token.word
         depth += (word in ("(", "[", "CASE")) - (word in (")", "]", "END"))
         # A negative depth means that END is a column name here.
         if depth < 0 or (word == "OR" and not depth):
@@ -181,35 +175,36 @@ def split_conjuncts(condition: str) -> list[str]:
         if depth:
             continue
         if word == "AND" and not in_between:
-            terms.append(condition[start : token.start()].strip())
-            start = token.end()
+            terms.append(condition[start : token.start].strip())
+            start = token.end
         in_between = word == "BETWEEN" or (in_between and word != "AND")
     return [condition] if depth else [*terms, condition[start:].strip()]
 
 
-def _split_path(path: str) -> tuple[str, ...]:
-    return tuple(name[1:-1].replace("``", "`") if name[0] == "`" else name for name in re.findall(_NAME, path))
-
-
-def _tokenize(sql: str) -> list[re.Match[str]]:
-    return [token for token in _TOKEN.finditer(sql) if not token["comment"]]
+def _parse_column(tokens: Sequence[Token]) -> tuple[tuple[str, ...], str] | None:
+    """Return the path and the output name of a column or a field, with or without an alias."""
+    if len(tokens) == 3 and tokens[1].word == "AS":
+        tokens = [tokens[0], tokens[2]]
+    if len(tokens) not in (1, 2) or not tokens[0].path or any(len(alias.path) != 1 for alias in tokens[1:]):
+        return None
+    return None if tokens[0].word in ("NULL", "TRUE", "FALSE", "NOT") else (tokens[0].path, tokens[-1].path[-1])
 
 
 def _split_expressions(sql: str) -> Iterator[str]:
     """Split a select list at the commas outside brackets, strings and comments."""
     depth = start = 0
-    for token in _tokenize(sql):
-        depth += (token[0] in ("(", "[")) - (token[0] in (")", "]"))
-        if token[0] == "," and not depth:
-            yield sql[start : token.start()].strip()
-            start = token.end()
+    for token in tokenize(sql):
+        depth += (token.text in ("(", "[")) - (token.text in (")", "]"))
+        if token.text == "," and not depth:
+            yield sql[start : token.start].strip()
+            start = token.end
     yield sql[start:].strip()
 
 
 def _validate_sql(option: str, sql: object) -> str:
-    if not isinstance(sql, str) or not _tokenize(sql):
+    if not isinstance(sql, str) or not tokenize(sql):
         raise InvalidConfig(f"{option} must be a Spark SQL expression, got {sql!r}.", setting=option)
-    words = [token[0].upper() for token in _tokenize(sql)]
+    words = [token.word for token in tokenize(sql)]
     # Both shuffle the rows, and input order decides which record of a key is the latest.
     if {("OVER", "("), ("(", "SELECT")} & set(zip(words, words[1:], strict=False)):
         raise InvalidConfig(

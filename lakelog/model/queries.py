@@ -8,10 +8,12 @@ from lakelog.errors import InvalidRequest
 from lakelog.model.arguments import validate_text
 from lakelog.model.config import did_you_mean
 from lakelog.model.hints import command_hint
+from lakelog.model.sql_tokens import (
+    COMMENT,
+    scan,
+    tokenize,
+)
 
-COMMENT = r"--[^\n]*(?:\n|\Z)|/\*.*?\*/"
-LEADING_COMMENTS = re.compile(rf"(?:\s|{COMMENT})*", re.DOTALL)
-TRAILING_SEMICOLONS = re.compile(rf";(?:\s|;|{COMMENT})*\Z", re.DOTALL)
 QUERY_KEYWORDS = ("SELECT", "WITH", "VALUES", "FROM", "TABLE", "(")
 # Keywords of statements that only return metadata.
 METADATA_KEYWORDS = ("SHOW", "DESCRIBE", "DESC")
@@ -21,7 +23,16 @@ ALLOWED_STATEMENTS = "SELECT, WITH … SELECT, VALUES, SHOW, DESCRIBE or EXPLAIN
 
 def strip_leading_comments(text: str) -> str:
     """Strip leading whitespace and comments."""
-    return text[LEADING_COMMENTS.match(text).end() :]  # type: ignore[union-attr]
+    # The text may also be a command of the shell, so a backslash does not continue a comment as it does in Spark.
+    return next((text[token.start :] for token in scan(text, "duckdb") if token.kind != COMMENT), "")
+
+
+def strip_trailing_semicolons(text: str, engine: str) -> str:
+    """Strip the semicolons that end a statement, and the comments after them."""
+    tokens = tokenize(text, engine)
+    while tokens and tokens[-1].text == ";":
+        text = text[: tokens.pop().start]
+    return text
 
 
 def classify_statement(text: str) -> tuple[str, str]:

@@ -3,31 +3,53 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from bisect import bisect_left
+from collections.abc import Iterator, Mapping, Sequence
+from enum import Enum, auto
+from itertools import accumulate
 from typing import NamedTuple
 
 from lakelog.errors import InvalidRequest
 from lakelog.model.point_in_time import EXAMPLE_TIMESTAMP, parse_timestamp
-from lakelog.model.queries import COMMENT
+from lakelog.model.sql_tokens import (
+    NAME,
+    Edit,
+    Token,
+    apply_edits,
+    blank_comments,
+    tokenize,
+)
 
-FLAGS = re.IGNORECASE | re.DOTALL
-STRINGS = {
-    "spark": r"""(?<!\w)r(?:'[^']*'|"[^"]*")|'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*\"""",
-    "duckdb": r"(?<!\w)e'(?:[^'\\]|\\.)*'|'[^']*'|\$(?P<tag>[a-z_]*)\$.*?\$(?P=tag)\$",
-}
-NAME_PARTS = {"spark": r"\w+|`(?:[^`]|``)*`", "duckdb": r'\w+|"(?:[^"]|"")*"'}
-GAP = rf"(?:\s|{COMMENT})"
 TRAVEL = re.compile(
-    rf"@v(?P<suffix>\d+)|{GAP}*(?:FOR\s+)?(?P<kind>VERSION|SYSTEM_VERSION|TIMESTAMP|SYSTEM_TIME)\s+AS\s+OF\s*"
-    r"""(?:(?P<literal>\d+\b|(?:(?:TIMESTAMP|DATE)\s*)?(?:'[^']*'|"[^"]*"))(?!\s*(?:[+|:]|-(?!-))))?""",
-    FLAGS,
+    r"@v(?P<suffix>\d+)|\s*(?:FOR\s+)?(?P<kind>VERSION|SYSTEM_VERSION|TIMESTAMP|SYSTEM_TIME)\s+AS\s+OF\s*"
+    r"""(?:(?P<literal>\d+\b|(?:(?:TIMESTAMP|DATE)\s*)?(?:'[^']*'|"[^"]*"))(?!\s*(?:[-+:]|\|(?!>))))?""",
+    re.IGNORECASE,
 )
-# The keywords that end a FROM clause.
-CLAUSES = (
-    "SELECT|WHERE|GROUP|HAVING|ORDER|SORT|CLUSTER|DISTRIBUTE|LIMIT|OFFSET|WINDOW|QUALIFY|UNION|EXCEPT|MINUS|INTERSECT"
+# Spark reserves few words, so `cluster` or `offset` can be an alias. The next patterns therefore recognize a clause
+# by its first words, as `_read_ahead` returns them.
+SET_OPERATOR = "UNION|EXCEPT|MINUS|INTERSECT"
+BY_CLAUSE = "(?:GROUP|ORDER|SORT|CLUSTER|DISTRIBUTE) BY"
+JOIN = "(?:(?:NATURAL|INNER|CROSS|LEFT|RIGHT|FULL|OUTER|SEMI|ANTI) )*JOIN"
+# A clause whose commas do not separate tables.
+END_OF_TABLES = re.compile(rf"(?:SELECT(?! [,);])|{BY_CLAUSE}|WINDOW \S+ AS|LATERAL VIEW|{SET_OPERATOR}|\| >) ")
+AFTER_ALIAS = rf"[,);|]|{JOIN}|ON|USING|LATERAL|{BY_CLAUSE}|{SET_OPERATOR}"
+# What follows a table that has no alias.
+NO_ALIAS = re.compile(
+    rf"{END_OF_TABLES.pattern}|(?:{AFTER_ALIAS}|(?:UN)?PIVOT (?:\(|INCLUDE|EXCLUDE)|(?:WHERE|HAVING)(?! [,);])"
+    rf"|(?:LIMIT|OFFSET|QUALIFY)(?! (?:{AFTER_ALIAS}|WHERE|LIMIT|OFFSET) )) "
 )
-JOINS = "JOIN|INNER|LEFT|RIGHT|FULL|CROSS|NATURAL|SEMI|ANTI|ASOF|POSITIONAL|ON|USING|LATERAL|PIVOT|UNPIVOT"
-NO_ALIAS = re.compile(rf"[),;|]|{CLAUSES}|{JOINS}", FLAGS)
+DUCKDB_JOINS = ("ASOF ", "POSITIONAL ")
+# The functions whose arguments can contain the word FROM.
+FUNCTIONS_WITH_FROM = ("EXTRACT", "TRIM", "SUBSTRING", "SUBSTR", "OVERLAY")
+
+
+class _Place(Enum):
+    """What the text at one level of parentheses is listing."""
+
+    TABLES = auto()
+    ROWS = auto()
+    ARGUMENTS = auto()
+    OTHER = auto()
 
 
 class TableReference(NamedTuple):
@@ -65,67 +87,86 @@ class TableReference(NamedTuple):
         return point
 
 
-def _tokenize(query: str, engine: str) -> list[re.Match[str]]:
-    part = f"(?:{NAME_PARTS[engine]})"
-    pattern = rf"(?P<comment>{COMMENT})|{STRINGS[engine]}|(?P<name>{part}(?:\s*\.\s*{part})*)|\S"
-    return [token for token in re.finditer(pattern, query, FLAGS) if not token["comment"]]
+def _read_ahead(tokens: Sequence[Token], index: int) -> str:
+    """Return the next few words, each followed by a space, and then a semicolon."""
+    return "".join(f"{token.word.replace(' ', '_')} " for token in tokens[index : index + 6]) + "; "
 
 
-def split_name(text: str, engine: str) -> tuple[str, ...]:
-    """Split a qualified name into its unquoted parts."""
-    parts = re.findall(NAME_PARTS[engine], text)
-    return tuple(part[1:-1].replace(part[0] * 2, part[0]) if part[0] in '`"' else part for part in parts)
+def _locate_tables(tokens: Sequence[Token]) -> Iterator[int]:
+    """Yield the index of each name that follows FROM, JOIN, TABLE or a comma between tables."""
+    places = [_Place.OTHER]
+    expects_table = False
+    previous = ""
+    for index, token in enumerate(tokens):
+        word = token.word
+        is_table_position = expects_table
+        expects_table = False
+        if word in ("(", "[", "{") and is_table_position:
+            places.append(_Place.TABLES)
+            expects_table = True
+        elif word in ("(", "[", "{"):
+            places.append(_Place.ARGUMENTS if previous in FUNCTIONS_WITH_FROM else _Place.OTHER)
+        elif word in (")", "]", "}"):
+            places = places[:-1] or [_Place.OTHER]
+        elif word == ",":
+            expects_table = places[-1] is _Place.TABLES
+        elif word in ("FROM", "JOIN", "TABLE"):
+            if previous not in ("AS", ".") and (previous, word) != ("DISTINCT", "FROM"):
+                expects_table = places[-1] is not _Place.ARGUMENTS and _read_ahead(tokens, index + 1)[0] != ","
+            if expects_table:
+                places[-1] = _Place.TABLES
+        elif END_OF_TABLES.match(_read_ahead(tokens, index)) or (word == "WITH" and is_table_position):
+            places[-1] = _Place.OTHER
+        elif word == "VALUES" and is_table_position:
+            places[-1] = _Place.ROWS
+        elif places[-1] is _Place.ROWS and token.kind == NAME and previous in (")", "AS"):
+            # The alias of an inline table ends its rows.
+            places[-1] = _Place.TABLES
+        elif is_table_position and token.kind == NAME:
+            yield index
+        previous = word
 
 
 def find_references(query: str, engine: str) -> list[TableReference]:
     """List the names in the position of a table. They include table functions and the query's own WITH names."""
-    tokens = _tokenize(query, engine)
+    tokens = tokenize(query, engine)
+    code = blank_comments(query, engine)
     references = []
-    # For each open parenthesis, whether a comma separates tables.
-    in_from = [False]
-    expects_table = False
-    previous = ""
-    for index, token in enumerate(tokens):
-        word = token[0].upper()
-        if word in ("(", "["):
-            in_from.append(expects_table)
-        elif word in (")", "]"):
-            in_from = in_from[:-1] or [False]
-            expects_table = False
-        elif word in ("JOIN", "TABLE") or (word == "FROM" and previous != "DISTINCT"):
-            in_from[-1] = True
-            expects_table = True
-        elif re.fullmatch(f"{CLAUSES}|WITH|VALUES", word):
-            in_from[-1] = False
-            expects_table = False
-        else:
-            if expects_table and token["name"]:
-                travel = TRAVEL.match(query, token.end())
-                end = (travel or token).end()
-                following = next((later[0] for later in tokens[index:] if later.start() >= end), ";")
-                alias = None
-                if previous != "TABLE" and NO_ALIAS.fullmatch(following):
-                    alias = re.findall(NAME_PARTS[engine], token[0])[-1]
-                references.append(TableReference(split_name(token[0], engine), token.start(), end, alias, travel))
-            expects_table = word == "," and in_from[-1]
-        previous = word
+    for index in _locate_tables(tokens):
+        name = tokens[index]
+        travel = TRAVEL.match(code, name.end)
+        end = travel.end() if travel else name.end
+        following = _read_ahead(tokens, bisect_left(tokens, end, key=lambda token: token.start))
+        lacks_alias = NO_ALIAS.match(following) or (engine == "duckdb" and following.startswith(DUCKDB_JOINS))
+        alias = name.parts[-1] if lacks_alias and tokens[index - 1].word != "TABLE" else None
+        references.append(TableReference(name.path, name.start, end, alias, travel))
     return references
+
+
+def is_defined_by_query(query: str, engine: str, reference: TableReference) -> bool:
+    """Return whether a WITH clause before the reference has finished defining its name."""
+    if len(reference.name) > 1:
+        return False
+    tokens = tokenize(query[: reference.start], engine)
+    for index, token in enumerate(tokens):
+        is_named = [part.lower() for part in token.path] == [reference.name[0].lower()]
+        if is_named and _read_ahead(tokens, index + 1).startswith("AS ( "):
+            return 0 in accumulate({"(": 1, ")": -1}.get(later.text, 0) for later in tokens[index + 2 :])
+    return False
 
 
 def replace_references(query: str, engine: str, replacements: Mapping[TableReference, str]) -> str:
     """Replace tables and their time travel clauses by other names. ``shop.orders.id`` becomes ``orders.id``."""
-    edits = {
-        reference.start: (reference.end, f"{name} AS {reference.alias} " if reference.alias else f"{name} ")
+    edits = [
+        Edit(reference.start, reference.end, f"{name} AS {reference.alias} " if reference.alias else f"{name} ")
         for reference, name in replacements.items()
-    }
-    tables = {reference.start for reference in find_references(query, engine)}
+    ]
+    tokens = tokenize(query, engine)
+    tables = set(_locate_tables(tokens))
     qualifiers = {tuple(map(str.lower, reference.name)) for reference in replacements if len(reference.name) > 1}
-    for token in _tokenize(query, engine):
-        if token["name"] and token.start() not in tables:
-            for qualifier in qualifiers:
-                if split_name(token[0].lower(), engine)[: len(qualifier)] == qualifier:
-                    kept = re.findall(NAME_PARTS[engine], token[0])[len(qualifier) - 1 :]
-                    edits[token.start()] = (token.end(), ".".join(kept))
-    for start, (end, text) in sorted(edits.items(), reverse=True):
-        query = query[:start] + text + query[end:]
-    return query
+    for index, token in enumerate(tokens):
+        path = tuple(map(str.lower, token.path))
+        lengths = [len(qualifier) for qualifier in qualifiers if path[: len(qualifier)] == qualifier]
+        if lengths and index not in tables:
+            edits.append(Edit(token.start, token.end, ".".join(token.parts[max(lengths) - 1 :])))
+    return apply_edits(query, edits)

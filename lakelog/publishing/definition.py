@@ -16,6 +16,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from lakelog.ingest.files.tasks import escape_glob
 from lakelog.model.mapping import find_references
 from lakelog.model.names import TableRef
+from lakelog.model.sql_tokens import (
+    empty_strings,
+    tokenize,
+)
 from lakelog.storage import frames, history, tables
 from lakelog.storage.file_reader import create_reader
 from lakelog.storage.statement import override_conf, small_statement, use_writer_conf
@@ -31,7 +35,6 @@ DEFAULT = "CURRENT_DEFAULT"
 NO_PADDING_CONF = {"spark.sql.readSideCharPadding": "false"}
 NESTED_CHAR = re.compile(r"<.*\bchar\(")
 CONSTRAINT_PREFIX = "delta.constraints."
-STRING_LITERAL = re.compile(r"'(?:[^'\\]|\\.)*'")
 GENERATED_CLAUSE = re.compile(
     r"^ +(`(?:[^`]|``)+`|\w+) .*? GENERATED (ALWAYS|BY DEFAULT) AS (?:IDENTITY|(\(.*\)))", re.MULTILINE
 )
@@ -174,9 +177,9 @@ class Definition:
 
 def parse_create_statement(statement: str) -> dict[str, Computed]:
     """Find the generated and identity columns in the result of SHOW CREATE TABLE."""
-    clauses = GENERATED_CLAUSE.findall(STRING_LITERAL.sub("''", statement))
+    clauses = GENERATED_CLAUSE.findall(empty_strings(statement))
     return {
-        re.sub("^`|`$", "", name).replace("``", "`"): Computed(expression or None, bool(expression) or when != "ALWAYS")
+        tokenize(name)[0].path[0]: Computed(expression or None, bool(expression) or when != "ALWAYS")
         for name, when, expression in clauses
     }
 

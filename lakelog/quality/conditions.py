@@ -12,8 +12,14 @@ from lakelog.model.names import quote_identifier
 from lakelog.model.records import HEADERS, build_schema, list_flat_columns
 from lakelog.model.row_rules import INPUT, RowRule, RowRules, build_rule_columns
 from lakelog.model.spark_functions import F
+from lakelog.model.sql_tokens import (
+    STRING,
+    Edit,
+    apply_edits,
+    blank_comments,
+    scan,
+)
 from lakelog.model.topic_log import TopicLog
-from lakelog.quality.parameters import QUOTED
 from lakelog.quality.suites import COLUMN_RULES, Check, Suite
 from lakelog.storage.lost_executors import raise_if_lost
 
@@ -85,7 +91,9 @@ def find_invalid_rules(rules: Sequence[RowRule], rows: DataFrame) -> dict[str, s
     column_names = {name.lower() for name in rows.columns}
 
     def find_error(subset: Sequence[RowRule]) -> str | None:
-        for text in (QUOTED.sub("''", rule.condition) for rule in subset):
+        for rule in subset:
+            quoted = (token for token in scan(rule.condition) if token.kind == STRING or token.text.startswith("`"))
+            text = apply_edits(blank_comments(rule.condition), (Edit(token.start, token.end, "''") for token in quoted))
             if OVER.search(text):
                 return "it depends on other rows: use expect_groups_to_be_unique or expect_query_to_return_no_rows"
             bare = next(

@@ -13,6 +13,11 @@ from typing import Any
 
 from lakelog.errors import InvalidConfig
 from lakelog.model.records import as_datetime
+from lakelog.model.sql_tokens import (
+    Edit,
+    apply_edits,
+    tokenize,
+)
 from lakelog.quality.library import evaluate_expression
 
 NOW = "now"
@@ -29,12 +34,6 @@ CLOCK_FUNCTIONS = {
 }
 # Those that need no parentheses. A column of the same name takes precedence.
 CLOCK_KEYWORDS = ("current_timestamp", "localtimestamp", "current_date")
-# String literals, quoted identifiers and comments in SQL.
-QUOTED = re.compile(r"'(?:[^'\\]|\\.)*'|\"(?:[^\"\\]|\\.)*\"|`[^`]*`|--[^\n]*|/\*.*?\*/", re.DOTALL)
-CLOCK_TOKEN = re.compile(
-    rf"{QUOTED.pattern}|(?<!\.)\b(?P<name>{'|'.join(CLOCK_FUNCTIONS)})\b(?P<call>\s*\(\s*\))?(?!\s*[.(])",
-    re.DOTALL | re.IGNORECASE,
-)
 
 
 @dataclass(frozen=True)
@@ -88,9 +87,15 @@ def resolve_argument(value: Any, constants: Mapping[str, Any], metrics: Collecti
 def pin_clock(sql: str, columns: Collection[str]) -> str:
     """Replace ``now()``, ``current_date`` and the like with the time of the operation."""
     keywords = set(CLOCK_KEYWORDS) - {name.lower() for name in columns}
-
-    def pin(token: re.Match[str]) -> str:
-        name = (token["name"] or "").lower()
-        return CLOCK_FUNCTIONS[name] if token["call"] or name in keywords else token[0]
-
-    return CLOCK_TOKEN.sub(pin, sql)
+    tokens = tokenize(sql)
+    texts = [*(token.text for token in tokens), ""]
+    edits = []
+    for index, token in enumerate(tokens):
+        name = token.text.lower()
+        if name not in CLOCK_FUNCTIONS or texts[index - 1] == ".":
+            continue
+        if texts[index + 1 : index + 3] == ["(", ")"]:
+            edits.append(Edit(token.start, tokens[index + 2].end, CLOCK_FUNCTIONS[name]))
+        elif name in keywords and texts[index + 1] not in ("(", "."):
+            edits.append(Edit(token.start, token.end, CLOCK_FUNCTIONS[name]))
+    return apply_edits(sql, edits)

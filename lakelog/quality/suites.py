@@ -13,9 +13,8 @@ from __future__ import annotations
 import hashlib
 import json
 import math
-import re
 import textwrap
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -25,6 +24,12 @@ from lakelog.model.config import did_you_mean
 from lakelog.model.mapping import find_references
 from lakelog.model.names import quote_identifier
 from lakelog.model.row_rules import MAX_ROW_RULES, RowRule, RowRules
+from lakelog.model.sql_tokens import (
+    NAME,
+    Edit,
+    apply_edits,
+    scan,
+)
 from lakelog.quality import rowwise
 from lakelog.quality.parameters import Parameter, pin_clock, resolve_argument
 from lakelog.quality.row_conditions import translate_row_condition
@@ -53,8 +58,6 @@ COLUMN_RULES = (
 )
 COLUMN_ARGUMENTS = ("column", "column_A", "column_B")
 COLUMN_LIST_ARGUMENTS = ("columns", "column_list", "column_set")
-# A string literal or a quoted name in SQL.
-QUOTED_TOKEN = re.compile(r"""'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|`(?P<name>(?:[^`]|``)+)`""")
 # The field names of Great Expectations 0.18, and their current names.
 RENAMED_FIELDS = {
     "expectation_suite_name": "name",
@@ -345,10 +348,13 @@ def _respell_columns(kwargs: Mapping[str, Any], columns: Sequence[str]) -> dict[
     def respell(name: Any) -> Any:
         return match_names([name], columns).get(name, name) if isinstance(name, str) else name
 
-    def respell_token(token: re.Match[str]) -> str:
-        name = (token["name"] or "").replace("``", "`")
-        # Spark ignores case itself, and the name may be that of an alias or a nested field.
-        return quote_identifier(respell(name)) if respell(name).lower() != name.lower() else token[0]
+    def respell_quoted_names(sql: str) -> Iterator[Edit]:
+        for token in scan(sql):
+            if token.kind == NAME and token.text.startswith("`"):
+                (name,) = token.path
+                # Spark ignores case itself, and the name may be that of an alias or a nested field.
+                if respell(name).lower() != name.lower():
+                    yield Edit(token.start, token.end, quote_identifier(respell(name)))
 
     respelled = dict(kwargs)
     for argument, value in kwargs.items():
@@ -357,7 +363,7 @@ def _respell_columns(kwargs: Mapping[str, Any], columns: Sequence[str]) -> dict[
         elif argument in COLUMN_LIST_ARGUMENTS and isinstance(value, list):
             respelled[argument] = list(map(respell, value))
         elif argument in ("row_condition", "unexpected_rows_query") and isinstance(value, str):
-            respelled[argument] = QUOTED_TOKEN.sub(respell_token, value)
+            respelled[argument] = apply_edits(value, respell_quoted_names(value))
     return respelled
 
 
