@@ -14,7 +14,8 @@ TOTAL_ROW = "total_row"
 ROW_HAZARDS = (EMPTY_ORDER, FUTURE_ORDER, PADDED_KEY, ZERO_PADDED, TOTAL_ROW)
 EMPTY_DUMP = "empty_dump"
 REVIVED_KEY = "revived_key"
-ALLOWABLE_HAZARDS = (*ROW_HAZARDS, REVIVED_KEY, EMPTY_DUMP)
+UNORDERED_ROWS = "unordered_rows"
+ALLOWABLE_HAZARDS = (*ROW_HAZARDS, REVIVED_KEY, EMPTY_DUMP, UNORDERED_ROWS)
 
 # In inferred.columns: every column, also one that is added later, and the prefix of an exception.
 ALL_COLUMNS = "*"

@@ -25,6 +25,7 @@ from lakelog.ingest.staging.invalid_records import list_problems, summarize_prob
 from lakelog.ingest.staging.numbering import SLICE, Group, Slices, add_group_columns
 from lakelog.ingest.staging.row_hazards import build_suspects, confirm_suspects
 from lakelog.ingest.staging.screening import Screening
+from lakelog.ingest.staging.unordered_rows import check_order
 from lakelog.model import limits
 from lakelog.model.config import LONG_MAX, TopicConfig
 from lakelog.model.expected_offsets import UNCONDITIONAL
@@ -239,11 +240,13 @@ def stage_request(
         _require_valid(rows, groups, positions, request, listed)
         batch = _build_batch(rows, groups)
         of_rows = confirm_suspects(log, request, rows, groups, positions, None)
+        of_rows |= check_order(log, request, rows, groups, None)
         return replace(batch, warnings={**batch.warnings, **check_hazards(log, request, groups, of_rows)})
     all_or_nothing = not rules.quarantine or bool(conditional and checked)
     _require_valid(rows, groups, positions, request, listed, of_files=not all_or_nothing)
     results = screening.summarize_rules(rules, rows, groups, positions)
     of_rows = confirm_suspects(log, request, rows, groups, positions, rules)
+    of_rows |= check_order(log, request, rows, groups, rules)
     if deferred is not None:
         rows = evaluate_rules(rows.drop(VIOLATIONS), log.types, deferred, now, unless="problem")
         batch = replace(_build_batch(rows.withColumn("problem", _build_rule_problem(deferred)), groups), assumed=True)

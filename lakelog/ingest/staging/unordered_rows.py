@@ -1,0 +1,69 @@
+"""Find the keys whose winner is arbitrary: a table version has different rows for them, and nothing ranks those."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from lakelog.ingest.files.file_order import format_file_path
+from lakelog.ingest.request import Request
+from lakelog.ingest.staging import screening
+from lakelog.ingest.staging.hazards import SETTING, Hazard
+from lakelog.model.equality import build_comparable_sql
+from lakelog.model.hints import configure_hint, spell_option
+from lakelog.model.input_settings import ALLOWED_HAZARDS, UNORDERED_ROWS
+from lakelog.model.names import format_json_key
+from lakelog.model.spark_functions import F
+from lakelog.model.text import format_count
+from lakelog.storage.statement import small_statement
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, Row
+
+    from lakelog.model.row_rules import RowRules
+    from lakelog.model.topic_log import TopicLog
+
+
+def check_order(
+    log: TopicLog, request: Request, rows: DataFrame, groups: Sequence[Row], rules: RowRules | None
+) -> dict[Hazard, int]:
+    """Return the hazard, if any, of staged rows that have no order within their file, with its number of rows.
+
+    Cost: one Spark job that groups the keys, unless the ordering rule compares versions.
+    """
+    if not request.is_unordered or log.rule.versioned:
+        return {}
+    allowed = log.config.names(ALLOWED_HAZARDS)
+    if log.config.text(SETTING) == "ignore" or UNORDERED_ROWS in allowed:
+        return {}
+    sizes = Counter[str]()
+    for group in groups:
+        sizes[group["src"]] += group["records"]
+    if max(sizes.values(), default=0) < 2:
+        return {}
+
+    value = build_comparable_sql("value", log.types.value)
+    # A hash skips NULL fields, and JSON rounds timestamps, so each covers for the other.
+    digest = F.expr(f"if(tombstone, 0L, xxhash64({value}, to_json(named_struct('value', {value}))))")
+    accepted = rows.filter(F.col("problem").isNull() if rules is None else screening.is_accepted(rules))
+    keys = accepted.filter("key IS NOT NULL").withColumn("digest", digest).groupBy("src", "partition", "key")
+    ambiguous = keys.agg(F.expr("min(digest) < max(digest) AS differs"), F.expr("count(*) AS size")).filter("differs")
+    with small_statement(rows.sparkSession, sizes.total()):
+        found = ambiguous.selectExpr(
+            "min(struct(src, to_json(struct(key)) AS key)) AS first", "count(*) AS keys", "sum(size) AS size"
+        ).collect()[0]
+    if not found["keys"]:
+        return {}
+
+    file = format_file_path(found["first"]["src"])
+    others = f" (like {format_count(found['keys'] - 1, 'other key')})" if found["keys"] > 1 else ""
+    allow = configure_hint(log.name, ALLOWED_HAZARDS, ",".join([*allowed, UNORDERED_ROWS]))
+    hazard = Hazard(
+        f"{file} has different rows for the key {format_json_key(found['first']['key'])}{others}. The rows of a table"
+        " have no order, and the topic has no ordering column, so any of them may win.",
+        fix=f"Set the topic up with {spell_option('order_by', 'COLUMN')}. To allow only this hazard, run {allow}.",
+        kind=UNORDERED_ROWS,
+        file=file,
+    )
+    return {hazard: found["size"]}
