@@ -1,4 +1,4 @@
-"""Compare topics with their source tables over JDBC.
+"""Compare topics with their source tables over JDBC, or one topic with a Delta table.
 
 Usage: ``python jobs/compare.py --config /etc/lakelog.toml --all``
 """

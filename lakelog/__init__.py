@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from lakelog.job.lake import Lake
     from lakelog.latest.bootstrap import Bootstrap
     from lakelog.log.read import Fetched
-    from lakelog.model.databases import Compared, DatabaseReport
+    from lakelog.model.databases import Compared, ComparedWithTable, DatabaseReport
     from lakelog.model.declarations import Applied, TopicChange
     from lakelog.model.loads import Load, Reverted
     from lakelog.model.ordering import OrderingRule
@@ -114,6 +114,7 @@ _HOMES = {
     "Bootstrap": "latest.bootstrap",
     "CommitLog": "api.commit_log",
     "Compared": "model.databases",
+    "ComparedWithTable": "model.databases",
     "DatabaseReport": "model.databases",
     "Fetched": "log.read",
     "Lake": "job.lake",
@@ -138,6 +139,7 @@ __all__ = [
     "CommitLog",
     "Committed",
     "Compared",
+    "ComparedWithTable",
     "Conflict",
     "Damaged",
     "DatabaseReport",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -16,11 +16,9 @@ from lakelog.cli.topics import DeletionVectors
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import CompareFlags
 from lakelog.model.config import ALL_VECTORS
+from lakelog.model.databases import Compared, ComparedWithTable
 from lakelog.model.hints import cli_hint
 from lakelog.model.text import format_count
-
-if TYPE_CHECKING:
-    from lakelog.model.databases import Compared
 
 commands = typer.Typer()
 
@@ -111,10 +109,13 @@ def compare(
     *,
     flags: CompareFlags,
 ) -> None:
-    """Compare a topic with its source table over JDBC.
+    """Compare a topic with its source table over JDBC, or with a Delta table.
 
     Loads the pending changes, and then reports the keys that are missing, extra or different in two reads of the
     table. Exits with code 3 if any remain.
+
+    --with names the table of a job that reads the same input, such as a MERGE. The report tells that job's mistakes
+    from changes that it has not applied yet, which do not affect the exit code.
     """
     from lakelog.job.commands.compare import compare_topics
 
@@ -140,6 +141,16 @@ def compare(
 
 
 def _print_compared(result: Compared) -> None:
+    if isinstance(result, ComparedWithTable):
+        for line in result.describe():
+            output.print_line(line)
+    else:
+        _print_source_differences(result)
+    for warning in result.warnings:
+        output.print_message(f"Warning: {result.topic}: {warning}")
+
+
+def _print_source_differences(result: Compared) -> None:
     found = f"{result.missing:,} missing, {result.extra:,} extra, {result.different:,} different"
     summary = found if result.missing or result.extra or result.different else "equal"
     in_flight = f"; {format_count(result.in_flight, 'key')} changed meanwhile" if result.in_flight else ""
@@ -151,5 +162,3 @@ def _print_compared(result: Compared) -> None:
         output.print_line(f"  not compared: {', '.join(result.skipped_columns)}")
     if result.repaired:
         output.print_line(f"  repaired {format_count(result.repaired, 'key')}; the next run merges and publishes them")
-    for warning in result.warnings:
-        output.print_message(f"Warning: {result.topic}: {warning}")

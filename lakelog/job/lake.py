@@ -250,8 +250,9 @@ class Lake(BaseLake):
         confirm: bool = False,
         load: bool = True,
         settle: float = 10.0,
+        with_table: str | os.PathLike[str] | None = None,
     ) -> list[Compared]:
-        """Compare topics with their source tables over JDBC, as ``lakelog compare`` does.
+        """Compare topics with their source tables over JDBC, or with a Delta table, as ``lakelog compare`` does.
 
         Args:
             config: The configuration file or mapping, as in `apply`.
@@ -260,6 +261,8 @@ class Lake(BaseLake):
             confirm: Let the repair delete more than ``sync.max.delete.ratio`` of the rows.
             load: Load the pending changes first. Otherwise they count as differences.
             settle: The seconds that a change may take to reach Kafka or the directory.
+            with_table: The path or catalog name of a Delta table that another job maintains from the input of
+                ``topic``. The result is then a `ComparedWithTable`, which explains the differences from the log.
 
         Returns:
             One result per topic. Differences raise no error; see its ``missing``, ``extra`` and ``different``.
@@ -270,5 +273,9 @@ class Lake(BaseLake):
         self._context.require_session("compare")
         from lakelog.job import notebook
 
-        flags = notebook.CompareFlags(repair=repair, confirm=confirm, no_load=not load, settle=settle)
+        if isinstance(with_table, os.PathLike):
+            with_table = os.path.abspath(with_table)
+        flags = notebook.CompareFlags(
+            repair=repair, confirm=confirm, no_load=not load, settle=settle, with_table=with_table
+        )
         return ResultList(notebook.compare(self, config, topic, flags))

@@ -1,8 +1,9 @@
-"""Compare topics with their source tables, loading their pending changes in between."""
+"""Compare topics with their source tables or with a Delta table, loading their pending changes in between."""
 
 from __future__ import annotations
 
 import contextlib
+import os
 import time
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
@@ -14,11 +15,19 @@ from lakelog.job.commands.flags import CompareFlags
 from lakelog.job.config.settings import Settings
 from lakelog.job.running.databases import prepare_databases
 from lakelog.job.running.engines import Engines
+from lakelog.log import ledger
+from lakelog.model.hints import name_option
+from lakelog.model.names import resolve_root
 from lakelog.model.text import choose_hint, format_count, hints_for_topic
+from lakelog.publishing.difference_report import report_differences
+from lakelog.publishing.differences import classify_differences
 from lakelog.sources.append import append_from
 from lakelog.sources.jdbc.comparison import Comparison
 from lakelog.sources.jdbc.source import JdbcSource
+from lakelog.sources.table import TableSource
 from lakelog.storage import own_session
+from lakelog.storage.lost_executors import repeat_if_lost
+from lakelog.storage.tables import read_latest_version
 
 # A stream that is behind gets this many waits to deliver the suspected keys.
 MAX_WAITS = 10
@@ -37,6 +46,8 @@ def compare_topics(
     if options.confirm and not options.repair:
         raise InvalidRequest(choose_hint("confirm requires repair=True.", "--confirm requires --repair."))
     with own_session.run_operation(lake._context.session):
+        if options.with_table is not None:
+            return _Comparer(lake, settings, options, say).compare_with(topic, options.with_table)
         return _Comparer(lake, settings, options, say).compare(
             lake.topics() if topic is None else [topic], topic is None
         )
@@ -58,6 +69,7 @@ class _Comparer:
             raise InvalidConfig(
                 f'{subject} table to compare with. Set jdbc = "URL" on its database, or compare ='
                 ' {jdbc = "URL", table = "NAME"} on the topic, in lakelog.toml.'
+                f" For a Delta table, pass {choose_hint('with_table=', '--with TABLE')}."
             )
         direct = {name for name, table in tables.items() if table in settings.sources.get(name, ())}
         self._load(settings, tables)
@@ -69,6 +81,42 @@ class _Comparer:
         for name, comparison in comparisons.items():
             with self._catch(name):
                 self._report(comparison)
+        return self._outcomes
+
+    def compare_with(self, name: str | None, location: str) -> TopicOutcomes:
+        """Compare a topic with a Delta table that another job maintains."""
+        option = choose_hint("with_table", "--with")
+        if name is None:
+            raise InvalidRequest(
+                f"{option} compares one topic.", fix=choose_hint("Pass topic=.", "Name it in place of --all.")
+            )
+        if self._options.repair:
+            raise InvalidRequest(f"{option} only reports differences.", fix=f"Leave out {name_option('repair')}.")
+        if not isinstance(location, str) or not location:
+            raise InvalidRequest(
+                f"{option} is {location!r}.", fix="Give the path or the catalog name of a Delta table."
+            )
+        table = TableSource(resolve_root(location, os.getcwd())).ref
+        with self._catch(name):
+            # The topic cannot be behind a version that is chosen before its sources are loaded.
+            version = read_latest_version(self._lake.topic(name).spark, table)
+            loads = not self._options.no_load
+            settings, _ = prepare_databases(self._settings, Engines.of(self._lake), [name], writes=loads)
+            self._load(settings, [name])
+            log = self._lake.topic(name).log
+            is_loaded = loads and name not in self._warnings
+            if not settings.sources.get(name) and ledger.list_sources(log):
+                is_loaded = False
+                self._warnings[name] = ["The configuration has none of its sources, so nothing new was loaded."]
+            result = repeat_if_lost(
+                name,
+                lambda _: report_differences(
+                    log, classify_differences(log, table, version=version, is_loaded=is_loaded)
+                ),
+            )
+            self._outcomes.results.append(replace(result, warnings=[*self._warnings.get(name, []), *result.warnings]))
+            if result.failure is not None:
+                raise result.failure
         return self._outcomes
 
     def _find_tables(self, names: Collection[str]) -> tuple[Settings, dict[str, JdbcSource]]:

@@ -29,6 +29,7 @@ class Flag(NamedTuple):
         required: Whether a job needs it. A command reports that in its own words.
         may_be_empty: Whether a job accepts an empty value, which a scheduler passes for an unset parameter.
         negatable: Whether the command also has ``--no-NAME``.
+        word: Its name on a command line, if that is reserved in Python.
     """
 
     name: str
@@ -41,11 +42,12 @@ class Flag(NamedTuple):
     required: bool = False
     may_be_empty: bool = False
     negatable: bool = False
+    word: str | None = None
 
     @property
     def spelling(self) -> str:
         """The option's name on a command line."""
-        return f"--{self.name.replace('_', '-')}"
+        return f"--{self.word or self.name.replace('_', '-')}"
 
 
 INPUT_FLAGS = {
@@ -265,6 +267,12 @@ class CompareFlags(Flags):
     confirm: bool = flag(False, "Let the repair delete more than sync.max.delete.ratio of the rows.")
     no_load: bool = flag(False, "Do not load pending changes first. They then count as differences.")
     settle: float = flag(10.0, "How long a change may take to reach Kafka or the directory.", metavar="SECONDS")
+    with_table: str | None = flag(
+        None,
+        "Compare with this Delta table, by path or catalog name, and explain the differences.",
+        metavar="TABLE",
+        word="with",
+    )
 
 
 JOB_FLAGS: Mapping[str, type[Flags]] = {

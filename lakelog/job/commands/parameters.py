@@ -131,6 +131,7 @@ def _add_flag(command: Parser, flag: Flag) -> None:
     kind = str if flag.kind is list else flag.kind
     command.add_argument(
         flag.spelling,
+        dest=flag.name,
         action="append" if flag.kind is list else "store",
         type=_require_nonempty if kind is str and not flag.may_be_empty else kind,
         default=flag.default,

@@ -1,0 +1,62 @@
+"""Estimate how much of a topic's input another job has applied, from the newest records that its table shows.
+
+The job is assumed to read the input in order, and to apply a file, a table version or direct append as a whole. A load
+from Kafka has no such parts, and its partitions have no common order, so there the timestamps of the messages decide.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from lakelog.log.loads import Appends
+from lakelog.model.loads import find_origin
+
+
+class Sighting(NamedTuple):
+    """A record whose values the other table has, and which was the first of its key to have them."""
+
+    partition: int
+    offset: int
+    timestamp_ms: int
+
+
+class Applied(NamedTuple):
+    """The records that the other job has passed.
+
+    Attributes:
+        ends: For each partition, the offset below which it has passed every record.
+        partial_ends: The offsets below which it has passed the records that are older than ``before_ms``.
+    """
+
+    ends: list[int]
+    partial_ends: list[int]
+    before_ms: int
+
+
+def find_applied(appends: Appends, partitions: int, sightings: Sequence[Sighting]) -> Applied:
+    """Find the other job's position, given the last sighting in each partition."""
+    rows = appends.rows
+    origins = {sighting: find_origin(rows, sighting.partition, sighting.offset) for sighting in sightings}
+    seen = {batch for batch, _ in origins.values()}
+    ends = [0] * partitions
+    partial_ends = [0] * partitions
+    load = next((load for load in appends.list_loads() if load.id in seen), None)
+    if load is None:
+        return Applied(ends, partial_ends, 0)
+
+    newest_first = list(appends.batches)
+    for batch in newest_first[newest_first.index(load.id) + 1 :]:
+        for row in appends.batches[batch]:
+            ends[row.partition] = max(ends[row.partition], row.end)
+    files = {sighting: file for sighting, (batch, file) in origins.items() if batch == load.id}
+    last_file = max((load.files.index(file) for file in files.values() if file is not None), default=None)
+    for row in appends.batches[load.id]:
+        if last_file is not None:
+            applied = set(load.files[: last_file + 1])
+            ends[row.partition] = max([row.first, *(part.end for part in row.file_ranges if part.file in applied)])
+        elif load.source is None or load.files:
+            ends[row.partition] = row.end
+        else:
+            partial_ends[row.partition] = row.end
+    return Applied(ends, partial_ends, max(sighting.timestamp_ms for sighting in files))
