@@ -9,6 +9,7 @@ from graphlib import CycleError, TopologicalSorter
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
+from lakelog.log.source_positions import parse_kafka_ranges
 from lakelog.log.stored_rows import LedgerRow, StoredRow, decode_row, select_entries
 from lakelog.log.tokens import TOKEN_PARTITION
 from lakelog.metadata.log_rows import open_log
@@ -137,13 +138,8 @@ def _describe_position(entry: LedgerRow) -> str:
         return f"version {reached}"
     if not isinstance(reached, dict):
         return entry.name
-    # A Kafka entry is named after the previous position.
-    starts = {**dict(pair.split(":") for pair in entry.name.split(",") if ":" in pair), **entry.position["from"]}
-    return ", ".join(
-        f"partition {index} [{starts[index]}, {end})"
-        for index, end in sorted(reached.items(), key=lambda item: int(item[0]))
-        if index in starts and int(starts[index]) < end
-    )
+    ranges = parse_kafka_ranges(entry.name, entry.position)
+    return ", ".join(f"partition {index} [{first}, {end})" for index, (first, end) in ranges.items())
 
 
 def read_loads(log: TopicLog, limit: int | None) -> list[Load]:

@@ -31,6 +31,13 @@ def is_database_read(state: Mapping[str, Any]) -> bool:
     return "layout" in state
 
 
+def parse_kafka_ranges(name: str, state: Mapping[str, Any]) -> dict[int, tuple[int, int]]:
+    """Return the [first, end) offsets that a Kafka entry consumed. The entry is named after the previous position."""
+    starts = {**dict(pair.split(":") for pair in name.split(",") if ":" in pair), **state["from"]}
+    ranges = {int(index): (int(starts[index]), end) for index, end in state["to"].items() if index in starts}
+    return {index: (first, end) for index, (first, end) in sorted(ranges.items()) if first < end}
+
+
 def _list_fields(state: Mapping[str, Any]) -> dict[Hashable, Any]:
     if is_database_read(state):
         return {"number": state["number"]}

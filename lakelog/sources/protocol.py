@@ -14,14 +14,17 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.model.mapping import RowMapping
-from lakelog.model.names import to_local_path
+from lakelog.model.names import TableRef, to_local_path
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.toml_tables import SettingType
+from lakelog.sources.remainder import Remainder
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.topic import Topic
+    from lakelog.log.stored_rows import LedgerRow
+    from lakelog.model.topic_log import TopicLog
     from lakelog.sources.sample import Sampler
 
 # Called after each append with the work done and the total, in the source's own unit.
@@ -94,6 +97,16 @@ class Source(ABC):
     def identity(self) -> str:
         """The source's key in the ledger. It is stored, so it must never change."""
 
+    @property
+    def identities(self) -> tuple[str, ...]:
+        """All keys that the ledger may have for the source, starting with `identity`."""
+        return (self.identity,)
+
+    @property
+    def delta_table(self) -> TableRef | None:
+        """The Delta table that the source reads, which may be another topic's published table."""
+        return None
+
     def describe_settings(self) -> dict[str, Any]:
         """Return what determines the source's behavior, for the digest of a run's configuration."""
         return asdict(self)
@@ -123,6 +136,33 @@ class Source(ABC):
             LakelogError: The source or the ledger cannot be read. `append` reports the problem best.
         """
         return None
+
+    def watch(self, *, is_continuous: bool = False) -> Source:
+        """Return the source as prepared for frequent questions from this process, or for a continuous run."""
+        return self
+
+    def measure_backlog(self, topic: Topic) -> Backlog | None:
+        """Measure for a report how far the topic is behind, without Spark. Unlike `find_backlog`, it may estimate."""
+        return self.find_backlog(topic)
+
+    def count_arrived_since(self, report: Mapping[str, Any]) -> int:
+        """Count the items that are known to have arrived after an append, given its `Taken` as a dictionary."""
+        return 0
+
+    def find_remainder(self, topic: Topic) -> Remainder:
+        """Find what the source would deliver to a replacement of the topic. Write nothing.
+
+        The default fits a source of current rows, such as a database: a row that it no longer has is a delete.
+        """
+        return Remainder(has_all_rows=True)
+
+    def select_expired(self, log: TopicLog, entries: Sequence[LedgerRow]) -> list[LedgerRow] | None:
+        """Select the loads that the source cannot repeat if a restore rewinds its position. None if that is unknown.
+
+        Raises:
+            LakelogError: The source cannot be read.
+        """
+        return []
 
     def read_digest(self, spark: SparkSession | None) -> str | None:
         """Return text that changes whenever the source does, without reading the lake. None if that takes Spark.

@@ -25,7 +25,7 @@ from lakelog.maintenance import maintain, small_files
 from lakelog.model.durations import parse_delta_interval_ms
 from lakelog.sources.files import uploads
 from lakelog.sources.kafka import reader as kafka_reader
-from lakelog.sources.kafka.watch import WatchedKafkaSource
+from lakelog.sources.kafka.source import WatchedKafkaSource
 from lakelog.storage import tables
 from lakelog.storage.session import collect_java_garbage
 from tests.api.kafka import topics

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from lakelog.sources.files import directory_watch, uploads
+from lakelog.sources.files import uploads
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.listing import list_files
 
@@ -25,7 +25,7 @@ def select(folder, monkeypatch, ages, meanwhile=lambda: None):
 
     monkeypatch.setattr(uploads, "time", SimpleNamespace(time_ns=lambda: NOW * 10**9, sleep=sleep))
     files = sorted(list_files(str(folder), recursive=False))
-    source = directory_watch.watch_directory(DirectorySource(str(folder)))
+    source = DirectorySource(str(folder)).watch(is_continuous=True)
     return [file.name for file in source.select_complete(files)], sum(pauses)
 
 
@@ -54,4 +54,4 @@ def test_a_single_run_waits_only_for_csv_that_ends_within_a_line(tmp_path, monke
 
 def test_object_store_is_not_waited_for():
     source = DirectorySource("s3://bucket/in")
-    assert directory_watch.watch_directory(source) is source
+    assert source.watch(is_continuous=True) is source

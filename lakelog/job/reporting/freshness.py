@@ -13,7 +13,7 @@ from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
 from lakelog.errors import LakelogError
 from lakelog.job.leases import lease, runs_table
-from lakelog.job.reporting.backlog import measure_backlog, watch_sources
+from lakelog.job.reporting.backlog import measure_backlog
 from lakelog.model.hints import readdress_commands
 from lakelog.model.names import quote_literal
 from lakelog.model.records import as_datetime
@@ -120,7 +120,7 @@ def _build_freshness(
     limit_ms = topic.config.number("max.staleness.ms") or None
     is_killed = held is not None and not held.ended and not is_running and (last is None or last.ended_ms <= held.since)
     backlog = {entry["source"]: {**entry, "measured_at": report["ended_at"]} for entry in report.get("backlog", ())}
-    for entry in measure_backlog(topic, watch_sources(sources)):
+    for entry in measure_backlog(topic, [source.watch() for source in sources]):
         backlog[entry["source"]] = {**entry, "measured_at": as_datetime(now).isoformat()}
     return Freshness(
         last_outcome=KILLED if is_killed else report.get("outcome"),

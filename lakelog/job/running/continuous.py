@@ -19,7 +19,6 @@ from lakelog.job.config.settings import Settings
 from lakelog.job.interrupt import Interrupted
 from lakelog.job.leases import lease, runs_table
 from lakelog.job.reporting.alerts import Alerts
-from lakelog.job.reporting.backlog import watch_sources
 from lakelog.job.reporting.cycles import Cycle, parse_interval_ms
 from lakelog.job.running.engines import Engines
 from lakelog.job.running.held_leases import HeldLeases
@@ -31,7 +30,6 @@ from lakelog.model.hints import configure_hint
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, INTERRUPTED, Run
 from lakelog.model.waiting import wait_in_steps
-from lakelog.sources.files.directory_watch import watch_directory
 from lakelog.storage import own_session
 from lakelog.storage.local_spark.crashes import hide_py4j_logs
 from lakelog.storage.local_spark.startup import LASTING_SESSION
@@ -245,7 +243,7 @@ class ContinuousRun:
         is_recent = time.monotonic() - state.audited_at < AUDIT_INTERVAL_SECONDS
         return replace(
             self._leases.adapt(request),
-            sources=[watch_directory(source) for source in watch_sources(request.sources)],
+            sources=[source.watch(is_continuous=True) for source in request.sources],
             watcher=WATCHDOG,
             audited=state.audited if is_recent else None,
         )
@@ -377,7 +375,7 @@ class ContinuousRun:
 
 def _watch_databases(settings: Settings) -> Settings:
     """Watch the directories of databases, which are read before their topics have sources."""
-    databases = {name: replace(item, stream=watch_directory(item.stream)) for name, item in settings.databases.items()}
+    databases = {name: item.watch() for name, item in settings.databases.items()}
     return replace(settings, databases=databases)
 
 

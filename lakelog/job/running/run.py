@@ -24,7 +24,7 @@ from lakelog.job.interrupt import Interrupted, Signals
 from lakelog.job.leases import heartbeat, lease, runs_table
 from lakelog.job.leases.lease import LEASE_MS, Lease
 from lakelog.job.reporting import report_files
-from lakelog.job.reporting.backlog import find_backlog_after_run, watch_sources
+from lakelog.job.reporting.backlog import find_backlog_after_run
 from lakelog.job.running.engines import Engines
 from lakelog.job.running.paused import run_unless_paused
 from lakelog.job.running.provenance import get_versions, has_versions, hash_configuration, read_topic_state
@@ -186,7 +186,7 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
         pause=state.pause,
     )
     if work is not None and not signals.session_ended():
-        sources = watch_sources(request.sources) if state.pause else request.sources
+        sources = [source.watch() for source in request.sources] if state.pause else request.sources
         result = replace(
             result,
             backlog=find_backlog_after_run(work.reader, sources, state.steps),

@@ -19,7 +19,6 @@ from lakelog.model.names import TableRef
 from lakelog.model.results import INTERRUPTED, Result, Run, Snapshot
 from lakelog.publishing import target
 from lakelog.sources.protocol import ProgressCallback
-from lakelog.sources.table import TableSource
 
 # Finished runs are recorded, which releases their leases, once this many seconds have passed since the last record.
 RECORD_INTERVAL_SECONDS = 300.0
@@ -99,12 +98,12 @@ def run_all(
 
 def _split_into_stages(engines: Engines, requests: Sequence[RunRequest]) -> list[list[RunRequest]]:
     """Start a new stage at each topic that loads the published table of one before it, which has to finish first."""
-    if not any(isinstance(source, TableSource) for request in requests for source in request.sources):
+    if not any(source.delta_table for request in requests for source in request.sources):
         return [list(requests)]
     stages: list[list[RunRequest]] = [[]]
     published: list[TableRef | None] = []
     for request in requests:
-        read = [source.ref for source in request.sources if isinstance(source, TableSource)]
+        read = [source.delta_table for source in request.sources if source.delta_table]
         if any(target.is_same(table, other) for table in read for other in published):
             stages.append([])
             published.clear()

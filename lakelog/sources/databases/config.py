@@ -118,6 +118,12 @@ class Database:
         name = str(table).replace("\\", "\\\\").replace('"', '\\"')
         return f'[databases.{self.name}.tables."{name}"]'
 
+    def watch(self) -> Database:
+        """Return the database as a continuous run reads it. The feed of a Kafka stream asks the broker itself."""
+        if isinstance(self.stream, DirectorySource):
+            return replace(self, stream=self.stream.watch(is_continuous=True))
+        return self
+
     def build_jdbc_source(self, table: TableName) -> JdbcSource:
         """Return the source that reads a table through `connection`."""
         assert self.connection is not None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.ingest.inputs.opening import FORMATS
@@ -17,8 +17,10 @@ from lakelog.sources.files import loading, uploads
 from lakelog.sources.files.deliveries import list_finished
 from lakelog.sources.files.listing import File, ends_line
 from lakelog.sources.files.plan import MTIME_TOLERANCE_MS
+from lakelog.sources.files.remainder import find_remaining_files
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.protocol import Backlog, ProgressCallback, ignore_progress
+from lakelog.sources.remainder import Remainder
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -83,6 +85,16 @@ class DirectorySource(DirectorySettings):
         count = len(plan.new) + len(plan.obsolete)
         return Backlog(count, size_bytes, loading.report_plan(topic.name, self, plan), is_text)
 
+    def watch(self, *, is_continuous: bool = False) -> DirectorySource:
+        """Make a continuous run wait for local files that are being written. An object store shows whole files."""
+        if not is_continuous or to_local_path(self.directory) is None:
+            return self
+        return WatchedDirectorySource(**{field.name: getattr(self, field.name) for field in fields(self)})
+
+    def find_remainder(self, topic: Topic) -> Remainder:
+        """List the files that the directory still has."""
+        return find_remaining_files(topic, self)
+
     def read_digest(self, spark: SparkSession | None) -> str | None:
         """Hash the files' names, sizes and modification times. None if a file is too young to trust its time."""
         listed = self.list_files()
@@ -95,6 +107,19 @@ class DirectorySource(DirectorySettings):
     def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append the new files."""
         return loading.append_new_files(topic, self, on_progress=on_progress)
+
+
+@dataclass(frozen=True)
+class WatchedDirectorySource(DirectorySource):
+    """A local directory whose files are loaded once they have stopped changing.
+
+    A run that looks every few seconds meets nearly every file that is written under its final name. Half a dump would
+    delete rows until the rest is loaded.
+    """
+
+    def select_complete(self, files: Sequence[File]) -> list[File]:
+        """Wait for recently written files. Leave a changing file, and the files after it, to a later cycle."""
+        return uploads.wait_until_quiet(files)
 
 
 def sort_names(names: Collection[str], source: DirectorySource) -> list[str]:

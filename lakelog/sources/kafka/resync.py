@@ -105,7 +105,9 @@ def _find_missing_rows(topic: Topic, source: KafkaSettings, connection: Connecti
     if spans:
         with kafka_reader.translate_errors(connection), translate_mapping_errors(source.mapping):
             messages = kafka_reader.read_remaining(topic.spark, connection, spans)
-            keys = _decode(topic, KafkaRecords(messages, decoding, partial=source.mapping.partial), source.mapping)
+            keys = decode_messages(
+                topic, KafkaRecords(messages, decoding, partial=source.mapping.partial), source.mapping
+            )
         rows = rows.join(keys.rows.select("key"), "key", "left_anti")
     return frames.checkpoint_lazily(rows.select("partition", "offset"))
 
@@ -123,7 +125,8 @@ def _are_loaded_from(topic: Topic, source: KafkaSettings, rows: DataFrame) -> bo
     return rows.join(foreign.hint("broadcast"), is_inside, "left_semi").isEmpty()
 
 
-def _decode(topic: Topic, messages: KafkaRecords, mapping: RowMapping) -> Request:
+def decode_messages(topic: Topic, messages: KafkaRecords, mapping: RowMapping) -> Request:
+    """Decode and map messages as an append would, ignoring the columns that the topic lacks."""
     with tables.translate_errors(topic.name), tables.translate_input_errors():
         mapped: KafkaRecords | TabularInput = messages
         if mapping.transforms:

@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+import dataclasses
+import json
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidConfig
+from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidConfig
 from lakelog.ingest.messages.credentials import require_references
 from lakelog.ingest.messages.decoding import normalize_decode
+from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.results import Taken
 from lakelog.model.toml_tables import flatten_table
+from lakelog.model.topic_log import TopicLog
+from lakelog.sources.kafka.offsets import LastMessages
 from lakelog.sources.kafka.settings import KafkaSettings
-from lakelog.sources.protocol import ProgressCallback, ignore_progress
+from lakelog.sources.kafka.watch import Spans, count_unread, find_client, read_position
+from lakelog.sources.protocol import Backlog, ProgressCallback, build_result, ignore_progress
+from lakelog.sources.remainder import Remainder
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -46,6 +53,22 @@ class KafkaSource(KafkaSettings):
 
         return KafkaSampler(self, topic, start_spark)
 
+    def find_remainder(self, topic: Topic) -> Remainder:
+        """Offer the messages that Kafka's retention and compaction have left."""
+        from lakelog.sources.kafka.remainder import read_remaining_records
+
+        return Remainder(read_records=lambda: read_remaining_records(topic, self))
+
+    def select_expired(self, log: TopicLog, entries: Sequence[LedgerRow]) -> list[LedgerRow] | None:
+        """Select the loads with offsets that Kafka no longer has."""
+        from lakelog.sources.kafka.remainder import select_expired_ranges
+
+        return select_expired_ranges(self, entries)
+
+    def watch(self, *, is_continuous: bool = False) -> KafkaSource:
+        """Return a source that asks the broker for its end offsets from this process."""
+        return WatchedKafkaSource.of(self)
+
     def check(self, topic: Topic) -> None:
         """Check the broker and the read position. The first call records the start offsets."""
         from lakelog.sources.kafka import loading as kafka
@@ -57,6 +80,69 @@ class KafkaSource(KafkaSettings):
         from lakelog.sources.kafka import loading as kafka
 
         return kafka.ingest(topic, self, on_progress=on_progress)
+
+
+@dataclass(frozen=True)
+class WatchedKafkaSource(KafkaSource):
+    """A Kafka source that also contacts the broker from this process."""
+
+    @classmethod
+    def of(cls, source: KafkaSource) -> WatchedKafkaSource:
+        """Copy a source."""
+        return cls(**{field.name: getattr(source, field.name) for field in dataclasses.fields(source)})
+
+    def fetch_end_offsets(self) -> dict[int, int] | None:
+        """Return each partition's end offset, or None if only Spark can tell."""
+        client = find_client(self)
+        return None if client is None else client.fetch_offsets(self.topic)
+
+    def fetch_last_messages(self, spans: Spans) -> LastMessages | None:
+        """Do what `kafka_reader.fetch_last_messages` does, or return None if only Spark can tell."""
+        client = find_client(self)
+        return None if client is None or not spans else client.fetch_last_messages(self.topic, spans)
+
+    def is_down(self) -> bool:
+        """Return whether the broker answered earlier, but not the last time that it was asked."""
+        client = find_client(self)
+        return client is not None and client.is_down
+
+    def measure_backlog(self, topic: Topic) -> Backlog | None:
+        """Count the unread offsets, if the topic has a position and the broker answers."""
+        position = {} if self.is_down() else read_position(topic, self)
+        ends = self.fetch_end_offsets() if position else None
+        if ends is None:
+            return None
+        return Backlog(count_unread(position, ends), None, build_result(topic.name, self, [], kind="range"))
+
+    def count_arrived_since(self, report: Mapping[str, Any]) -> int:
+        """Count the offsets after an append's end, unless the append found nothing to read."""
+        ends = self.fetch_end_offsets() if report["files"] else None
+        return count_unread({int(index): offset for index, offset in report.get("ends", {}).items()}, ends or {})
+
+    def read_digest(self, spark: SparkSession | None) -> str | None:
+        """Return the end offsets as text."""
+        ends = self.fetch_end_offsets()
+        return None if ends is None else json.dumps(sorted(ends.items()))
+
+    def check(self, topic: Topic) -> None:
+        """Check the broker and the read position."""
+        self._require_broker()
+        super().check(topic)
+
+    def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
+        """Append the new messages."""
+        self._require_broker()
+        return super().append(topic, on_progress)
+
+    def _require_broker(self) -> None:
+        """Fail at once if the broker is down, because Spark would keep trying for minutes while other topics wait."""
+        if self.is_down():
+            raise Conflict(
+                f"{self}: the broker is unreachable.",
+                effect=NOTHING_WRITTEN,
+                fix="Check bootstrap_servers, or retry later.",
+                name="NETWORK_EXCEPTION",
+            )
 
 
 def parse_uri(text: str) -> KafkaSource:

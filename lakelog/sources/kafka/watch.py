@@ -9,24 +9,17 @@ from __future__ import annotations
 
 import functools
 import importlib.util
-import json
 import re
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass, fields
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import NOTHING_WRITTEN, Conflict
 from lakelog.log import ledger
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.results import Taken
 from lakelog.sources.kafka import offsets, secrets
-from lakelog.sources.kafka.source import KafkaSource
-from lakelog.sources.protocol import ProgressCallback, ignore_progress
+from lakelog.sources.kafka.settings import KafkaSettings
 
 if TYPE_CHECKING:
-    from pyspark.sql import SparkSession
-
     from lakelog.api.topic import Topic
 
 TIMEOUT_SECONDS = 5.0
@@ -83,14 +76,14 @@ class _Client:
         self._paused_until = 0.0
         self.is_down = False
 
-    def fetch_end_offsets(self, topic: str) -> dict[int, int] | None:
-        """Return each partition's end offset, or None after any error. Spark's reader then reports the problem."""
+    def fetch_offsets(self, topic: str, *, earliest: bool = False) -> dict[int, int] | None:
+        """Return each partition's end offset, or its ``earliest`` one. After any error, return None."""
         from confluent_kafka import KafkaError, KafkaException
 
         if time.monotonic() < self._paused_until:
             return None
         try:
-            ends = self._ask(topic)
+            ends = self._ask(topic, earliest=earliest)
         except KafkaException as error:
             is_unreachable = error.args[0].code() in (KafkaError._TRANSPORT, KafkaError._TIMED_OUT)
             self.is_down = self._has_answered and is_unreachable
@@ -102,7 +95,7 @@ class _Client:
         self.is_down = False
         return ends
 
-    def _ask(self, topic: str) -> dict[int, int] | None:
+    def _ask(self, topic: str, *, earliest: bool) -> dict[int, int] | None:
         from confluent_kafka import IsolationLevel, TopicPartition
         from confluent_kafka.admin import AdminClient, OffsetSpec
 
@@ -113,8 +106,9 @@ class _Client:
         partitions = self._admin.list_topics(topic, timeout=TIMEOUT_SECONDS).topics[topic].partitions
         if not partitions:
             return None
+        wanted = OffsetSpec.earliest() if earliest else OffsetSpec.latest()
         answers = self._admin.list_offsets(
-            {TopicPartition(topic, index): OffsetSpec.latest() for index in partitions},
+            {TopicPartition(topic, index): wanted for index in partitions},
             isolation_level=IsolationLevel.READ_COMMITTED if self._reads_committed else IsolationLevel.READ_UNCOMMITTED,
             request_timeout=TIMEOUT_SECONDS,
         )
@@ -165,63 +159,15 @@ def _connect(settings: tuple[tuple[str, str], ...]) -> _Client:
     return _Client(dict(settings))
 
 
-@dataclass(frozen=True)
-class WatchedKafkaSource(KafkaSource):
-    """A Kafka source that also contacts the broker from this process."""
-
-    @classmethod
-    def of(cls, source: KafkaSource) -> WatchedKafkaSource:
-        """Copy a source."""
-        return cls(**{field.name: getattr(source, field.name) for field in fields(source)})
-
-    def _find_client(self) -> _Client | None:
-        settings = translate_options(secrets.resolve_options(self.options, str(self)).options)
-        if settings is None or importlib.util.find_spec("confluent_kafka") is None:
-            return None
-        return _connect((("bootstrap.servers", self.bootstrap_servers), *sorted(settings.items())))
-
-    def fetch_end_offsets(self) -> dict[int, int] | None:
-        """Return each partition's end offset, or None if only Spark can tell."""
-        client = self._find_client()
-        return None if client is None else client.fetch_end_offsets(self.topic)
-
-    def fetch_last_messages(self, spans: Spans) -> offsets.LastMessages | None:
-        """Do what `kafka_reader.fetch_last_messages` does, or return None if only Spark can tell."""
-        client = self._find_client()
-        return None if client is None or not spans else client.fetch_last_messages(self.topic, spans)
-
-    def is_down(self) -> bool:
-        """Return whether the broker answered earlier, but not the last time that it was asked."""
-        client = self._find_client()
-        return client is not None and client.is_down
-
-    def read_digest(self, spark: SparkSession | None) -> str | None:
-        """Return the end offsets as text."""
-        ends = self.fetch_end_offsets()
-        return None if ends is None else json.dumps(sorted(ends.items()))
-
-    def check(self, topic: Topic) -> None:
-        """Check the broker and the read position."""
-        self._require_broker()
-        super().check(topic)
-
-    def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
-        """Append the new messages."""
-        self._require_broker()
-        return super().append(topic, on_progress)
-
-    def _require_broker(self) -> None:
-        """Fail at once if the broker is down, because Spark would keep trying for minutes while other topics wait."""
-        if self.is_down():
-            raise Conflict(
-                f"{self}: the broker is unreachable.",
-                effect=NOTHING_WRITTEN,
-                fix="Check bootstrap_servers, or retry later.",
-                name="NETWORK_EXCEPTION",
-            )
+def find_client(source: KafkaSettings) -> _Client | None:
+    """Return the open connection to a source's cluster, or None if only Spark can reach it."""
+    settings = translate_options(secrets.resolve_options(source.options, str(source)).options)
+    if settings is None or importlib.util.find_spec("confluent_kafka") is None:
+        return None
+    return _connect((("bootstrap.servers", source.bootstrap_servers), *sorted(settings.items())))
 
 
-def read_position(topic: Topic, source: KafkaSource) -> dict[int, int]:
+def read_position(topic: Topic, source: KafkaSettings) -> dict[int, int]:
     """Return the next offset to load by partition. It is empty before the first load."""
     if not source.mirror:
         return offsets.find_consumed_offsets(ledger.read_entries(topic.log, source.identity))

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig
-from lakelog.model.names import resolve_root
+from lakelog.model.names import TableRef, resolve_root
 from lakelog.model.results import Taken
 from lakelog.sources.protocol import (
     Backlog,
@@ -54,6 +54,11 @@ class TableSource(TableSettings):
         from lakelog.sources.table.sampling import TableSampler
 
         return TableSampler(self, topic, start_spark)
+
+    @property
+    def delta_table(self) -> TableRef:
+        """The table."""
+        return self.ref
 
     def check(self, topic: Topic) -> None:
         """Check that the table exists and that its history reaches back to the read position."""

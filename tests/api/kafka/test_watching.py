@@ -6,7 +6,7 @@ from lakelog import Conflict
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import DirectorySource
 from lakelog.sources.kafka import reader as kafka_reader
-from lakelog.sources.kafka.watch import WatchedKafkaSource
+from lakelog.sources.kafka.source import WatchedKafkaSource
 from lakelog.storage.local_spark.startup import SHARES_CONSUMERS
 from lakelog.storage.statement import override_conf
 from tests.api.kafka.broker import running

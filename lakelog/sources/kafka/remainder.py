@@ -1,0 +1,57 @@
+"""Find what a Kafka topic can still deliver, before a replacement or a restore relies on reading it again."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from lakelog.api.topic import Topic
+from lakelog.ingest.inputs.mapping import translate_mapping_errors
+from lakelog.ingest.messages.decoding import Decoding
+from lakelog.ingest.messages.kafka import KafkaRecords
+from lakelog.log.source_positions import parse_kafka_ranges
+from lakelog.log.stored_rows import LedgerRow
+from lakelog.model.spark_functions import F
+from lakelog.sources.kafka import reader, secrets
+from lakelog.sources.kafka.resync import decode_messages
+from lakelog.sources.kafka.settings import KafkaSettings
+from lakelog.sources.kafka.watch import find_client
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+
+def read_remaining_records(topic: Topic, source: KafkaSettings) -> DataFrame:
+    """Decode the messages that a first load would read. Messages that ``where`` excludes count as still there."""
+    resolved = secrets.resolve_options(source.options, str(source))
+    connection = reader.Connection(source.bootstrap_servers, source.topic, resolved.options, resolved.secrets)
+    decoding = Decoding.of(source.decode, f"{source}: decode")
+    mapping = replace(source.mapping, where=None)
+    ends = reader.fetch_end_offsets(topic.spark, connection)
+    spans = {(source.topic, index): (reader.EARLIEST, end) for index, end in ends.items()}
+    with reader.translate_errors(connection), translate_mapping_errors(mapping):
+        messages = reader.read_remaining(topic.spark, connection, spans)
+        for index, offset in source.starting_offsets.items():
+            messages = messages.filter((F.col("partition") != index) | (F.col("offset") >= offset))
+        return decode_messages(topic, KafkaRecords(messages, decoding, partial=mapping.partial), mapping).rows
+
+
+def select_expired_ranges(source: KafkaSettings, entries: Sequence[LedgerRow]) -> list[LedgerRow] | None:
+    """Select the entries with offsets outside the broker's log, or return None if this process cannot ask the broker.
+
+    Spark is not asked, because it would hold up a restore for minutes if the broker is down.
+    """
+    client = find_client(source)
+    starts = None if client is None else client.fetch_offsets(source.topic, earliest=True)
+    ends = None if client is None or starts is None else client.fetch_offsets(source.topic)
+    if starts is None or ends is None:
+        return None
+    return [
+        entry
+        for entry in entries
+        if any(
+            max(first, source.starting_offsets.get(index, 0)) < starts.get(index, 0) or end > ends.get(index, 0)
+            for index, (first, end) in parse_kafka_ranges(entry.name, entry.position).items()
+        )
+    ]

@@ -1,0 +1,28 @@
+"""What a source still has, and could therefore deliver again to a topic that starts over."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+    from lakelog.log.ledger import LedgerEntry
+
+
+class Remainder(NamedTuple):
+    """The result of `Source.find_remainder`. A source describes itself by files, by records, or as complete.
+
+    Attributes:
+        has_all_rows: A first load gives the whole current table, so the source's earlier loads are not needed.
+        files: Each `File` that a first load would read, or None if the source has no files.
+        reverted_files: The ledger entries of the reverted files among ``files``.
+        read_records: Returns the records of a first load, with ``key``, ``value`` and ``tombstone`` in the topic's
+            types. It raises a `LakelogError` if the source cannot be read in these types.
+    """
+
+    has_all_rows: bool = False
+    files: Sequence[Any] | None = None
+    reverted_files: Sequence[LedgerEntry] = ()
+    read_records: Callable[[], DataFrame] | None = None
