@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, extend_message
-from lakelog.ingest.columns import match_names
+from lakelog.ingest.columns import fold_name, match_names
 from lakelog.ingest.inputs.drift import drop_untyped
 from lakelog.ingest.inputs.inference import split_schema
 from lakelog.ingest.inputs.mapping import apply_mapping
@@ -19,21 +17,19 @@ from lakelog.ingest.staging import hazards
 from lakelog.job.config import sample_checks
 from lakelog.model import proposals
 from lakelog.model.config import AUTO_VECTORS, INFERRED, did_you_mean
-from lakelog.model.hints import name_invocation, name_option, spell_option, spell_options
+from lakelog.model.hints import command_hint, name_invocation, name_option, spell_option, spell_options
 from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, PADDED_KEY
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping, find_references
-from lakelog.model.names import to_local_path
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
-from lakelog.model.text import choose_hint, get_hinted_topic
+from lakelog.model.text import get_hinted_topic
 from lakelog.model.widening import build_struct
 from lakelog.publishing.target import SETTING, is_enabled
-from lakelog.sources.files.directory import DirectorySource
-from lakelog.sources.kafka.source import parse_uri
 from lakelog.sources.sample import Additions, Chosen, Sample, Sampler
 from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
+    from pyspark.sql.types import StructType
 
 
 # The value of an option that declines its proposal.
@@ -51,15 +47,23 @@ ADJUSTABLE = (
     "max_offsets",
     "missing_keys",
     "resync",
+    "starting_version",
+    "starting_after",
+    "reload_without_feed",
+    "removed_rows",
 )
+COMMENT_CLAUSE = re.compile(r" COMMENT '(?:[^'\\]|\\.)*'")
+WIDE_KEY_TYPES = r"BIGINT|STRING|DECIMAL\(\d+,\d+\)"
+SETTING_COMMENTS = {
+    SETTING: "publish.table keeps an ordinary Delta table with the live rows.",
+    AUTO_VECTORS: "deletion.vectors.auto keeps merges cheap as the topic grows. It does not affect that table.",
+    hazards.SETTING: "input.hazards stops a load whose rows are likely wrong.",
+    INFERRED: 'The types of inferred.columns widen to fit later input. "*,-amount" means all columns except amount.',
+}
 COMMENTS = {
     "key": "The columns that identify a row.",
     "value": "The other columns. To add or widen one, edit this line and run `lakelog apply`.",
     "order_by": "Of the changes to a row, the highest value wins, whenever it arrives.",
-    "settings": "publish.table keeps an ordinary Delta table with the live rows.\n"
-    "deletion.vectors.auto keeps merges cheap as the topic grows. It does not affect that table.\n"
-    "input.hazards stops a load whose rows are likely wrong.\n"
-    'The types of inferred.columns widen to fit later input. "*,-amount" means all columns except amount.',
     "sources": "`lakelog run --all` loads what is new here, exactly once.",
 }
 
@@ -83,30 +87,10 @@ def split_names(text: str | None) -> list[str]:
     return [] if text in (None, NONE) else [name.strip() for name in str(text).split(",") if name.strip()]
 
 
-def describe_source(location: str, options: Mapping[str, Any], folder: Path | None) -> dict[str, Any]:
-    """Return a source's table for a lakelog.toml in ``folder``, if any. A directory below that stays relative."""
-    if location.startswith("kafka:"):
-        source = parse_uri(location)
-        return {"kafka": source.topic, "bootstrap_servers": source.bootstrap_servers, **options}
-    directory = DirectorySource.parse_location(location, Path.cwd()).directory
-    local = to_local_path(directory)
-    if local is not None and os.path.isfile(local):
-        raise InvalidRequest(
-            f"{location} is a file.",
-            effect=NOTHING_WRITTEN,
-            fix=f"Name its directory, and select files in it with {name_option('pattern')}.",
-        )
-    if local is not None and folder is not None and Path(local).is_relative_to(folder.resolve()):
-        relative = Path(local).relative_to(folder.resolve()).as_posix()
-        if relative == "." and "pattern" not in options:
-            raise InvalidRequest(
-                f"{location} will also hold lakelog.toml.",
-                effect=NOTHING_WRITTEN,
-                fix="Select the files to load, for example with --pattern '*.csv', or move them to a directory of"
-                " their own.",
-            )
-        directory = "." if relative == "." else f"./{relative}"
-    return {"directory": directory, **options}
+def describe_section(section: Mapping[str, Any]) -> dict[str, str]:
+    """Return the comment above each entry of a section. Only the settings that it has are explained."""
+    lines = [text for name, text in SETTING_COMMENTS.items() if name in section.get("settings", {})]
+    return {**COMMENTS, "settings": "\n".join(lines)}
 
 
 def declare_types(spark: SparkSession, sample: Sample | DerivedTopic, text: str) -> Sample:
@@ -126,6 +110,17 @@ def declare_types(spark: SparkSession, sample: Sample | DerivedTopic, text: str)
     columns = {column.name: column.dataType for column in sample.schema}
     columns |= {name: column.dataType for name, column in zip(names, declared, strict=True)}
     return replace(sample, schema=build_struct(columns), declared=tuple(names))
+
+
+def impose_types(sample: Sample, columns: StructType, order: Collection[str]) -> Sample:
+    """Give a sample the types of an adopted table's columns. Of its other columns, only ``order`` will be stored."""
+    imposed = {fold_name(column.name): column.dataType for column in columns}
+    types = {column.name: imposed.get(fold_name(column.name), column.dataType) for column in sample.schema}
+    declared = [name for name in types if name in sample.declared or fold_name(name) in imposed]
+    stated = [
+        name for name in types if name in (*sample.stated, *declared) or fold_name(name) not in map(fold_name, order)
+    ]
+    return replace(sample, schema=build_struct(types), declared=tuple(declared), stated=tuple(stated))
 
 
 def propose(topic: str, sample: Sample, given: Choices) -> Choices:
@@ -261,8 +256,10 @@ def _derive_types(
         del columns[marker.column]
     inferred = [name for name in columns if name not in (*sample.declared, *sample.stated)]
     for name in order:
-        if name not in sample.declared:
+        if name in inferred:
             warnings += sample_checks.check_order(sample, name)
+        elif name not in sample.declared:
+            sample_checks.check_stated_order(sample, name)
     read = {path[0].lower() for path in find_references(condition, source.get("where"))}
     values = [name for name in inferred if name not in (*keys, *FLAT_FIELDS)]
     awaited = [name for name in values if drop_untyped(columns[name]) is None and name.lower() not in read]
@@ -295,7 +292,7 @@ def _check_mapping(sample: Sample, mapping: RowMapping, types: Types) -> None:
             errors[name] = error
     for name, failure in errors.items():
         if len(errors) < len(sample.inputs):
-            append = choose_hint("append()", f"`lakelog append {get_hinted_topic()} FILE`")
+            append = command_hint("append()", "append", get_hinted_topic(), "FILE")
             extend_message(
                 failure,
                 before=f"{name}:",
@@ -305,20 +302,36 @@ def _check_mapping(sample: Sample, mapping: RowMapping, types: Types) -> None:
         raise failure
 
 
-def is_same_topic(existing: Mapping[str, Any], section: Mapping[str, Any], *, compare_value: bool) -> bool:
-    """Return whether two sections make the same choices. Value types that were only inferred need not be compared."""
-    names = ["order_by", *(["key", "value"] if compare_value else [])]
+def is_same_topic(
+    existing: Mapping[str, Any], section: Mapping[str, Any], *, compare_value: bool, given_formats: Collection[str]
+) -> bool:
+    """Return whether two sections make the same choices. What varies with the sample is not compared.
+
+    Args:
+        compare_value: The user has given value types, which were therefore not only inferred.
+        given_formats: The entries of the source's ``decode`` that the user has given.
+    """
+
+    def get_type(declared: Mapping[str, Any], side: str) -> str:
+        return COMMENT_CLAUSE.sub("", declared.get(side, ""))
+
     # A sample may lack the keys that made the topic's type wider than BIGINT.
-    key = re.escape(section["key"]).replace("BIGINT", r"(BIGINT|STRING|DECIMAL\(\d+,\d+\))")
-    if not re.fullmatch(key, existing.get("key", "")):
+    key = re.sub(r"\b(BIG)?INT\b", lambda match: rf"({match[0]}|{WIDE_KEY_TYPES})", re.escape(get_type(section, "key")))
+    if not re.fullmatch(key, get_type(existing, "key")):
         return False
-    has_same_sources = _list_sources(existing) == _list_sources(section)
-    return has_same_sources and all(existing.get(name) == section.get(name) for name in names)
+    if compare_value and any(get_type(existing, side) != get_type(section, side) for side in ("key", "value")):
+        return False
+    has_same_sources = _list_sources(existing, given_formats) == _list_sources(section, given_formats)
+    return has_same_sources and existing.get("order_by") == section.get("order_by")
 
 
-def _list_sources(section: Mapping[str, Any]) -> list[Any]:
-    """List a section's sources without their `ADJUSTABLE` options."""
-    adjustable = dict.fromkeys(ADJUSTABLE)
-    return [
-        {**source, **adjustable} if isinstance(source, Mapping) else source for source in section.get("sources", ())
-    ]
+def _list_sources(section: Mapping[str, Any], given_formats: Collection[str]) -> list[Any]:
+    """List a section's sources without their `ADJUSTABLE` options and the formats that were detected."""
+    sources = []
+    for source in section.get("sources", ()):
+        if isinstance(source, Mapping):
+            source = {"select": "*", **source, **dict.fromkeys(ADJUSTABLE)}
+            if isinstance(source.get("decode"), Mapping):
+                source["decode"] = {name: source["decode"].get(name) for name in given_formats}
+        sources.append(source)
+    return sources

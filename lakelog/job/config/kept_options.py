@@ -19,7 +19,7 @@ from lakelog.sources.configured import parse_source
 from lakelog.sources.files import name_order
 from lakelog.sources.protocol import normalize_location
 
-LOCATION = ("directory", "kafka", "bootstrap_servers")
+LOCATION = ("directory", "table", "kafka", "bootstrap_servers")
 CHOICES = ("delete_when", "sync")
 
 

@@ -18,11 +18,17 @@ from lakelog.model.toml_tables import SettingType, flatten_table
 from lakelog.sources.configured import COMMON_SETTINGS
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.kafka.settings import KafkaSettings
+from lakelog.sources.table.settings import TableSettings
 
 # The keywords that become settings of the source. Its location and the choices have arguments of their own.
 SOURCE_KEYWORDS: dict[str, SettingType] = {
     name: expected
-    for name, expected in {**DirectorySettings.SETTINGS, **KafkaSettings.SETTINGS, **COMMON_SETTINGS}.items()
+    for name, expected in {
+        **DirectorySettings.SETTINGS,
+        **TableSettings.SETTINGS,
+        **KafkaSettings.SETTINGS,
+        **COMMON_SETTINGS,
+    }.items()
     if name not in ("bootstrap_servers", "sync", "delete_when")
 } | {"partial": bool, "ignore_nulls": bool}
 KEYWORDS: dict[str, SettingType] = {
@@ -39,7 +45,8 @@ def parse_location(source: object) -> str:
         raise InvalidRequest(
             f"source is {source!r:.60}.",
             effect=NOTHING_WRITTEN,
-            fix="Name a directory or kafka://HOST:PORT/TOPIC. To load a DataFrame, use create_topic() and append().",
+            fix="Name a directory, a Delta table or kafka://HOST:PORT/TOPIC. To load a DataFrame, use"
+            " create_topic() and append().",
         )
     return os.fsdecode(source)
 

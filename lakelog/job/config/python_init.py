@@ -3,24 +3,23 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api.configuration import configure_topic
 from lakelog.api.declarations import apply_declarations
 from lakelog.api.lake_table import LakeTable
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
-from lakelog.job.config.init import ADJUSTABLE, NONE, Choices, describe_source, split_names
+from lakelog.job.config.init import ADJUSTABLE, NONE, Choices, split_names
 from lakelog.job.config.kept_options import CHOICES, keep_options, warn_of_dropped
 from lakelog.job.config.keywords import KEYWORDS, parse_source_keywords, parse_topic_settings
 from lakelog.job.config.replacement import Replacement, has_topic
-from lakelog.job.config.settings import parse_mapping
+from lakelog.job.config.settings import Settings, parse_mapping
+from lakelog.job.config.setup_plan import Initialization, Section, Store, apply_setup, plan_setup
 from lakelog.job.config.topic_setup import Dialog, SetupRequest, derive_section
-from lakelog.model.config import ALL_VECTORS
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.names import check_topic_name, quote_identifier
 from lakelog.model.ordering import add_order_by
@@ -28,6 +27,7 @@ from lakelog.model.records import format_ddl
 from lakelog.model.text import hints_for_config
 from lakelog.model.warning import warn
 from lakelog.sources.configured import parse_source
+from lakelog.sources.locations import describe_source
 from lakelog.storage import frames, table_properties
 
 if TYPE_CHECKING:
@@ -42,19 +42,22 @@ SETTLED = f"{table_properties.PREFIX}topic.init"
 LAST_OPTIONS = "options"
 
 
-class _WarningDialog(Dialog):
+class WarningDialog(Dialog):
     """Issues warnings, which a notebook shows without any setup."""
 
     def __init__(self, topic: str) -> None:
         self._topic = topic
 
     def warn(self, text: str) -> None:
+        """Issue a warning."""
         warn(text, subject=self._topic)
 
     def inform(self, text: str) -> None:
+        """Issue a warning, because a notebook shows no other message."""
         self.warn(text)
 
     def confirm_deletion(self, text: str) -> None:
+        """Issue a warning. The keyword is the confirmation."""
         self.warn(f"replace=True: {text}")
 
 
@@ -87,60 +90,80 @@ def init_topic(
         settings=parse_topic_settings(settings, Path.cwd()),
         in_catalog="/" not in lake.root,
     )
-    is_repeated = not start_over and has_topic(lake, topic)
+    dialog = WarningDialog(topic)
     with hints_for_config(is_file=False):
-        section = _repeat(lake, request) if is_repeated else _create(lake, request)
+        plan = plan_setup(request, Initialization(TopicStore(lake, dialog), dialog))
+        section = plan.section
+        if not dry_run:
+            apply_setup(plan)
+            section = _describe_topic(lake.topic(topic)._context, section["sources"][0])
     return {"root": lake.root, "topics": {topic: section}}
 
 
-def _create(lake: BaseLake, request: SetupRequest) -> dict[str, Any]:
-    dialog = _WarningDialog(request.topic)
-    earlier = Replacement(lake, request, dialog, {})
-    earlier.require_allowed()
-    options = json.loads(earlier.old.properties.get(SETTLED, "{}")).get(LAST_OPTIONS, {})
-    # As in a repeated call, the choices are remembered and the other options are not.
-    request = keep_options(request, dialog, options, stated=options.keys() - CHOICES)
-    derived = derive_section(request, dialog, lambda: lake.spark, LakeTable(lake.spark, lake.root).defaults())
-    section = earlier.complete_section(derived)
-    (source,) = section["sources"]
-    warn_of_dropped(dialog, options, source)
-    settings = parse_mapping({"topics": {request.topic: section}}, lake.root)
-    earlier.review(settings)
-    if request.dry_run:
-        return section
-    settled = {SETTLED: _format_settled(request, source)}
-    earlier.make_room(settled)
-    apply_declarations(lake, settings.topics, dry_run=False)
-    context = lake.topic(request.topic)._context
-    table_properties.change(lake.spark, context.bronze, settled)
-    return _describe_topic(context, source)
+class TopicStore(Store):
+    """Remembers a setup in a property of the topic's log."""
+
+    has_session = True
+
+    def __init__(self, lake: BaseLake, dialog: Dialog) -> None:
+        self._lake = lake
+        self._dialog = dialog
+        self.open_lake = lambda: lake
+        self.existing = {}
+
+    def read_defaults(self) -> Mapping[str, Any]:
+        """Return the lake's defaults."""
+        return LakeTable(self._lake.spark, self._lake.root).defaults()
+
+    def recall_source(self, request: SetupRequest) -> dict[str, Any] | None:
+        """Complete the source with what an earlier call settled."""
+        return _recall_source(self._lake.topic(request.topic)._context, request)
+
+    def find_repetition(self, request: SetupRequest, derive: Callable[[], Section]) -> Section | None:
+        """Return the section of an existing topic. The source may be empty by now, or have a bad file."""
+        if not has_topic(self._lake, request.topic):
+            return None
+        context = self._lake.topic(request.topic)._context
+        require_same_choices(context, request)
+        source = _recall_source(context, request) or _sample_source(context, request)
+        parse_source(source, "init", request.folder)
+        _warn_of_changed_options(context, source)
+        section = _describe_topic(context, source)
+        return {**section, "settings": {**section["settings"], **request.settings}}
+
+    def keep_options(self, request: SetupRequest, earlier: Replacement) -> SetupRequest:
+        """Keep the choices, and not the other options, as a repeated call does."""
+        options = _read_last_options(earlier)
+        return keep_options(request, self._dialog, options, stated=options.keys() - CHOICES)
+
+    def remember(self, request: SetupRequest, section: Section, earlier: Replacement | None) -> dict[str, str]:
+        """Record what the choices and the sample have added to the source."""
+        (source,) = section["sources"]
+        if earlier is not None:
+            warn_of_dropped(self._dialog, _read_last_options(earlier), source)
+        return {SETTLED: _format_settled(request, source)}
+
+    def declare(self, request: SetupRequest, section: Section, *, is_repeated: bool) -> Settings:
+        """Declare a new topic. Of an existing topic, only the given settings can change."""
+        settings = parse_mapping({"topics": {request.topic: section}}, self._lake.root)
+        if not is_repeated:
+            return settings
+        changes = {request.topic: TopicDeclaration(settings=request.settings)} if request.settings else {}
+        if changes and request.dry_run:
+            apply_declarations(self._lake, changes, dry_run=True)
+        return replace(settings, topics=changes)
 
 
-def _repeat(lake: BaseLake, request: SetupRequest) -> dict[str, Any]:
-    """Return the section of an existing topic. The source may be empty by now, or have a bad file."""
-    context = lake.topic(request.topic)._context
-    _require_same_choices(context, request)
-    source = _recall_source(context, request) or _sample_source(context, request)
-    parse_source(source, "init", request.folder)
-    if request.settings:
-        apply_declarations(lake, {request.topic: TopicDeclaration(settings=request.settings)}, dry_run=request.dry_run)
-        context = lake.topic(request.topic)._context
-    _warn_of_changed_options(context, source)
-    settled = _format_settled(request, source)
-    if not request.dry_run and settled != context.properties.get(SETTLED):
-        table_properties.require_writable(context.name, context.properties)
-        table_properties.change(lake.spark, context.bronze, {SETTLED: settled})
-    if request.deletion_vectors and not request.dry_run and not all(map(context.config.flag, ALL_VECTORS)):
-        configure_topic(context, ALL_VECTORS, value=None)
-    section = _describe_topic(context, source)
-    if request.dry_run:
-        section["settings"] |= request.settings
-    return section
+def _read_last_options(earlier: Replacement) -> dict[str, Any]:
+    return dict(json.loads(earlier.old.properties.get(SETTLED, "{}")).get(LAST_OPTIONS, {}))
 
 
 def _format_settled(request: SetupRequest, source: Mapping[str, Any]) -> str:
     """Serialize what the choices and the sample added to a source. Its location and credentials are not among that."""
     added = {name: value for name, value in source.items() if name not in request.source_table}
+    if "removed_rows" in source:
+        # A later call that leaves this choice out must not turn trimming into deletes.
+        added["removed_rows"] = source["removed_rows"]
     if "decode" in source:
         given = request.source_table.get("decode", {})
         added["decode"] = {name: value for name, value in source["decode"].items() if name not in given}
@@ -181,18 +204,7 @@ def _warn_of_changed_options(context: TopicContext, source: Mapping[str, Any]) -
 def _recall_source(context: TopicContext, request: SetupRequest) -> dict[str, Any] | None:
     """Complete a source with what an earlier call settled, or return None if there was no such call."""
     settled = json.loads(context.properties.get(SETTLED, "{}")).get(request.source.KIND)
-    if settled is None:
-        return None
-    source = {**settled, **request.source_table}
-    if decode := settled.get("decode", {}) | source.pop("decode", {}):
-        source["decode"] = decode
-    if request.choices.sync is not None:
-        source["sync"] = request.choices.sync
-    if request.choices.delete_when in (NONE, ""):
-        source.pop("delete_when", None)
-    elif request.choices.delete_when is not None:
-        source["delete_when"] = request.choices.delete_when
-    return source
+    return None if settled is None else request.override(settled)
 
 
 def _sample_source(context: TopicContext, request: SetupRequest) -> dict[str, Any]:
@@ -203,11 +215,11 @@ def _sample_source(context: TopicContext, request: SetupRequest) -> dict[str, An
         order_by=",".join(context.rule.columns) or NONE,
     )
     request = replace(request, choices=choices, keeps_formats=True)
-    section = derive_section(request, _WarningDialog(context.name), lambda: context.spark, {})
+    section = derive_section(request, WarningDialog(context.name), lambda: context.spark, {})
     return dict(section["sources"][0])
 
 
-def _require_same_choices(context: TopicContext, request: SetupRequest) -> None:
+def require_same_choices(context: TopicContext, request: SetupRequest) -> None:
     """Reject a key, an order or a type that the topic does not have. A choice that was left open is the topic's."""
 
     def reject(stored: str, given: str) -> InvalidRequest:

@@ -141,6 +141,26 @@ def check_order(sample: Sample, name: str) -> list[str]:
     ]
 
 
+def check_stated_order(sample: Sample, name: str) -> None:
+    """Raise `InvalidRequest` if the source's schema has an ordering column as text, whose values do not sort so."""
+    texts = _list_texts(sample, name) if sample.schema[name].dataType.typeName() == "string" else []
+    column = quote_identifier(name)
+    if texts and all(map(str.isdigit, texts)) and not any(re.match(r"0\d|\d{10}", text) for text in texts):
+        conversion = f"CAST({column} AS BIGINT)"
+    elif _has_unsortable_numbers(texts):
+        conversion = f"CAST({column} AS DECIMAL(38))"
+    elif any(map(_is_unsortable_date, texts)):
+        conversion = f"to_timestamp({column}, 'PATTERN')"
+    else:
+        return
+    raise InvalidRequest(
+        f"The ordering column {name} is a STRING with values such as {texts[0]!r}, so older changes could win.",
+        effect=NOTHING_WRITTEN,
+        fix=f"Convert it with {spell_option('select', f'*, {conversion} AS {column}')}. To compare it as text, add"
+        f" {_format_type_option(name, 'STRING')}.",
+    )
+
+
 def has_fixed_width_keys(sample: Sample, keys: Sequence[str]) -> bool:
     """Return whether a key column is padded to one width, as a database pads a CHAR."""
     columns = [set(_list_texts(sample, name)) for name in keys]

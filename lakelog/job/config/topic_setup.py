@@ -27,7 +27,7 @@ from lakelog.sources.sample import Additions, Proposal, Sample, Sampler
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
-    from pyspark.sql.types import DataType
+    from pyspark.sql.types import DataType, StructType
 
     from lakelog.ingest.messages.kafka import DerivedTopic
     from lakelog.sources.protocol import Source
@@ -38,7 +38,7 @@ class SetupRequest:
     """What the user asked ``init`` for.
 
     Attributes:
-        source_table: The source's settings, from `init.describe_source`.
+        source_table: The source's settings, from `describe_source`.
         folder: The base of the relative paths in them.
         types: The columns whose types replace the inferred ones, as DDL.
         accept: Accept the proposals for the open choices.
@@ -48,6 +48,7 @@ class SetupRequest:
         keeps_formats: The topic exists, so no date or number format is added to its source.
         keeps_arrival: It exists without an ordering column, so none is proposed.
         in_catalog: The lake is a catalog schema, where the topic gets views.
+        adopted_columns: The columns of the table that the topic adopts, whose types replace the sampled types.
     """
 
     topic: str
@@ -63,12 +64,28 @@ class SetupRequest:
     keeps_formats: bool = False
     keeps_arrival: bool = False
     in_catalog: bool = False
+    adopted_columns: StructType | None = None
 
     @property
     def source(self) -> Source:
         """The source. Raises `InvalidConfig` if one of its settings is invalid."""
         sync = {} if self.choices.sync is None else {"sync": self.choices.sync}
         return parse_source({**self.source_table, **sync}, "init", self.folder)
+
+    def override(self, settled: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the settings of a source that an earlier setup has settled, with the options that are given now."""
+        source = {**settled, **self.source_table}
+        if isinstance(settled.get("decode"), Mapping):
+            source["decode"] = {**settled["decode"], **source["decode"]}
+        if not source.get("decode"):
+            source.pop("decode", None)
+        if self.choices.sync is not None:
+            source["sync"] = self.choices.sync
+        if self.choices.delete_when in (NONE, ""):
+            source.pop("delete_when", None)
+        elif self.choices.delete_when is not None:
+            source["delete_when"] = self.choices.delete_when
+        return source
 
 
 class Dialog(ABC):
@@ -128,7 +145,11 @@ def derive_section(
 
     def shape(sample: Sample | DerivedTopic) -> Sample | DerivedTopic:
         mapped = map_sample(start_spark, sample, source.mapping)
-        return init.declare_types(start_spark(), mapped, request.types) if request.types else mapped
+        if request.types:
+            mapped = init.declare_types(start_spark(), mapped, request.types)
+        if request.adopted_columns is not None and isinstance(mapped, Sample):
+            return init.impose_types(mapped, request.adopted_columns, init.split_names(request.choices.order_by))
+        return mapped
 
     unmapped = sample
     sample = shape(unmapped)

@@ -201,6 +201,7 @@ def _build_delta_table_error(directory: str) -> InvalidRequest:
         effect=NOTHING_WRITTEN,
         fix='Configure it as a table source, as in sources = [{table = "PATH"}], or append its path to load its rows'
         " once.",
+        is_delta_table=True,
     )
 
 

@@ -19,10 +19,11 @@ from lakelog.model.hints import locate_source_option, spell_source_option
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import Types, make_nullable
 from lakelog.model.widening import build_struct
+from lakelog.publishing.state import read_table_state
 from lakelog.sources.sample import Additions, Chosen, Sample, Sampler
 from lakelog.sources.table.removals import choose_removed_rows
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
-from lakelog.storage import frames, table_properties, tables
+from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -92,7 +93,7 @@ class TableSampler(Sampler[TableSettings]):
         return ()
 
     def _require_table(self) -> None:
-        if table_properties.read(self.start_spark(), self.source.ref) is None:
+        if read_table_state(self.start_spark(), self.source.ref) is None:
             kinds = (
                 "not a Delta table" if self.source.ref.path else "neither a Delta table in the catalog nor a directory"
             )

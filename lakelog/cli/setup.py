@@ -1,0 +1,116 @@
+"""What ``init`` and ``adopt --from`` share: the options of a source, and the session in which it is sampled."""
+
+from __future__ import annotations
+
+import functools
+import importlib.util
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from lakelog.cli.console import output
+from lakelog.cli.console.context import CommandContext, Inputs
+from lakelog.cli.console.input import parse_settings
+from lakelog.ingest.options import FILE_OPTIONS
+from lakelog.model.names import to_local_path
+
+if TYPE_CHECKING:
+    from lakelog.job.config.draft import ConfigDraft
+    from lakelog.job.config.setup_plan import Course, SetupPlan, Store
+    from lakelog.job.config.topic_setup import Dialog, SetupRequest
+
+DeleteWhen = Annotated[
+    str | None, typer.Option(metavar="SQL", help="The condition that marks a row as deleted, or none.")
+]
+Sync = Annotated[
+    bool | None,
+    typer.Option("--sync/--no-sync", help="Each file is a full dump, so the rows that it lacks are deleted."),
+]
+ColumnTypes = Annotated[
+    str | None,
+    typer.Option(metavar="DDL", help="Types to use in place of inferred ones: 'zip STRING, price DECIMAL(18,4)'."),
+]
+Pattern = Annotated[str | None, typer.Option(help="Load only files whose names match, such as '*.csv'.")]
+Recursive = Annotated[bool, typer.Option("--recursive", help="Also load the files in subdirectories.")]
+Exclude = Annotated[
+    list[str] | None, typer.Option(metavar="PATTERN", help="Pass over the files whose names match. Repeatable.")
+]
+FileOrder = Annotated[
+    str | None,
+    typer.Option(
+        metavar="ORDER",
+        help="What makes a file newer: auto, name, year_first, month_first, day_first, modified or arrival.",
+    ),
+]
+DoneFile = Annotated[
+    str | None, typer.Option(metavar="NAME", help="The file that completes a dump in parts, or '' for none.")
+]
+PartsByDate = Annotated[
+    bool | None,
+    typer.Option("--parts-by-date/--no-parts-by-date", help="With --sync, the files of one date are one dump."),
+]
+SourceOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="NAME=VALUE",
+        help="Any other option of the source, such as options.kafka.security.protocol=SSL. Repeatable.",
+    ),
+]
+SourceInputs = Annotated[
+    Inputs, ("decode", "select", "where", "preset", "partial", "ignore_nulls", "mirror", *FILE_OPTIONS)
+]
+
+
+def parse_source_options(inputs: Inputs, assignments: list[str] | None, **flags: object) -> dict[str, Any]:
+    """Return the settings of a source for a command's input options, its ``--source-option`` and its other flags."""
+    from lakelog.job.config import keywords
+    from lakelog.job.config.settings import to_toml_types
+
+    others = keywords.parse_source_assignments(parse_settings(assignments, "--source-option"))
+    return {**keywords.parse_source_keywords(flags | others), **to_toml_types(inputs)}
+
+
+def set_up(
+    call: CommandContext,
+    draft: ConfigDraft,
+    request: SetupRequest,
+    create_course: Callable[[Store, Dialog], Course],
+    *,
+    tables: Sequence[str] = (),
+) -> SetupPlan:
+    """Plan a setup, and apply it unless it is a dry run. Spark starts once it is needed, and can read ``tables``."""
+    from lakelog.cli.console import root
+    from lakelog.cli.init_dialog import TerminalDialog
+    from lakelog.job.config.file_store import FileStore
+    from lakelog.job.config.setup_plan import apply_setup, plan_setup
+    from lakelog.storage.offered_session import offer_session
+    from lakelog.storage.session import has_launcher
+
+    source = request.source
+    settings = draft.settings.with_sources([source, *draft.settings.sources.get(request.topic, ())])
+    settings = settings.with_locations(tables)
+    open_lake = functools.cache(lambda: call.start_spark(settings, writing=not request.dry_run))
+    sampler = source.create_sampler(request.topic, lambda: open_lake().spark)
+    # Spark resolves a path against its default file system.
+    has_file_system = has_launcher() or "spark.hadoop.fs.defaultFS" in settings.spark
+    is_ambiguous = has_file_system and to_local_path(str(source)) is not None
+    if not (is_ambiguous or request.start_over or tables):
+        sampler.check_locally()
+    root.validate_lake(settings, creating=True)
+    if request.types or sampler.NEEDS_SPARK or importlib.util.find_spec("pyspark") is None:
+        open_lake()
+    course = create_course(FileStore(draft, request.topic, open_lake), TerminalDialog(call))
+    with offer_session(open_lake().spark if is_ambiguous else None, lambda: open_lake().spark):
+        plan = plan_setup(request, course)
+        if not request.dry_run:
+            apply_setup(plan)
+    return plan
+
+
+def print_section(draft: ConfigDraft, topic: str, *, dry_run: bool) -> None:
+    """Print what was added to lakelog.toml."""
+    if draft.addition:
+        output.print_line(f"{'Would add' if dry_run else 'Added'} to {draft.file}:\n\n{draft.addition}")
+    else:
+        output.print_line(f"{draft.file} has [topics.{topic}] already.")
