@@ -149,7 +149,7 @@ def add_ranks(log: TopicLog, rows: DataFrame) -> DataFrame:
     barrier = None
     if log.rule.barriers:
         up_to_row = ordered.rowsBetween(Window.unboundedPreceding, Window.currentRow)
-        unversioned_delete = F.when(F.col("tombstone") & F.col("version").isNull(), F.col("offset"))
+        unversioned_delete = F.when(log.rule.is_barrier(F.col("version")), F.col("offset"))
         rows = rows.withColumn(
             "barrier", F.coalesce(F.max(unversioned_delete).over(up_to_row), F.lit(-1).cast("bigint"))
         )

@@ -29,6 +29,7 @@ from lakelog.latest.redelivery import UNREADABLE
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.hints import configure_hint
 from lakelog.model.input_settings import ALLOWED_HAZARDS, REVIVED_KEY, SKIP_OLDER
+from lakelog.model.ordering import build_barrier_sql
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
 
 HAS_BARRIERS = f"{table_properties.PREFIX}topic.barriers"
 KEY = ["partition", "key"]
-IS_BARRIER = "tombstone AND version IS NULL"
+IS_BARRIER = build_barrier_sql()
 SKIPPED = f"Skipped records that are not newer than their key's deleted row ({SKIP_OLDER})."
 UNKNOWN_VERSION = (
     "The input brings back deleted keys, and the log does not have the versions at which they were deleted."

@@ -162,7 +162,7 @@ def _classify_rows(log: TopicLog, dump: Request, current: DataFrame, now: int) -
 
 def _select_own_version(log: TopicLog) -> Column | None:
     """Select the version that a dump gives a row apart from its value, or return None if the rule has no such thing."""
-    if log.rule.strategy == "timestamp" and log.config.text("message.timestamp.type") == "CreateTime":
+    if log.rule.uses_create_time(log.config):
         return F.when(F.col("stamped"), F.col("timestamp"))
     return log.rule.version() if log.rule.strategy == "header" else None
 

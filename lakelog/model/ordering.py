@@ -27,6 +27,17 @@ if TYPE_CHECKING:
 UNORDERABLE = ("map", "variant", "interval")
 
 
+def build_barrier_sql(row: str = "") -> str:
+    """Return `OrderingRule.is_barrier` as SQL for Spark and DuckDB, for a rule with barriers. ``row`` is an alias."""
+    prefix = f"{row}." if row else ""
+    return f"({prefix}tombstone AND {prefix}version IS NULL)"
+
+
+def is_higher_version(version: Column, other: Column) -> Column:
+    """Test whether a version beats another, whatever the records' offsets. Any version beats NULL."""
+    return version.isNotNull() & (other.isNull() | (version > other))
+
+
 @dataclass(frozen=True)
 class OrderingRule:
     """A topic's effective compaction strategy, its version header or columns, and its unversioned-delete policy."""
@@ -120,6 +131,20 @@ class OrderingRule:
             return F.lit(False)
         present = F.exists(F.coalesce(F.col("headers"), F.array()), lambda header: header["key"] == F.lit(self.header))
         return present & self.version().isNull()
+
+    def uses_create_time(self, config: TopicConfig) -> bool:
+        """Return whether a record's version is the timestamp that its producer gave it."""
+        return self.strategy == "timestamp" and config.text("message.timestamp.type") == "CreateTime"
+
+    def follows_arrival(self, config: TopicConfig) -> bool:
+        """Return whether the record appended last always wins: by its offset, or by the time of its append."""
+        return self.strategy in ("offset", "timestamp") and not self.uses_create_time(config)
+
+    def is_barrier(self, version: Column | None = None) -> Column:
+        """Test whether a row discards its key's earlier records. ``version`` defaults to that of a log record."""
+        if not self.barriers:
+            return F.lit(False)
+        return F.col("tombstone") & (self.version() if version is None else version).isNull()
 
     def rank(self, row: str = "", *, barrier: Column | None = None) -> Column:
         """Build the sort key for the records of one key. The record with the greatest rank is the latest.

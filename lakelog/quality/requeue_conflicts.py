@@ -84,7 +84,7 @@ def _locate_records(log: TopicLog, corrected: DataFrame) -> DataFrame:
         F.coalesce("log_end", F.when(F.col("offset").isNull(), 0)).alias("log_end"),
         F.col("epoch").alias("old_epoch"),
         version.alias("own_version"),
-        (F.col("tombstone") & version.isNull()).alias("own_barrier"),
+        log.rule.is_barrier(version).alias("own_barrier"),
         # Such an update takes the version of whichever record is the latest by then.
         (derived.read_partial().isNotNull() & (F.expr(derived.HAS_DERIVED_VERSION) | version.isNull())).alias(
             "inherits"
@@ -97,7 +97,7 @@ def _read_existing(log: TopicLog, end: LogEnd) -> DataFrame:
     version_type = log.rule.version_type(log.types.value)
 
     def project(rows: DataFrame, version: Column) -> DataFrame:
-        barrier = F.col("tombstone") & version.isNull()
+        barrier = log.rule.is_barrier(version)
         return rows.select(
             "partition", "key", "offset", "epoch", version.cast(version_type).alias("version"), barrier.alias("barrier")
         )
@@ -125,7 +125,7 @@ def _summarize_keys(log: TopicLog, existing: DataFrame) -> DataFrame:
         existing = existing.withColumn("wall", last_barrier).filter(
             F.col("wall").isNull() | (F.col("offset") >= F.col("wall"))
         )
-    rank = F.struct(F.col("version").isNotNull().alias("has_version"), "version", "offset", "epoch")
+    rank = F.struct(log.rule.rank().alias("rank"), "version", "offset", "epoch")
     return existing.groupBy("partition", "key").agg(
         F.max(position).alias("last"),
         F.max(F.when(F.col("barrier"), position)).alias("wall"),
@@ -143,8 +143,7 @@ def _would_overwrite(log: TopicLog) -> Column:
         fallback = F.when(F.col("moved"), F.lit(True)).otherwise((epoch > F.col("old_epoch")) | after_log_end)
         return F.when(F.col("start").isNotNull(), offset >= F.col("start")).otherwise(fallback)
 
-    restamped = log.rule.strategy == "timestamp" and log.config.text("message.timestamp.type") != "CreateTime"
-    if not log.rule.versioned or restamped:
+    if log.rule.follows_arrival(log.config):
         return is_newer("last")
     tie = (F.col("inherits") | F.col("own_version").eqNullSafe(F.col("best.version"))) & is_newer("best")
     if not log.rule.barriers:

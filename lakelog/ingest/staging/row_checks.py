@@ -70,7 +70,7 @@ def plan_checks(log: TopicLog, *, is_csv: bool = False) -> Mapping[str, list[Fie
     # Further ordering columns only break ties.
     order = [field for field in values if field.name in log.rule.columns[:1]]
     times = [field for field in order if field.type_name in TIME_TYPES]
-    if log.rule.strategy == "timestamp" and config.text("message.timestamp.type") == "CreateTime":
+    if log.rule.uses_create_time(config):
         times = [Field(("timestamp",), "timestamp")]
     inferred = config.names(INFERRED)
     integers = [field for field in (*keys, *values) if field.type_name in INTEGERS]

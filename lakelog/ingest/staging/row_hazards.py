@@ -136,7 +136,7 @@ def _keep_lost_updates(
     is_rival = (F.col("key") == F.col("rival")) & (F.col("place").isNull() | (F.col("place") < place))
     if log.rule.barriers:
         # After a delete without a version, the key starts again, so a rival counts only in the files before that.
-        deletes = batch.filter(F.col("tombstone") & log.rule.version().isNull())
+        deletes = batch.filter(log.rule.is_barrier())
         deletes = deletes.selectExpr("key AS deleted", "coalesce(src, '') AS deleted_in").distinct()
         rivals = rivals.join(deletes, F.expr("rival = deleted AND deleted_in >= coalesce(place.src, '')"), "left")
         rivals = rivals.groupBy("rival", "place").agg(F.min("deleted_in").alias("deleted_in"))

@@ -111,14 +111,13 @@ def _count_in_segments(
         build_segment_filter(chosen) & F.col("control").isNull()
     )
     stored = stored.withColumn("value", widen_column(F.col("value"), stored.schema["value"].dataType, log.types.value))
-    barrier = F.col("tombstone") & log.rule.version().isNull() if log.rule.barriers else F.lit(False)
     size = measure_record(log.types, F.col("headers"))
     records = stored.select(
         "partition",
         "segment",
         "offset",
         F.col("key").isNull().alias("keyless"),
-        barrier.alias("barrier"),
+        log.rule.is_barrier().alias("barrier"),
         size.alias("octets"),
     )
     latest = rows.filter(~F.col("remembered") & F.col("partition").isin(sorted(chosen))).select(

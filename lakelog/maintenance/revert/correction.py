@@ -30,6 +30,7 @@ from lakelog.metadata.log_rows import any_of
 from lakelog.metadata.tail import LogEnd
 from lakelog.model import derived
 from lakelog.model.loads import OffsetRange
+from lakelog.model.ordering import is_higher_version
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
@@ -306,23 +307,21 @@ def _decide_fates(
     is_later = F.col("is_later")
     # A later record with a higher version wins anyway, unless it is a delete that has been forgotten.
     ties = F.col("by_arrival") | version.eqNullSafe(own_version)
-    is_barrier = F.col("tombstone") & version.isNull() & F.lit(log.rule.barriers)
-    hides = is_barrier | (F.col("tombstone") & (own_version.isNull() | (version > own_version)))
+    is_higher = is_higher_version(version, own_version)
+    hides = log.rule.is_barrier(version) | (F.col("tombstone") & is_higher)
     is_partial = F.col("columns").isNotNull()
     summary = (
         own.join(candidates, KEY, "left")
         .groupBy("row_order", "deletes")
         .agg(
             F.count_if(is_later & ~is_partial & (ties | hides)).alias("replacing"),
-            F.count_if(is_later & is_partial & (ties | own_version.isNull() | (version > own_version))).alias(
-                "updates"
-            ),
+            F.count_if(is_later & is_partial & (ties | is_higher)).alias("updates"),
             F.array_distinct(F.flatten(F.collect_list(F.when(is_later, F.col("columns"))))).alias("overridden"),
             F.count_if(
                 F.col("is_current")
                 & ~F.col("tombstone")
                 & ~F.col("by_arrival")
-                & (own_version.isNotNull() & (version.isNull() | (own_version > version)))
+                & is_higher_version(own_version, version)
             ).alias("outranked"),
             F.count("tombstone").alias("known"),
         )
@@ -342,13 +341,10 @@ def _decide_fates(
 def _wins_by_arrival(log: TopicLog) -> Column:
     """Test whether a validated record would beat a key's rows for no other reason than that it is appended now."""
     rule = log.rule
-    if not rule.versioned or (
-        rule.strategy == "timestamp" and log.config.text("message.timestamp.type") != "CreateTime"
-    ):
+    if rule.follows_arrival(log.config):
         return F.lit(True)
     is_undated = ~F.col("stamped") & F.lit(rule.strategy == "timestamp")
-    is_barrier = F.col("tombstone") & rule.version().isNull() & F.lit(rule.barriers)
-    return is_undated | is_barrier | F.expr(derived.HAS_DERIVED_VERSION)
+    return is_undated | rule.is_barrier() | F.expr(derived.HAS_DERIVED_VERSION)
 
 
 def _read_candidates(log: TopicLog, correction: Correction, current: DataFrame, end: LogEnd) -> tuple[DataFrame, bool]:

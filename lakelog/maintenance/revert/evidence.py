@@ -277,8 +277,8 @@ def _may_have_hidden_records(log: TopicLog, state: TopicState, target: Target) -
     if not log.rule.barriers:
         return False
     with tables.translate_errors(log.table):
-        deletes = _read_stored(log, state.end.version, target.firsts).filter("tombstone")
-        return not deletes.filter(target.contains() & log.rule.version().isNull()).isEmpty()
+        records = _read_stored(log, state.end.version, target.firsts)
+        return not records.filter(target.contains() & log.rule.is_barrier()).isEmpty()
 
 
 def _settle(log: TopicLog, state: TopicState, target: Target, cause: str, setting: str) -> Evidence:
