@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lakelog.errors import NotFound
-from lakelog.model.names import TableRef
+from lakelog.model.names import TableRef, format_sql_list
 from lakelog.model.spark_functions import F
 from lakelog.storage import tables
 from lakelog.storage.error_conditions import has_condition
@@ -34,9 +34,8 @@ def read_changes(spark: SparkSession, table: TableRef, version: int) -> Changes 
 
     Cost: One Spark job, because Delta checks for the feed and its files only when a query runs.
     """
-    reader = spark.read.format("delta").options(readChangeFeed=True, startingVersion=version, endingVersion=version)
     try:
-        feed = reader.table(table.sql()) if table.path is None else reader.load(table.path)
+        feed = _read_feed(spark, table, version, version)
         rows = feed.count()
     except Exception as error:
         if has_condition(error, *NO_FEED):
@@ -48,6 +47,24 @@ def read_changes(spark: SparkSession, table: TableRef, version: int) -> Changes 
         added=feed.filter(~is_removed).drop(*FEED_COLUMNS),
         is_empty=not rows,
     )
+
+
+def read_inserts(spark: SparkSession, table: TableRef, versions: Sequence[int], column: str) -> DataFrame | None:
+    """Return the rows that some versions inserted, with their version in ``column``. See `read_changes`."""
+    try:
+        feed = _read_feed(spark, table, versions[0], versions[-1])
+        feed.isEmpty()
+    except Exception as error:
+        if has_condition(error, *NO_FEED):
+            return None
+        raise
+    inserts = feed.filter(f"_change_type = 'insert' AND _commit_version IN ({format_sql_list(versions)})")
+    return inserts.withColumnRenamed("_commit_version", column).drop(*FEED_COLUMNS)
+
+
+def _read_feed(spark: SparkSession, table: TableRef, first: int, last: int) -> DataFrame:
+    reader = spark.read.format("delta").options(readChangeFeed=True, startingVersion=first, endingVersion=last)
+    return reader.table(table.sql()) if table.path is None else reader.load(table.path)
 
 
 @contextlib.contextmanager

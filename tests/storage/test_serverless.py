@@ -21,6 +21,7 @@ from lakelog.sources.configured import TableSource
 from lakelog.sources.kafka import reader as kafka
 from lakelog.storage import commits, frames, history, scratch, tables
 from lakelog.storage.statement import override_conf
+from tests.api.sources.bronze import deny_commit_files
 from tests.cluster.main_path import check_main_path
 from tests.conftest import CONNECT
 from tests.serverless import simulate_serverless
@@ -88,7 +89,8 @@ def test_commits_are_found_without_a_unique_tag(spark, tmp_path, monkeypatch):
 
 
 @pytest.mark.long
-def test_idle_table_source_and_stale_guard(lake, spark, tmp_path):
+def test_idle_table_source_and_stale_guard(lake, spark, tmp_path, monkeypatch):
+    deny_commit_files(monkeypatch)
     topic, table = lake.create_topic("t", key="STRING", value="STRING"), tmp_path / "raw"
     for key in "ab":
         spark.sql(f"SELECT '{key}' AS key, 'v' AS value").write.format("delta").mode("append").save(str(table))

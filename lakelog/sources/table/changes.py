@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from lakelog.api.append import read_current_rows
@@ -26,7 +27,14 @@ ROW = "source_row"
 KEY = "record_key"
 
 
-def build_records(changes: Changes, table: DataFrame, types: Types, mapping: RowMapping) -> DataFrame:
+def build_records(
+    changes: Changes,
+    table: DataFrame,
+    types: Types,
+    mapping: RowMapping,
+    *,
+    check_tombstones: Callable[[DataFrame], None] = lambda tombstones: None,
+) -> DataFrame:
     """Return the added rows, preceded by a tombstone for each removed row whose key has left the table.
 
     Comparing keys after the mapping covers a delete, an update of the key, an update that makes a row fail ``where``,
@@ -36,6 +44,7 @@ def build_records(changes: Changes, table: DataFrame, types: Types, mapping: Row
     Args:
         table: The whole table after the change.
         mapping: The source's mapping. It is used to find keys; the append applies it to the result.
+        check_tombstones: Receives the tombstones, unless every removed key was added back. They may still be empty.
 
     Cost: One Spark job that joins the removed and added keys. If some are not added back, the append also scans the
     table.
@@ -51,7 +60,16 @@ def build_records(changes: Changes, table: DataFrame, types: Types, mapping: Row
     table_keys = _pair_with_keys(_align_columns(table, added), types, mapping).select(KEY)
     remaining = table_keys.join(candidates, KEY, "left_semi")
     tombstones = candidates.join(remaining, KEY, "left_anti").select(f"{ROW}.*")
+    with translate_mapping_errors(mapping):
+        check_tombstones(tombstones)
     return tombstones.unionByName(added, allowMissingColumns=True)
+
+
+def has_repeated_keys(rows: DataFrame, types: Types, mapping: RowMapping) -> bool:
+    """Return whether several rows have the same key. Cost: one Spark job that groups the keys."""
+    keys = _pair_with_keys(rows, types, mapping).select(KEY)
+    with translate_mapping_errors(mapping):
+        return not keys.groupBy(KEY).count().filter("count > 1").isEmpty()
 
 
 def drop_erased(context: TopicContext, rows: DataFrame, mapping: RowMapping) -> DataFrame:

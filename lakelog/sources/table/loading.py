@@ -3,75 +3,127 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
-from lakelog.log.ledger import LedgerEntry, SourceToken
-from lakelog.model.results import Taken, TakenBatch
+from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.sources.append import try_append, try_record
-from lakelog.sources.protocol import (
-    ProgressCallback,
-    build_batch,
-    build_result,
-    ignore_progress,
-)
+from lakelog.sources.files import bad_files
+from lakelog.sources.files.batches import split_batch
+from lakelog.sources.protocol import ProgressCallback, build_batch, ignore_progress
 from lakelog.sources.table.commits import are_due_to_pass
-from lakelog.sources.table.position import (
-    find_position,
-)
-from lakelog.sources.table.reading import read_next, translate_expired_files
-from lakelog.sources.table.settings import TableSettings
+from lakelog.sources.table.position import find_position, report_versions
+from lakelog.sources.table.reading import Records, VersionReader
+from lakelog.sources.table.restores import Restore, explain_restore, find_restores
+from lakelog.sources.table.settings import IGNORE, TableSettings
+from lakelog.sources.table.sharing import build_token, group_versions, name_versions
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
 
-NO_VERSION = -1
-
 
 def ingest(topic: Topic, source: TableSettings, *, on_progress: ProgressCallback = ignore_progress) -> Taken:
-    """Append the changes of a table since the last call, one append per version.
+    """Append the changes of a table since the last call.
 
     Raises:
         Refused: A version changed rows and has no change data feed (SOURCE_REWRITTEN), or its files were vacuumed
             (SOURCE_EXPIRED).
         LakelogError: See `find_position` and `Topic.append`. Versions before the failing one stay in the log.
 
-    Cost: `find_position`, plus one append per version. An append in the source costs two file listings; for other
-    versions see `build_records`.
+    Cost: `find_position`, one append for each series of appends (see `read_appends`), and one for each other version
+    (see `build_records`).
     """
     done: list[TakenBatch] = []
-    position = find_position(topic, source)
-    consumed = position.taken
+    loader = _Loader(topic, source, done, on_progress)
     try:
-        if are_due_to_pass(source, position.commits.values()):
-            entry = LedgerEntry(str(consumed), 0, position.identity, more={"to": max(position.commits)})
-            if try_record(topic, SourceToken.of(source.identity, [entry]), position.epoch) is not None:
-                consumed = max(position.commits)
-        while pending := [version for version in position.versions if consumed is None or version > consumed]:
-            rows, version = read_next(topic, source, position, pending[0])
-            entry = LedgerEntry(
-                str(NO_VERSION if consumed is None else consumed), 0, position.identity, more={"to": version}
-            )
-            token = SourceToken.of(source.identity, [entry])
-            if rows is None:
-                result = try_record(topic, token, position.epoch)
-            else:
-                with translate_expired_files(topic, source, version):
-                    result = try_append(topic, rows, token, position.epoch, **source.mapping.arguments())
-            if result is None:
-                # Another process appended this version first, or the log was restored.
-                position = find_position(topic, source)
-                consumed = position.taken
-                continue
-            done.append(build_batch([f"version {version}"], result))
-            consumed = version
-            on_progress(position.versions.index(version) + 1, len(position.versions))
-        return report_versions(topic.name, source, done, consumed)
+        while not loader.load_pending():
+            loader = _Loader(topic, source, done, on_progress)
     except LakelogError as error:
-        error.details = {**error.details, "taken": report_versions(topic.name, source, done, consumed).to_dict()}
+        error.details = {**error.details, "taken": report_versions(topic.name, source, done, loader.consumed).to_dict()}
         raise
+    return report_versions(topic.name, source, done, loader.consumed)
 
 
-def report_versions(topic: str, source: TableSettings, done: Sequence[TakenBatch], position: int | None) -> Taken:
-    """Report the appends that were made, and the last consumed version."""
-    return build_result(topic, source, done, position=position, kind="version")
+class _Loader:
+    """Appends the versions after one position, and adds each batch to ``done``.
+
+    A method returns False if the position is out of date: another process was first, or the log was restored.
+    """
+
+    def __init__(
+        self, topic: Topic, source: TableSettings, done: list[TakenBatch], on_progress: ProgressCallback
+    ) -> None:
+        self._topic = topic
+        self._source = source
+        self._done = done
+        self._on_progress = on_progress
+        self._position = find_position(topic, source)
+        self._reader = VersionReader(topic, source, self._position)
+        self._restores = find_restores(topic, source, self._position)
+        self.consumed = self._position.taken
+
+    def load_pending(self) -> bool:
+        """Append the pending versions, or record old commits without records as read."""
+        position = self._position
+        if are_due_to_pass(self._source, position.commits.values()):
+            return self._commit(Records(None, [max(position.commits)])) is not None
+        withdrawals = [restore for restore in self._restores.values() if restore.only_takes_back]
+        versions = [version for version in position.versions if not any(item.undoes(version) for item in withdrawals)]
+        return all(map(self._load, group_versions(self._topic.spark, position, versions)))
+
+    def _load(self, versions: Sequence[int]) -> bool:
+        """Append a group of versions. If that fails, append smaller groups, until the bad version is alone."""
+        if self.consumed is not None and versions[-1] <= self.consumed:
+            # A reload has covered them.
+            return True
+        names = list(map(self._source.name_version, versions))
+        try:
+            return self._load_together(versions)
+        except LakelogError as error:
+            if len(versions) == 1:
+                bad_files.note_file(error, names[0])
+                raise
+            if not bad_files.may_load_apart(error) and error.name != "SOURCE_EXPIRED":
+                raise
+            groups = split_batch(names, bad_files.list_culprits(error))
+        return all(self._load(versions[group]) for group in groups)
+
+    def _load_together(self, versions: Sequence[int]) -> bool:
+        restore = self._restores.get(versions[0])
+        if restore is not None and restore.only_takes_back:
+            records = Records(None, versions)
+            result = self._commit(records)
+        else:
+            with self._reader.open(versions) as records:
+                result = self._commit(records)
+        if result is None:
+            return False
+        last = records.versions[-1]
+        # The keys that a RESTORE deletes are meant to go.
+        warnings = [] if restore is not None else list(records.warnings)
+        for passed in self._restores.values():
+            if versions[0] <= passed.version <= last and self._may_leave_changes(passed):
+                warnings += explain_restore(self._topic, self._source, passed)
+        result = replace(result, warnings={**result.warnings, **dict.fromkeys(warnings, 0)})
+        self._done.append(build_batch([f"version {version}" for version in records.versions], result))
+        self._on_progress(self._position.versions.index(last) + 1, len(self._position.versions))
+        return True
+
+    def _commit(self, records: Records) -> Appended | None:
+        source = self._source
+        token = build_token(source, self._position.identity, self.consumed, records.versions)
+        if records.rows is None:
+            result = try_record(self._topic, replace(token, paths=(), own_tokens=()), self._position.epoch)
+        else:
+            rows = name_versions(records.rows, source, records.versions)
+            result = try_append(self._topic, rows, token, self._position.epoch, **source.mapping.arguments())
+        if result is not None:
+            self.consumed = records.versions[-1]
+        return result
+
+    def _may_leave_changes(self, restore: Restore) -> bool:
+        """Return False if the records of a RESTORE undo everything: each key has one row, and the last record wins."""
+        if self._source.removed_rows == IGNORE or self._topic.rule.versioned:
+            return True
+        return self._reader.has_repeated_keys(restore.version - 1)

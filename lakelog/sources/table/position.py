@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
@@ -11,7 +11,9 @@ from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry
 from lakelog.metadata.commit_metadata import describe_commit
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.results import Taken, TakenBatch
 from lakelog.sources.moved import require_unmoved
+from lakelog.sources.protocol import build_result
 from lakelog.sources.table.commits import is_append, is_unlabeled, needs_load
 from lakelog.sources.table.settings import TableSettings
 from lakelog.storage import tables
@@ -22,6 +24,8 @@ if TYPE_CHECKING:
 
     from lakelog.api.topic import Topic
 
+# The position before the first load.
+NO_VERSION = -1
 EXTRA_HISTORY = 100
 RELOAD_ADVICE = (
     "Load the table into a new topic. Giving the source another name also reloads it, but rows that were deleted from"
@@ -52,6 +56,14 @@ class TablePosition:
     unlabeled: Collection[int] = ()
     commits: Mapping[int, Row] = field(default_factory=dict)
     detail: Mapping[str, Any] = field(default_factory=dict)
+
+    def is_whole_read(self, version: int) -> bool:
+        """Return whether a pending version is loaded by reading all rows of the table."""
+        return self.taken is None or version == 0
+
+    def is_plain_append(self, version: int) -> bool:
+        """Return whether a pending version is loaded by reading the files that it added."""
+        return not self.is_whole_read(version) and version not in self.rewrites
 
 
 def find_position(topic: Topic, source: TableSettings) -> TablePosition:
@@ -131,3 +143,9 @@ def find_consumed_version(source: TableSettings, last: LedgerEntry | None) -> in
 def get_version(entry: LedgerEntry) -> int:
     """Return the last version that a ledger entry covers."""
     return int((entry.more or {})["to"])
+
+
+def report_versions(topic: str, source: TableSettings, done: Sequence[TakenBatch], position: int | None) -> Taken:
+    """Report the appends that were made, and the last consumed version."""
+    versions = sum(len(batch.names) for batch in done)
+    return build_result(topic, source, done, files=versions, position=position, kind="version")

@@ -3,20 +3,31 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
-from dataclasses import replace
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.errors import LakelogError, NotFound, Refused
 from lakelog.metadata.commit_effects import read_effect
-from lakelog.model.spark_functions import F
-from lakelog.sources.table.commits import is_overwrite
+from lakelog.metadata.commit_metadata import is_restore
+from lakelog.model.hints import locate_source_option
+from lakelog.sources.table.appends import (
+    extend_columns,
+    find_appended,
+    find_schema_version,
+    list_file_names,
+    read_appends,
+)
+from lakelog.sources.table.changes import build_records, drop_erased, has_repeated_keys
+from lakelog.sources.table.commits import is_overwrite, is_removal
 from lakelog.sources.table.position import (
     RELOAD_ADVICE,
     TablePosition,
 )
-from lakelog.sources.table.settings import TableSettings
+from lakelog.sources.table.removals import check_deletes, list_signs
+from lakelog.sources.table.settings import IGNORE, TableSettings
 from lakelog.storage import change_feed, history, tables
+from lakelog.storage.change_feed import Changes
 from lakelog.storage.errors import find_missing_file
 
 if TYPE_CHECKING:
@@ -25,55 +36,126 @@ if TYPE_CHECKING:
     from lakelog.api.topic import Topic
 
 
-def read_next(
-    topic: Topic, source: TableSettings, position: TablePosition, version: int
-) -> tuple[DataFrame | None, int]:
-    """Return the records of a version and the last version they cover, which is a later one after a reload.
+class Records(NamedTuple):
+    """What to append for some versions.
 
-    The records are None if the version changed no row. Unlike an empty batch, that cannot fail a quality suite.
+    Attributes:
+        rows: The records, or None if no row changed. Unlike an empty batch, None cannot fail a quality suite.
+        versions: The versions that name the records. A reload covers all pending versions, and names the last.
     """
-    from lakelog.sources.table.changes import build_records, drop_erased
 
-    def read(at: int) -> DataFrame:
-        return history.read_pinned(topic.spark, source.ref, at)
+    rows: DataFrame | None
+    versions: Sequence[int]
+    warnings: Sequence[str] = ()
 
-    if position.taken is None or version == 0:
-        return drop_erased(topic._context, read(version), source.mapping), version
-    try:
-        if version not in position.rewrites:
-            current = read(version)
+
+@dataclass(frozen=True)
+class VersionReader:
+    """Reads the versions after a position."""
+
+    topic: Topic
+    source: TableSettings
+    position: TablePosition
+
+    @contextlib.contextmanager
+    def open(self, versions: Sequence[int]) -> Iterator[Records]:
+        """Yield the records of consecutive appends, or of one other version, to a block that appends them.
+
+        Raises:
+            Refused: The version cannot be read (SOURCE_REWRITTEN), or its files were vacuumed (SOURCE_EXPIRED).
+        """
+        first = versions[0]
+        with contextlib.ExitStack() as settings:
             try:
-                return _select_added_files(current, read(version - 1)), version
-            except NotFound:
-                return _select_newer_files(current, source, version), version
-        with change_feed.translate_missing_files(source.ref):
-            if version in position.unlabeled:
-                if (added := _find_appended(read(version), read(version - 1))) is not None:
-                    return added, version
-            changes = change_feed.read_changes(topic.spark, source.ref, version)
-            is_silent = changes is None or changes.is_empty
-            if is_silent and read_effect(topic.spark, source.ref, position.commits[version]).is_harmless:
-                return None, version
-            if changes is None and source.reload_without_feed:
-                current = read(position.versions[-1])
-                added = drop_erased(topic._context, current, source.mapping)
-                changes = change_feed.Changes(removed=read(version - 1), added=added)
-                return build_records(changes, current, topic.types, source.mapping), position.versions[-1]
-            if changes is not None:
-                if is_overwrite(position.commits[version]):
-                    changes = replace(changes, added=drop_erased(topic._context, changes.added, source.mapping))
-                return build_records(changes, read(version), topic.types, source.mapping), version
-    except NotFound as error:
-        raise _build_expired_error(topic, source, version) from error
-    raise Refused(
-        f"{topic.name}: {source} has a change that is not an append and has no readable change data feed:"
-        f" {position.rewrites[version]}. This version was not written. Set reload_without_feed = true on the source to"
-        " reload the table and delete the keys it no longer has. To read later changes incrementally, run ALTER TABLE"
-        f" {source.ref.sql()} SET TBLPROPERTIES (delta.enableChangeDataFeed = true).",
-        name="SOURCE_REWRITTEN",
-        source=str(source),
-        version=version,
-    )
+                if self.position.is_whole_read(first):
+                    records = Records(self._drop_erased(self._read_table(first)), versions)
+                elif self.position.is_plain_append(first):
+                    rows = read_appends(self.topic.spark, self.source.ref, self.position, versions, settings)
+                    records = Records(rows, versions)
+                else:
+                    with change_feed.translate_missing_files(self.source.ref):
+                        records = self._read_rewrite(first)
+            except NotFound as error:
+                raise _build_expired_error(self.topic, self.source, first) from error
+            with _translate_expired_files(self.topic, self.source, records.versions[-1]):
+                yield records
+
+    def has_repeated_keys(self, version: int) -> bool:
+        """Return whether a version has several rows for a key. An expired version counts as having none."""
+        with contextlib.suppress(NotFound), change_feed.translate_missing_files(self.source.ref):
+            return has_repeated_keys(self._read_table(version), self.topic.types, self.source.mapping)
+        return False
+
+    def _read_pinned(self, version: int) -> DataFrame:
+        return history.read_pinned(self.topic.spark, self.source.ref, version)
+
+    def _read_table(self, version: int) -> DataFrame:
+        return self._add_later_columns(self._read_pinned(version), version)
+
+    def _add_later_columns(self, rows: DataFrame, version: int) -> DataFrame:
+        newest = find_schema_version(self.position, version)
+        return rows if newest == version else extend_columns(rows, self._read_pinned(newest))
+
+    def _drop_erased(self, rows: DataFrame) -> DataFrame:
+        return drop_erased(self.topic._context, rows, self.source.mapping)
+
+    def _read_rewrite(self, version: int) -> Records:
+        source = self.source
+        commit = self.position.commits[version]
+        if version in self.position.unlabeled:
+            if (added := find_appended(self._read_pinned(version), self._read_pinned(version - 1))) is not None:
+                return Records(self._add_later_columns(added, version), [version])
+        changes = change_feed.read_changes(self.topic.spark, source.ref, version)
+        is_silent = changes is None or changes.is_empty
+        if is_silent and read_effect(self.topic.spark, source.ref, commit).is_harmless:
+            return Records(None, [version])
+        if changes is not None:
+            added = self._add_later_columns(changes.added, version)
+            added = self._drop_erased(added) if is_overwrite(commit) else added
+            return self._convert(Changes(changes.removed, added), before=version - 1, after=version)
+        if not source.reload_without_feed:
+            raise self._build_rewritten_error(version)
+        # The newest version of a table of events may lack events that were appended and trimmed in between.
+        last = version if source.removed_rows == IGNORE else self.position.versions[-1]
+        added = self._drop_erased(self._read_table(last))
+        return self._convert(Changes(self._read_pinned(version - 1), added), before=version - 1, after=last)
+
+    def _convert(self, changes: Changes, *, before: int, after: int) -> Records:
+        """Turn the changes between two versions into records, as ``removed_rows`` says."""
+        source = self.source
+        if source.removed_rows == IGNORE:
+            return Records(changes.added, [after])
+        warnings: list[str] = []
+
+        def check(tombstones: DataFrame) -> None:
+            if source.removed_rows is not None:
+                return
+            is_repeated = self.has_repeated_keys(before)
+            if list_signs(source, has_repeated_keys=is_repeated) and not tombstones.isEmpty():
+                warnings.extend(check_deletes(self.topic.name, source, after, has_repeated_keys=is_repeated))
+
+        table = self._read_pinned(after)
+        rows = build_records(changes, table, self.topic.types, source.mapping, check_tombstones=check)
+        return Records(rows, [after], warnings)
+
+    def _build_rewritten_error(self, version: int) -> Refused:
+        source = self.source
+        commit = self.position.commits[version]
+        fix = "Set reload_without_feed = true on the source to reload the table"
+        if source.removed_rows != IGNORE:
+            fix += " and delete the keys it no longer has"
+            if is_removal(commit) or is_restore(commit):
+                fix += f". If it is a table of events, set {locate_source_option('removed_rows', IGNORE)} instead"
+        return Refused(
+            f"{self.topic.name}: {source} has a change that is not an append and has no readable change data feed:"
+            f" {self.position.rewrites[version]}.",
+            effect="This version was not written.",
+            fix=f"{fix}. To read later changes incrementally, run ALTER TABLE {source.ref.sql()} SET TBLPROPERTIES"
+            " (delta.enableChangeDataFeed = true).",
+            name="SOURCE_REWRITTEN",
+            source=str(source),
+            version=version,
+        )
 
 
 def _build_expired_error(topic: Topic, source: TableSettings, version: int) -> Refused:
@@ -86,7 +168,7 @@ def _build_expired_error(topic: Topic, source: TableSettings, version: int) -> R
 
 
 @contextlib.contextmanager
-def translate_expired_files(topic: Topic, source: TableSettings, version: int) -> Iterator[None]:
+def _translate_expired_files(topic: Topic, source: TableSettings, version: int) -> Iterator[None]:
     """Raise SOURCE_EXPIRED if the block misses a file that the version had and the table no longer has.
 
     VACUUM has removed such a file. One that the table still lists may come back, and keeps its error.
@@ -95,48 +177,7 @@ def translate_expired_files(topic: Topic, source: TableSettings, version: int) -
         yield
     except LakelogError as error:
         if missing := find_missing_file(error.__cause__):
-            earlier = _list_file_names(history.read_pinned(topic.spark, source.ref, version))
-            if missing.rpartition("/")[2] in earlier - _list_file_names(tables.read(topic.spark, source.ref)):
+            earlier = list_file_names(history.read_pinned(topic.spark, source.ref, version))
+            if missing.rpartition("/")[2] in earlier - list_file_names(tables.read(topic.spark, source.ref)):
                 raise _build_expired_error(topic, source, version) from error
         raise
-
-
-def _select_added_files(current: DataFrame, previous: DataFrame) -> DataFrame:
-    """Return the rows in the files that the previous version did not have."""
-    added = _list_file_names(current) - _list_file_names(previous)
-    return current.filter(
-        F.element_at(F.split("_metadata.file_path", "/"), -1).isin(sorted(added)) if added else F.lit(False)
-    )
-
-
-def _find_appended(current: DataFrame, previous: DataFrame) -> DataFrame | None:
-    """Return the rows that a version added, or None if it removed any, with their file or by a deletion vector."""
-    if not _list_file_names(previous) <= _list_file_names(current):
-        return None
-    added = _select_added_files(current, previous)
-    return added if previous.count() + added.count() == current.count() else None
-
-
-def _select_newer_files(current: DataFrame, source: TableSettings, version: int) -> DataFrame:
-    """Return the rows of an append whose previous version is too old to read, by the age of their files.
-
-    On serverless compute, that is every append to a table that was idle for longer than its file retention.
-
-    Raises:
-        NotFound: The files that are newer than the previous commit do not have the append's number of rows.
-    """
-    with tables.translate_errors(source.ref):
-        commits = current.sparkSession.sql(f"DESCRIBE HISTORY {source.ref.sql()}")
-        previous_ms, expected = commits.selectExpr(
-            f"max(if(version = {version - 1}, unix_millis(timestamp), NULL))",
-            f"max(if(version = {version}, CAST(operationMetrics['numOutputRows'] AS BIGINT), NULL))",
-        ).collect()[0]
-        rows = current.filter(F.unix_millis("_metadata.file_modification_time") > previous_ms)
-        if rows.count() != expected:
-            raise NotFound(f"{source.ref}: the files of version {version} cannot be identified.")
-    return rows
-
-
-def _list_file_names(rows: DataFrame) -> set[str]:
-    """Return the names of a table's data files, which are unique."""
-    return {path.rsplit("/", 1)[-1] for path in rows.inputFiles()}

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from lakelog.errors import Refused
 from lakelog.metadata.commit_metadata import is_restore
 from lakelog.model.hints import locate_source_option, spell_command, spell_source_option
+from lakelog.model.text import choose_hint
 from lakelog.sources.table.commits import changes_rows, is_append, is_removal
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
 from lakelog.storage import tables
@@ -82,8 +83,13 @@ def check_deletes(topic: str, source: TableSettings, version: int, *, has_repeat
             source=str(source),
             version=version,
         )
-    revert = spell_command("revert", topic, source.name_version(version))
+    revert = spell_revert(topic, source.name_version(version))
     return [
         f"Version {version} of {source} deleted the keys whose last rows it removed, {doubt}. {advice}, and bring the"
         f" keys back with `{revert}`. {alternative}"
     ]
+
+
+def spell_revert(topic: str, *names: str) -> str:
+    """Return the command or call that reverts versions and publishes the result."""
+    return choose_hint(spell_command("revert", topic, *names, publish=True), spell_command("revert", topic, *names))

@@ -62,13 +62,15 @@ class TableSettings(Source):
         """The table's path or catalog name."""
         return TableRef(path=self.table) if "/" in self.table else TableRef(name=tuple(self.table.split(".")))
 
-    def name_version(self, version: int) -> str:
-        """Return the name under which a load lists a version among its files, and under which it is reverted.
-
-        A file's name has a slash, so a catalog name gets a scheme. ``shop.bronze@v7`` is enough to refer to it.
-        """
+    @property
+    def version_prefix(self) -> str:
+        """The start of each version's name. A file's name has a slash, so a catalog name gets a scheme."""
         table = f"delta:/{self.table}" if self.ref.path is None else normalize_location(self.table).rstrip("/")
-        return f"{table}@v{version}"
+        return f"{table}@v"
+
+    def name_version(self, version: int) -> str:
+        """Return the name under which a load lists a version among its files, such as ``/data/bronze@v7``."""
+        return f"{self.version_prefix}{version}"
 
     def __str__(self) -> str:
         return self.table

@@ -21,7 +21,7 @@ def names(taken: Taken) -> list[list[str]]:
 
 
 @pytest.mark.long
-def test_appends_are_read_version_by_version(lake: Lake, spark: SparkSession, tmp_path: Path) -> None:
+def test_each_append_is_read_once(lake: Lake, spark: SparkSession, tmp_path: Path) -> None:
     topic, table = lake.create_topic("orders", key="STRING", value="STRING"), str(tmp_path / "raw")
     source = TableSource(table)
     with pytest.raises(NotFound):
@@ -41,13 +41,13 @@ def test_appends_are_read_version_by_version(lake: Lake, spark: SparkSession, tm
     spark.sql(f"ALTER TABLE delta.`{table}` ADD CONSTRAINT filled CHECK (key <> '')")
     spark.sql(f"ALTER TABLE delta.`{table}` DROP CONSTRAINT filled")
     second = append_from(topic, [source])[0]
-    assert (names(second), second.position) == ([["version 2"], ["version 5"]], 5)
+    assert (names(second), second.position) == ([["version 2", "version 5"]], 5)
     assert sorted(keys(topic)) == ["a", "b", "c", "d", "e", "f"] and keys(topic)[3] == "d"
 
     # A restore rewinds the read position.
     topic.restore("before")
     again = append_from(topic, [source])[0]
-    assert (names(again), again.position) == ([["version 2"], ["version 5"]], 5)
+    assert (names(again), again.position) == ([["version 2", "version 5"]], 5)
     assert sorted(keys(topic)) == ["a", "b", "c", "d", "e", "f"]
 
     # A second source with a starting version. A Delta table is not a directory source.
@@ -85,6 +85,7 @@ def test_appends_are_read_version_by_version(lake: Lake, spark: SparkSession, tm
         ({"table": "/raw", "pattern": "*"}, r"pattern does not apply to a table"),
         ({"directory": "/in", "starting_version": 1}, r"starting_version does not apply to a directory"),
         ({"table": "/raw", "starting_version": "1"}, r"starting_version must be an integer"),
+        ({"table": "/raw", "removed_rows": "keep"}, r"removed_rows must be ignore or delete, got 'keep'"),
     ],
 )
 def test_invalid_table_settings(settings: object, problem: str) -> None:

@@ -82,8 +82,8 @@ def test_a_bad_version_of_a_delta_source_is_not_loaded_again(lake, tmp_path):
     append_from(topic, [TableSource(path)])
     topic.merge()
     loads = topic.loads()
-    assert [load.position for load in loads] == ["version 2", "version 1", "version 0"]
-    topic.revert(loads[1])
+    assert [load.position for load in loads] == ["versions 1 to 2", "version 0"]
+    topic.revert("table@v1")
     assert append_from(topic, [TableSource(path)])[0].records == 0
     assert read(topic) == {1: "first", 2: "good"}
 

@@ -1,0 +1,93 @@
+"""Let consecutive appends share one load. Each version counts as a file; see `ingest.sharing`."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from lakelog.ingest.files.file_order import RANK_FORMAT
+from lakelog.ingest.inputs.tabular import INTERNAL, SRC, UNORDERED
+from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.model.segments import MAX_NAMED_FILES
+from lakelog.model.spark_functions import F
+from lakelog.sources.files.batches import BatchLimit
+from lakelog.sources.files.listing import File
+from lakelog.sources.table.appends import VERSION
+from lakelog.sources.table.commits import get_metric
+from lakelog.sources.table.position import NO_VERSION, TablePosition
+from lakelog.sources.table.settings import TableSettings
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, SparkSession
+
+PLACE = f"{INTERNAL}place"
+
+
+@dataclass(frozen=True)
+class VersionsToken(SourceToken):
+    """The token of one or more versions. Its only entry is named after the previous position, and holds the new one.
+
+    Two processes that start from the same position therefore conflict, however they group the versions.
+    """
+
+    own_tokens: tuple[str, ...] = ()
+
+    @property
+    def deliveries(self) -> dict[str, str]:
+        """The token that each version has in an append of its own."""
+        return dict(zip(self.paths, self.own_tokens, strict=True))
+
+    def mark_empty(self, filled: Collection[str | None]) -> SourceToken:
+        """Return the token unchanged, because a position is the same with or without records."""
+        return self
+
+
+def build_token(source: TableSettings, table_id: str, consumed: int | None, versions: Sequence[int]) -> VersionsToken:
+    """Build the token that moves the position from ``consumed`` to the last of ``versions``."""
+    steps = itertools.pairwise([NO_VERSION if consumed is None else consumed, *versions])
+    singles = [LedgerEntry(str(previous), 0, table_id, more={"to": version}) for previous, version in steps]
+    entry = singles[0]
+    if len(versions) > 1:
+        label = f"versions {versions[0]} to {versions[-1]}"
+        entry = LedgerEntry(entry.name, 0, table_id, more={"to": versions[-1], "label": label})
+    return VersionsToken(
+        SourceToken.of(source.identity, singles).text,
+        source=source.identity,
+        entries=(entry,),
+        paths=tuple(map(source.name_version, versions)),
+        own_tokens=tuple(SourceToken.of(source.identity, [single]).text for single in singles),
+    )
+
+
+def group_versions(spark: SparkSession, position: TablePosition, versions: Sequence[int]) -> Iterator[list[int]]:
+    """Group consecutive appends up to the size of a batch. Any other version goes alone."""
+    limit = BatchLimit(spark)
+    for are_appends, series in itertools.groupby(versions, position.is_plain_append):
+        if not are_appends:
+            yield from ([version] for version in series)
+            continue
+        group: list[int] = []
+        files: list[File] = []
+        for version in series:
+            size = get_metric(position.commits[version], "numOutputBytes", "numTargetBytesAdded") or 0
+            file = File(name=str(version), path="", size=size, modified=0)
+            if group and (len(group) == MAX_NAMED_FILES or not limit.admits(files, file)):
+                yield group
+                group = []
+                files = []
+            group.append(version)
+            files.append(file)
+        yield group
+
+
+def name_versions(rows: DataFrame, source: TableSettings, versions: Sequence[int]) -> DataFrame:
+    """Give each row its version as its file. Rows of several versions must have the column `VERSION`."""
+    name = F.lit(source.name_version(versions[0]))
+    if len(versions) > 1:
+        # Staging orders the files, but needs the rows of each to be adjacent within a task.
+        rows = rows.withColumn(PLACE, F.monotonically_increasing_id()).sortWithinPartitions(VERSION, PLACE)
+        rank = F.format_string(RANK_FORMAT, F.col(VERSION) - versions[0])
+        name = F.concat(rank, F.lit(source.version_prefix), F.col(VERSION).cast("string"))
+    return rows.withColumns({SRC: name, UNORDERED: F.lit(True)}).drop(VERSION, PLACE)
