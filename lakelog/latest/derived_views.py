@@ -16,10 +16,11 @@ from lakelog.latest import fresh, history, views
 from lakelog.metadata import published_table
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.metadata.progress import read_progress
-from lakelog.model.config import RULE_SETTINGS
+from lakelog.model.column_settings import select_columns
+from lakelog.model.config import HISTORY_COLUMNS, RULE_SETTINGS
 from lakelog.model.log_state import TRUNCATE
 from lakelog.model.names import quote_identifier, quote_literal, quote_schema
-from lakelog.model.table_comments import DERIVED_MARKER, describe_view, is_derived_comment
+from lakelog.model.table_comments import DERIVED_MARKER, describe_history_limits, describe_view, is_derived_comment
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import own_session, tables
 from lakelog.storage.catalog import skip_if_restricted
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 # The settings that the definitions depend on.
-SETTINGS = frozenset({*RULE_SETTINGS, "quality.suites"})
+SETTINGS = frozenset({*RULE_SETTINGS, "quality.suites", "history.keep", HISTORY_COLUMNS})
 
 
 def create(log: TopicLog, *, temporary: bool = False) -> None:
@@ -51,8 +52,15 @@ def create(log: TopicLog, *, temporary: bool = False) -> None:
                 rows = own_session.hand_over(log.spark.sql(query))
                 rows.withMetadata("_offset", {"comment": DERIVED_MARKER}).createOrReplaceTempView(view)
             else:
-                comment = quote_literal(describe_view(log.name, view, published_table.locate(log)))
+                comment = quote_literal(_describe(log, view))
                 log.spark.sql(f"CREATE OR REPLACE VIEW {name} COMMENT {comment} AS {query}")
+
+
+def _describe(log: TopicLog, view: str) -> str:
+    limits = []
+    if view == f"{log.name}_history":
+        limits = describe_history_limits(select_columns(log, HISTORY_COLUMNS), is_kept=log.config.flag("history.keep"))
+    return describe_view(log.name, view, published_table.locate(log), limits)
 
 
 def drop(spark: SparkSession, topic: str, schema: str) -> None:

@@ -5,12 +5,17 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from lakelog.errors import IncompleteHistoryWarning
 from lakelog.latest.fresh import TopicState, build_records_sql, build_stored_sql
 from lakelog.latest.ordering_sql import build_below_offsets_sql, build_intervals_sql
 from lakelog.latest.views import build_select_list
+from lakelog.model.column_settings import select_columns
+from lakelog.model.config import HISTORY_COLUMNS
 from lakelog.model.derived import HAS_DERIVED_VERSION
 from lakelog.model.equality import build_comparable_sql
+from lakelog.model.names import quote_identifier
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import warn
@@ -66,12 +71,18 @@ def build_history_sql(
 
 def build_flat_intervals_sql(log: TopicLog, records: str) -> str:
     """Build the Spark query that turns the result of the query ``records`` into history rows."""
+    value_type: Any = log.types.value
+    tracked = [
+        f"{build_comparable_sql(f'value.{quote_identifier(name)}', value_type[name].dataType)} AS f{index}"
+        for index, name in enumerate(select_columns(log, HISTORY_COLUMNS))
+    ]
     intervals = build_intervals_sql(
         log.rule,
         f"({records})",
         content=build_comparable_sql("value", log.types.value),
         derived=HAS_DERIVED_VERSION,
         position="version" if log.rule.versioned else "`offset`",
+        tracked=f"struct({', '.join(tracked)})" if tracked else None,
     )
     bounds = [f"{column} AS {name}" for column, name in name_interval_columns(log.types).items()]
     return f"SELECT {', '.join([*build_select_list(log.types), *bounds])} FROM ({intervals}) AS intervals"

@@ -20,6 +20,8 @@ from lakelog.latest.key_filter import MAX_KEYS, KeyFilter
 from lakelog.latest.native_scan import build_flat_fields, flatten_columns, require_latest_table
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.model import derived
+from lakelog.model.column_settings import select_columns
+from lakelog.model.config import HISTORY_COLUMNS
 from lakelog.model.delta_types import DeltaType, build_struct
 from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule
@@ -103,19 +105,31 @@ class NativeReader:
             with connect_duckdb() as db:
                 source = self._register(db, "records", records)
                 query = ordering_sql.build_intervals_sql(
-                    self.log.rule, source, content="value", derived=is_derived, position="number"
+                    self.log.rule,
+                    source,
+                    content="value",
+                    derived=is_derived,
+                    position="number",
+                    tracked=self._build_tracked_sql(),
                 )
                 order = f"{_build_comparable_sql('key', self._schema['key'].dataType)}, `partition`, place"
-                starts, ends, current = _run(
-                    db, f"SELECT valid_from, valid_to, is_current FROM ({query}) ORDER BY {order}"
+                shown, starts, ends, current = _run(
+                    db, f"SELECT number, valid_from, valid_to, is_current FROM ({query}) ORDER BY {order}"
                 )
-            rows = records.take(starts)
-            for name, column in zip(names, (rows[position], records[position].take(ends), current), strict=True):
+            rows = records.take(shown)
+            bounds = records[position]
+            for name, column in zip(names, (bounds.take(starts), bounds.take(ends), current), strict=True):
                 rows = rows.append_column(name, column)
             yield from rows.to_batches()
 
         bound = self._schema[position].dataType
         return self._to_rows(self._schema, read, list(zip(names, (bound, bound, DeltaType("boolean")), strict=True)))
+
+    def _build_tracked_sql(self) -> str | None:
+        """Select the columns in ``history.columns`` from a value in the form of `_build_comparable_sql`."""
+        names = self._schema["value"].dataType.names
+        numbers = [names.index(name) + 1 for name in select_columns(self.log, HISTORY_COLUMNS)]
+        return f"struct_pack({', '.join(f'f{number} := value.f{number}' for number in numbers)})" if numbers else None
 
     def _overlay(self, state: TopicState) -> Iterator[pyarrow.RecordBatch]:
         """Yield the stored rows that no unmerged record supersedes, then the unmerged records that win."""

@@ -60,7 +60,9 @@ def build_winners_sql(rule: OrderingRule, source: str, by_key: str = BY_KEY) -> 
     """
 
 
-def build_intervals_sql(rule: OrderingRule, source: str, *, content: str, derived: str, position: str) -> str:
+def build_intervals_sql(
+    rule: OrderingRule, source: str, *, content: str, derived: str, position: str, tracked: str | None = None
+) -> str:
     """Build the query for each key's successive values, with ``valid_from``, ``valid_to`` and ``is_current``.
 
     A record replaces the one before it if it has the same version, as in a merge, unless it is a tombstone or its
@@ -71,23 +73,45 @@ def build_intervals_sql(rule: OrderingRule, source: str, *, content: str, derive
         content: An expression that is equal for records with equal values.
         derived: The condition that a record has the header `model.derived.VERSION`.
         position: The expression to report as the bounds of an interval.
+        tracked: An expression that has to change for a new interval to start. An interval then has its last record.
     """
     order = ", ".join(f"{column} ASC NULLS FIRST" for column in _list_rank_columns(rule))
     in_order = f"OVER ({BY_KEY} ORDER BY {order})"
+    records = f"""
+        SELECT * FROM (
+            SELECT *, CASE
+                WHEN version IS NOT NULL AND (version IS NOT DISTINCT FROM lead(version) {in_order})
+                    AND NOT lead(tombstone OR {derived}) {in_order} THEN true
+                ELSE (version IS NULL OR {derived}) AND NOT tombstone AND NOT lag(tombstone, 1, true) {in_order}
+                    AND ({content} IS NOT DISTINCT FROM lag({content}) {in_order}) END AS repeated
+            FROM {_add_barriers(rule, source)}
+        ) WHERE NOT repeated"""
+    valid_from = position
+    is_shown = "NOT tombstone"
+    if tracked is not None:
+        records = _keep_interval_edges(records, tracked, in_order)
+        valid_from = f"CASE WHEN is_first THEN {position} ELSE lag({position}) {in_order} END"
+        is_shown += " AND is_last"
     return f"""
         SELECT * FROM (
-            SELECT *, {position} AS valid_from, lead({position}) {in_order} AS valid_to,
+            SELECT *, {valid_from} AS valid_from, lead({position}) {in_order} AS valid_to,
                 lead(`offset`) {in_order} IS NULL AS is_current, row_number() {in_order} AS place
-            FROM (
-                SELECT *, CASE
-                    WHEN version IS NOT NULL AND (version IS NOT DISTINCT FROM lead(version) {in_order})
-                        AND NOT lead(tombstone OR {derived}) {in_order} THEN true
-                    ELSE (version IS NULL OR {derived}) AND NOT tombstone AND NOT lag(tombstone, 1, true) {in_order}
-                        AND ({content} IS NOT DISTINCT FROM lag({content}) {in_order}) END AS repeated
-                FROM {_add_barriers(rule, source)}
-            ) WHERE NOT repeated
-        ) WHERE NOT tombstone
+            FROM ({records})
+        ) WHERE {is_shown}
     """
+
+
+def _keep_interval_edges(records: str, tracked: str, in_order: str) -> str:
+    """Of successive records that agree in ``tracked``, keep the first (``is_first``) and the last (``is_last``)."""
+
+    def differs_from(neighbor: str) -> str:
+        is_changed = f"{tracked} IS DISTINCT FROM {neighbor}({tracked}) {in_order}"
+        return f"tombstone OR {neighbor}(tombstone, 1, true) {in_order} OR ({is_changed})"
+
+    return f"""
+        SELECT * FROM (
+            SELECT *, {differs_from("lag")} AS is_first, {differs_from("lead")} AS is_last FROM ({records})
+        ) WHERE is_first OR is_last"""
 
 
 def _list_rank_columns(rule: OrderingRule) -> list[str]:

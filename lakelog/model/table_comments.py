@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 
 from lakelog.model.names import TableRef
 
@@ -26,8 +27,10 @@ VIEWS = {
     "_deleted": "The deleted keys of the topic {topic}.",
     "_log": "The records in the log of the topic {topic}, including superseded and unmerged ones.",
     "_fresh": "The live rows of the topic {topic}, including unmerged records.",
-    "_history": "Every value of each key of the topic {topic}, with the period in which it was valid.",
+    "_history": "The successive values of each key of the topic {topic}, with the period in which each was valid.",
 }
+# The history view's comment in release 0.6.
+FORMER_HISTORY = "Every value of each key of the topic {topic}, with the period in which it was valid."
 TABLE_NAME = re.compile(r"(?P<topic>\w+)_(?P<kind>bronze|silver|quarantine|snapshot)(?:_[0-9a-f]{12})?")
 
 
@@ -54,7 +57,9 @@ def is_derived_comment(view: str, comment: str) -> bool:
     topic, _, suffix = view.lower().rpartition("_")
     if suffix not in ("fresh", "history") or is_user_comment(comment):
         return False
-    return comment.startswith((DERIVED_MARKER, VIEWS[f"_{suffix}"].format(topic=topic)))
+    return comment.startswith(
+        (DERIVED_MARKER, FORMER_HISTORY.format(topic=topic), VIEWS[f"_{suffix}"].format(topic=topic))
+    )
 
 
 def describe_published(topic: str) -> str:
@@ -62,12 +67,24 @@ def describe_published(topic: str) -> str:
     return f"The published rows of the topic {topic}, one for each key. Query this table. {SIGNATURE}"
 
 
-def describe_view(topic: str, view: str, published: TableRef | None) -> str:
-    """Return the comment for one of a topic's views."""
+def describe_history_limits(tracked: Sequence[str], *, is_kept: bool) -> list[str]:
+    """Return the sentences that say which values the history view does not have."""
+    limits = []
+    if tracked:
+        limits.append(
+            f"Only a change of {', '.join(tracked)} starts a period, and other columns have their last value."
+        )
+    if not is_kept:
+        limits.append("Cleaning the log removes earlier values and deleted keys, because history.keep is not set.")
+    return limits
+
+
+def describe_view(topic: str, view: str, published: TableRef | None, limits: Sequence[str] = ()) -> str:
+    """Return the comment for one of a topic's views. ``limits`` are sentences about what it lacks."""
     if published is not None:
         advice = f"It can have rows that failed the audit or are not published yet. For reports, query {published}."
     elif view == topic:
         advice = "Query this view."
     else:
         advice = f"For the current rows, query {topic}."
-    return f"{VIEWS[view.removeprefix(topic)].format(topic=topic)} {advice} {SIGNATURE}"
+    return " ".join([VIEWS[view.removeprefix(topic)].format(topic=topic), *limits, advice, SIGNATURE])
