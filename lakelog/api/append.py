@@ -34,6 +34,7 @@ from lakelog.log.tokens import Token
 from lakelog.maintenance.revert import correction
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.changes import UNAVAILABLE
+from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
 from lakelog.model.config import INFERRED
 from lakelog.model.input_settings import ALIASES, SKIP_OLDER, parse_aliases
 from lakelog.model.mapping import RowMapping
@@ -331,12 +332,19 @@ def _complete_partial_records(
     end: LogEnd,
     now: int,
 ) -> Request:
-    if not mapping.partial and UNAVAILABLE not in request.events:
+    if not mapping.partial and UNAVAILABLE not in request.events and not select_columns(log, *CARRYING_SETTINGS):
         return request
     with tables.translate_errors(log.name), tables.translate_input_errors():
         current = read_current_rows(context, log, end)
         rules = NO_RULES if gate is None else gate.rules
         return complete_records(log, request, current, now, ignore_nulls=mapping.ignore_nulls, rules=rules)
+
+
+def carry_columns(context: TopicContext, log: TopicLog, request: Request, end: LogEnd, now: int) -> Request:
+    """Apply ``keep.columns`` and ``insert.only.columns`` to complete rows, such as those of a dump."""
+    if not select_columns(log, *CARRYING_SETTINGS):
+        return request
+    return _complete_partial_records(context, NO_MAPPING, None, log, request, end, now)
 
 
 def read_current_rows(context: TopicContext, wider: TopicLog, end: LogEnd) -> DataFrame:

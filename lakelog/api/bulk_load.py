@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from lakelog.api.append import build_opener, create_append_gate, flag_undone_deletes
+from lakelog.api.append import build_opener, carry_columns, create_append_gate, flag_undone_deletes
 from lakelog.api.context import TopicContext
 from lakelog.api.parsing import parse_and_evolve
 from lakelog.errors import NOTHING_WRITTEN, Refused
@@ -55,6 +55,7 @@ def load_files(
         with translate_mapping_errors(mapping), advise_on_renames(context.log, opened, mapping):
             request, current = parse_and_evolve(context, opened, mapping, options, current, now)
             request = flag_undone_deletes(context, request, current.end)
+            request = carry_columns(context, context.log, request, current.end, now)
             context.cached_end = None
             loaded = bulk.load(
                 context.log,

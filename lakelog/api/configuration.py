@@ -13,6 +13,7 @@ from lakelog.latest import checks
 from lakelog.maintenance import configure
 from lakelog.model import config
 from lakelog.model.arguments import validate_settings
+from lakelog.model.column_settings import validate_column_settings
 from lakelog.model.config import TopicConfig
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types
@@ -37,6 +38,7 @@ def configure_topic(
     value_type = frames.parse_type(context.log.spark, value, what="value") if value is not None else None
     after, _ = config.apply_changes(stored, validate_settings(settings or {}), context.lake_defaults())
     OrderingRule.from_config(after).version_type(value_type or context.types.value)
+    validate_column_settings(after, value_type or context.types.value, settings or {})
     if target.SETTING in (settings or {}):
         target.require_separate(context.spark, context.root, context.name, after.text(target.SETTING))
     if value_type is not None or {target.SETTING, target.TIME_SETTING}.intersection(settings or {}):

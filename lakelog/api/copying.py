@@ -30,6 +30,7 @@ from lakelog.maintenance.transfer.reshape import Reshaping
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.arguments import validate_settings
+from lakelog.model.column_settings import rename_listed_columns
 from lakelog.model.config import TopicConfig, parse
 from lakelog.model.hints import command_hint
 from lakelog.model.mapping import RowMapping
@@ -171,6 +172,7 @@ def _create_log(
             name="MIRROR_PARTITIONS",
         )
     stored = {**old.settings, **reshape.rename_ordering_columns(old.log, reshaping)}
+    stored |= rename_listed_columns(old.log, reshaping.trace_renames(old.log))
     published = target.locate(old.log)
     if published and published == target.resolve(old.spark, old.root, name, old.config.text(target.SETTING)):
         # Two topics cannot publish to one table.

@@ -24,6 +24,7 @@ from lakelog.log.append import AppendOptions
 from lakelog.log.ledger import SourceToken
 from lakelog.log.native_view import LogView
 from lakelog.metadata.pause import stop_if_paused
+from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
 from lakelog.model.config import INFERRED
 from lakelog.model.delta_types import DeltaType
 from lakelog.model.mirroring import require_mirror_source
@@ -191,6 +192,8 @@ def _explain_unsupported(view: LogView, options: AppendOptions) -> str | None:
     """Return why only Spark can make this append, or None."""
     log = view.log
     token = options.parsed_token
+    if carrying := [setting for setting in CARRYING_SETTINGS if select_columns(log, setting)]:
+        return f"which has {carrying[0]}"
     if log.config.text(adopted_keys.SETTING) == "reject":
         return f"which has {adopted_keys.SETTING}=reject"
     if log.config.text("unknown.columns") == "ignore" and list_awaited(log.types.value, log.config.names(INFERRED)):

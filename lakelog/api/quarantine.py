@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api.append import append_prepared, create_append_gate, read_current_rows
+from lakelog.api.append import append_prepared, carry_columns, create_append_gate, read_current_rows
 from lakelog.api.context import TopicContext
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.inputs.opening import FileOptions
@@ -99,7 +99,7 @@ def _complete_partial_updates(context: TopicContext, log: TopicLog, request: Req
     with tables.translate_errors(log.name), tables.translate_input_errors():
         request = replace(request, rows=frames.checkpoint_lazily(request.rows))
         if not request.rows.filter(derived.read_header(derived.PARTIAL).isNotNull()).count():
-            return request
+            return carry_columns(context, log, request, end, now)
         return complete_again(log, request, read_current_rows(context, log, end), now)
 
 

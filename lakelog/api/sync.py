@@ -208,6 +208,7 @@ class _DumpComparer:
 
     def __call__(self, log: TopicLog, dump: Request, end: LogEnd, now: int) -> Request:
         with tables.translate_errors(log.name), tables.translate_input_errors():
+            dump = append.carry_columns(self.context, log, dump, end, now)
             current = append.read_current_rows(self.context, log, end)
             if self.narrow is not None:
                 dump, current = self.narrow(dump, current)

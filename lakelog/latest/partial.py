@@ -1,8 +1,9 @@
 """Partial updates: fill in the value fields that a record lacks, so that the log holds only complete rows.
 
-A field comes from the record that is its key's latest at that point of the batch: an earlier record of the batch, or
-the key's current row. A late record is completed in the same way, loses as a whole, and passes nothing on. Nor
-does a record that is quarantined.
+A key's records are applied to its current row in the order of the topic's rule, whatever their order in the batch. A
+record that ranks below the current row is late: it is completed from that row, loses as a whole, and passes nothing on.
+Nor does a record that is quarantined. The columns in ``keep.columns`` and ``insert.only.columns`` are filled in for
+every record in the same way.
 
 The log records what was filled in (see `model.derived`), so that a requeue can fill it in again.
 """
@@ -18,9 +19,12 @@ from lakelog.ingest.inputs.tabular import get_column
 from lakelog.ingest.staging.screening import is_accepted
 from lakelog.ingest.staging.spark import validate_records
 from lakelog.latest.fold import add_ranks
+from lakelog.latest.late_updates import flag_lost_values
 from lakelog.latest.sync import encode_version
 from lakelog.model import derived
 from lakelog.model.changes import ABSENT_REMEDY, UNAVAILABLE, UNAVAILABLE_REMEDY
+from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
+from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS
 from lakelog.model.limits import BROADCAST_MAX_BYTES
 from lakelog.model.names import quote_identifier
 from lakelog.model.row_rules import RowRules, evaluate_rules
@@ -36,6 +40,8 @@ if TYPE_CHECKING:
 # How often a batch is completed to find the records that are quarantined. Two rounds are usual.
 MAX_ROUNDS = 8
 NO_RULES = RowRules()
+# Becomes the column ``absent`` of the completed request.
+STILL_ABSENT = "still_absent"
 
 
 def complete_records(
@@ -54,7 +60,11 @@ def complete_records(
     rows = request.rows
     absent = F.coalesce(get_column(rows, "absent", "array<string>"), F.array().cast("array<string>"))
     if not request.partial:
-        absent = F.when(F.col("unavailable").isNotNull(), absent).otherwise(F.array())
+        if "absent" in rows.columns and UNAVAILABLE not in request.events:
+            # The fields that are not filled in remain a hazard.
+            carried = F.lit(select_columns(log, *CARRYING_SETTINGS)).cast("array<string>")
+            rows = rows.withColumn(STILL_ABSENT, F.array_except("absent", carried))
+        absent = F.when(get_column(rows, "unavailable", "string").isNotNull(), absent).otherwise(F.array())
     elif ignore_nulls:
         absent = list_null_fields(names)
     rows = rows.withColumns({"absent": absent, "is_partial": F.lit(request.partial)})
@@ -110,12 +120,20 @@ def _list_fields(log: TopicLog) -> list[str]:
 def _complete(log: TopicLog, request: Request, current: DataFrame, now: int, rules: RowRules = NO_RULES) -> Request:
     """Fill in the ``absent`` fields. A record with ``is_partial`` also gets the version and partition that it lacks."""
     rows = request.rows
+    if kept := select_columns(log, KEPT_COLUMNS):
+        rows = rows.withColumn("absent", F.array_union("absent", list_null_fields(kept)))
     rows = frames.checkpoint_lazily(rows.withColumn("unavailable", get_column(rows, "unavailable", "string")))
     request = replace(request, rows=rows)
     records = _join_current_rows(log, request, current, now)
-    if not (rules.quarantine and rules.exclusion_mask):
-        return _fill_request(log, request, records)
-    return _fill_around_rejected(log, request, frames.checkpoint_lazily(records), now, rules)
+    may_be_late = request.partial and log.rule.versioned
+    may_be_rejected = rules.quarantine and rules.exclusion_mask
+    if may_be_late or may_be_rejected:
+        records = frames.checkpoint_lazily(records)
+    if may_be_late:
+        request = flag_lost_values(log, request, records)
+    if may_be_rejected:
+        return _fill_around_rejected(log, request, records, now, rules)
+    return _fill_request(log, request, records)
 
 
 def _fill_around_rejected(log: TopicLog, request: Request, records: DataFrame, now: int, rules: RowRules) -> Request:
@@ -181,6 +199,7 @@ def _fill_request(log: TopicLog, request: Request, records: DataFrame) -> Reques
         columns["timestamp"] = F.coalesce(inherited, "timestamp")
     rows = request.rows.join(completed, "row_order", "left").withColumns(columns)
     rows = rows.drop("absent", "unavailable", "is_partial", "completed", "incomplete", "inherited", "home")
+    rows = rows.withColumnRenamed(STILL_ABSENT, "absent")
     return replace(request, rows=rows.sortWithinPartitions("row_order"), repeatable=False)
 
 
@@ -200,14 +219,16 @@ def _join_current_rows(log: TopicLog, request: Request, current: DataFrame, now:
     keys = batch.select(*identity)
     if sum(size for _, size in sizes) <= BROADCAST_MAX_BYTES:
         keys = F.broadcast(keys)
-    columns = ("partition", "key", "value", "tombstone")
+    columns = ("partition", "key", "value", "tombstone", "headers")
     stored = current.join(keys, identity, "left_semi").select(*columns, "version")
     if routes:
         stored = frames.checkpoint_lazily(stored)
         batch = _route_records(batch, stored)
     version = F.when(F.col("problem").isNull(), log.rule.version())
     new = batch.select(
-        *(*columns, version.alias("version"), "problem", "absent", "unavailable", *ORDER),
+        *(*columns, version.alias("version"), "problem", "absent", "unavailable", "is_partial", *ORDER),
+        # No record inherits the version of an invalid record, but that version still gives the record its place.
+        log.rule.version().alias("own_version"),
         _lacks_version(log).alias("lacks_version"),
         get_column(batch, "misplaced", "string").alias("misplaced"),
     )
@@ -239,10 +260,10 @@ def _route_records(batch: DataFrame, stored: DataFrame) -> DataFrame:
     )
 
 
-def _select_earlier_records() -> WindowSpec:
+def _select_earlier_records(*order: str | Column) -> WindowSpec:
     from pyspark.sql import Window
 
-    return Window.partitionBy("partition", "key").orderBy("offset").rowsBetween(Window.unboundedPreceding, -1)
+    return Window.partitionBy("partition", "key").orderBy(*order).rowsBetween(Window.unboundedPreceding, -1)
 
 
 def _count_absent_version_columns(log: TopicLog) -> Column:
@@ -255,7 +276,7 @@ def _lacks_version(log: TopicLog) -> Column:
         lacks = _count_absent_version_columns(log) > 0
     elif log.rule.strategy == "header":
         lacks = F.col("is_partial") & log.rule.version().isNull()
-    elif log.rule.strategy == "timestamp" and log.config.text("message.timestamp.type") == "CreateTime":
+    elif log.rule.uses_create_time(log.config):
         lacks = F.col("is_partial") & ~F.col("stamped")
     else:
         lacks = F.lit(False)
@@ -274,11 +295,12 @@ def _inherit_versions(log: TopicLog, records: DataFrame) -> DataFrame:
     if len(log.rule.columns) > 1:
         is_whole = ~lacks | (_count_absent_version_columns(log) == len(log.rule.columns))
         records = records.withColumn("key", F.when(is_whole, F.col("key")))
-    latest = F.max("rank").over(_select_earlier_records())["version"]
+    latest = F.max("rank").over(_select_earlier_records("offset"))["version"]
     # Under the timestamp strategy, such an update has the current time, which it keeps if that is later.
     inherited = F.when(lacks & (F.col("version").isNull() | (latest >= F.col("version"))), latest)
     ranked = add_ranks(log, records).withColumn("inherited", inherited)
-    return ranked.withColumn("version", F.coalesce("inherited", "version")).select(*records.columns, "inherited")
+    version = F.coalesce("inherited", "version", "own_version")
+    return ranked.withColumn("version", version).select(*records.columns, "inherited")
 
 
 def _explain_missing_row(request: Request) -> str | None:
@@ -302,9 +324,18 @@ def _fill_fields(log: TopicLog, records: DataFrame, names: list[str], no_row: st
     A winning change event whose ``unavailable`` column names an unchanged field needs a live row before it. Otherwise
     its problem ends in ``no_row``.
     """
-    earlier = _select_earlier_records()
+    is_current_row = F.col("row_order").isNull()
+    earlier = _select_earlier_records(is_current_row.desc(), "rank")
     live = ~F.col("tombstone")
-    wins = F.col("problem").isNull() & F.expr("before IS NULL OR rank > before" if log.rule.versioned else "true")
+    ranked = add_ranks(log, records)
+    wins = F.col("problem").isNull()
+    if log.rule.versioned:
+        ranked = ranked.withColumn("current_rank", F.max(F.when(is_current_row, F.col("rank"))).over(earlier))
+        wins &= F.expr("current_rank IS NULL OR rank > current_rank")
+    if insert_only := select_columns(log, INSERT_ONLY_COLUMNS):
+        is_update = F.last(F.when(wins, live), ignorenulls=True).over(earlier)
+        ignored = F.when(is_update, F.array_union("absent", F.lit(insert_only)))
+        ranked = ranked.withColumn("absent", F.coalesce(ignored, "absent"))
     fields = []
     for name in names:
         own = F.col(f"value.{quote_identifier(name)}")
@@ -326,11 +357,13 @@ def _fill_fields(log: TopicLog, records: DataFrame, names: list[str], no_row: st
         is_base = wins & F.col("unavailable").isNull()
         has_row = F.coalesce(F.last(F.when(is_base, live), ignorenulls=True).over(earlier), F.lit(False))
         lacks_row = wins & ~has_row & live & (F.size("absent") > 0)
+        if log.rule.versioned:
+            # A repeated event needs no row if a newer record has arrived before it.
+            lacks_row &= F.expr("before IS NULL OR rank > before")
         problem = problem.when(lacks_row, F.concat(F.lit("INVALID_RECORD\tvalue."), "unavailable", F.lit(no_row)))
     completed = F.when(live & (F.size("absent") > 0), F.struct(*fields))
     return (
-        add_ranks(log, records)
-        .withColumns({"completed": completed, "incomplete": problem})
+        ranked.withColumns({"completed": completed, "incomplete": problem})
         .filter("row_order IS NOT NULL")
         .select("row_order", "completed", "incomplete", "inherited", F.col("partition").alias("home"))
     )

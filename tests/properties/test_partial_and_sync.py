@@ -1,10 +1,12 @@
 """Partial updates and full dumps against a plain Python model. Each key is an independent random history."""
 
 import random
+from collections import Counter
 from dataclasses import dataclass
 
 import pytest
 
+from lakelog.latest import late_updates
 from tests.conftest import NOON
 
 HEADER = {"compaction.strategy": "header", "compaction.strategy.header": "seq", "compaction.header.encoding": "text"}
@@ -61,24 +63,30 @@ def build_record(key, version, value, **fields):
 
 
 def draw_updates(generator, model, *, ignore_nulls=False, partial=True):
-    """Return a batch of updates and deletes, and apply it to the model."""
-    records = []
+    """Return a batch of updates and deletes, and apply it to the model in the order of the rule."""
+    records, changes, barriers = [], [], Counter()
+    # An update without a version takes the highest that has arrived before it.
+    arrived = Model(model.rule, dict(model.rows))
     for key in generator.choices(KEYS, k=700):
         version = generator.choice([None, -1, 1, 2, 3])
         deletes = generator.random() < 0.15
         given = {name: cell for name, cell in draw_value(generator).items() if not partial or generator.random() < 0.6}
         records.append(build_record(key, version, given, tombstone=deletes))
-        base = None if deletes else model.get(key)[1]
         assigned = {name: cell for name, cell in given.items() if cell is not None or not ignore_nulls}
-        value = {**(base or dict.fromkeys(FIELDS)), **assigned}
-        current, may_inherit = model.get(key)[0], partial and not deletes
+        current, may_inherit = arrived.get(key)[0], partial and not deletes
         if model.by_column:
-            version = value["v"] = current if may_inherit and "v" not in assigned else value["v"]
+            version = assigned["v"] = current if may_inherit and "v" not in assigned else assigned.get("v")
         elif version is None and model.rule == "timestamp":
             version = max(current or 0, 0) if may_inherit else 0
         elif version is None and may_inherit:
             version = current
-        model.put(key, version, None if deletes else value)
+        arrived.put(key, version, None if deletes else assigned)
+        barriers[key] += model.rule == "barriers" and deletes and version is None
+        rank = () if model.rule == "offset" else (barriers[key], version is not None, version or 0)
+        changes.append((rank, key, version, None if deletes else assigned))
+    for _, key, version, assigned in sorted(changes, key=lambda change: change[0]):
+        base = model.get(key)[1] or dict.fromkeys(FIELDS)
+        model.put(key, version, None if assigned is None else {**base, **assigned})
     return records
 
 
@@ -99,7 +107,11 @@ def test_partial_updates_match_the_model(lake, rule):
     topic.append(draw_updates(generator, model, ignore_nulls=True), partial=True, ignore_nulls=True)
     result = topic.append(draw_updates(generator, model), partial=True)
     assert result.records == 700
-    assert ["v is empty" in warning for warning in result.warnings] == ([True] if model.by_column else [])
+    lost = late_updates.WARNING.format("a, b" if model.by_column else "a, b, v")
+    assert (lost in result.warnings) == (rule != "offset")
+    assert ["v is empty" in warning for warning in result.warnings if warning != lost] == (
+        [True] if model.by_column else []
+    )
     assert read_live(topic) == model.live
 
 
