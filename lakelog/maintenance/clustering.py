@@ -10,9 +10,11 @@ from typing import TYPE_CHECKING
 from lakelog.latest import layout, silver
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.model import limits
+from lakelog.model.config import PUBLISHED_LAYOUT
 from lakelog.model.names import TableRef
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
+from lakelog.publishing import owner_layout
 from lakelog.publishing.conversion import Conversion, has_char, has_required_parts, index_fields
 from lakelog.publishing.definition import Definition
 from lakelog.publishing.layout import Layout
@@ -105,12 +107,18 @@ def cluster_latest_table(log: TopicLog) -> tuple[int, int]:
 def cluster_published_table(log: TopicLog, table: TableRef) -> tuple[int, int]:
     """Sort a published table by key if it needs that, and return the numbers of files (removed, added).
 
-    OPTIMIZE combines files regardless of their keys. It takes over if the table is tiny, has a layout of its owner's,
-    or cannot be overwritten with its own rows.
+    OPTIMIZE combines files regardless of their keys. It takes over if the table is tiny, has a layout that Delta
+    maintains, or cannot be overwritten with its own rows. `owner_layout` handles a Z-order and ``publish.layout=keep``.
     """
     definition = Definition.read(log.spark, table)
     stored = Layout.read(definition)
-    if stored.size <= limits.REWRITTEN_TABLE_BYTES or not stored.is_by_key or not _can_overwrite(definition):
+    is_kept = log.config.text(PUBLISHED_LAYOUT) == "keep"
+    is_tiny = stored.size <= limits.REWRITTEN_TABLE_BYTES
+    if (is_kept or not is_tiny) and not stored.is_clustered and (z_order := owner_layout.find_z_order(definition)):
+        return owner_layout.repeat_z_order(definition, z_order)
+    if is_kept and stored.is_by_key:
+        return owner_layout.combine_tiny_files(definition)
+    if is_tiny or not stored.is_by_key or not _can_overwrite(definition):
         return history.optimize(log.spark, table)
     keys = Conversion(log.types, definition.schema).list_key_sql()
     with tables.translate_errors(table):

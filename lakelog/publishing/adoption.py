@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Sequence
+import re
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError, NotFound, NotReady
 from lakelog.model.comments import walk_fields
 from lakelog.model.config import did_you_mean
+from lakelog.model.hints import spell_option
 from lakelog.model.names import TableRef, format_json_key, quote_identifier
 from lakelog.model.records import format_ddl
 from lakelog.model.text import format_count
@@ -24,6 +26,7 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
 MAX_EXAMPLES = 5
+TYPED_COLUMN = re.compile(r"(.+?)\s+(\w+(?:\([\d, ]+\))?)")
 RETENTION = "delta.deletedFileRetentionDuration"
 
 
@@ -34,6 +37,7 @@ class ExistingTable:
     Attributes:
         order_by: The topic's names of the value columns that order the records of a key.
         computed: The generated and identity columns, which the table still computes and the topic leaves out.
+        source_only: The SQL type of each ordering column that the table lacks. The topic has those columns too.
     """
 
     definition: Definition
@@ -42,6 +46,7 @@ class ExistingTable:
     values: list[str]
     order_by: list[str]
     computed: list[str]
+    source_only: Mapping[str, str]
 
     @property
     def table(self) -> TableRef:
@@ -56,12 +61,17 @@ class ExistingTable:
             for name in names
         )
 
+    def format_value_type(self) -> str:
+        """Declare the topic's value type."""
+        added = [f"{quote_identifier(name)} {sql_type}" for name, sql_type in self.source_only.items()]
+        return ", ".join([self.format_type(self.values), *added])
+
     def select_records(self) -> DataFrame:
         """Return the rows as records, so that no column name is mistaken for a record's own field."""
-        sides = {"key": self.keys, "value": self.values}
-        return self.definition.rows.selectExpr(
-            *[f"struct({', '.join(map(self._select_column, names))}) AS {side}" for side, names in sides.items()]
-        )
+        unknown = [f"CAST(NULL AS {kind}) AS {quote_identifier(name)}" for name, kind in self.source_only.items()]
+        key = ", ".join(map(self._select_column, self.keys))
+        value = ", ".join([*map(self._select_column, self.values), *unknown])
+        return self.definition.rows.selectExpr(f"struct({key}) AS key", f"struct({value}) AS value")
 
     def _select_column(self, name: str) -> str:
         stored = self.definition.schema[name].dataType
@@ -70,9 +80,16 @@ class ExistingTable:
 
 
 def examine(
-    spark: SparkSession, table: TableRef, key_columns: Sequence[str], order_by: Sequence[str], time_column: str = ""
+    spark: SparkSession,
+    table: TableRef,
+    key_columns: Sequence[str],
+    order_by: Sequence[str],
+    time_column: str = "",
+    source_types: Mapping[str, str] | None = None,
 ) -> ExistingTable:
     """Read a table's definition and assign its columns. The topic leaves out ``time_column``, which a publish fills.
+
+    An ordering column that the table lacks needs a SQL type: in ``source_types``, or after its name as in ``rev INT``.
 
     Raises:
         NotFound: There is no such Delta table.
@@ -100,8 +117,24 @@ def examine(
         raise InvalidRequest(
             f"{table} has no column besides its key, but a topic needs a value.", effect=NOTHING_WRITTEN
         )
-    ordering = _match_columns(table, values, order_by, "value column")
-    return ExistingTable(definition, version, keys, values, list(map(to_topic_name, ordering)), computed)
+    typed = [_find_source_column(text, names, source_types or {}) for text in order_by]
+    source_only = {name: sql_type for name, sql_type in typed if sql_type}
+    advice = f" For a column that only the source has, add its type, as in {spell_option('order_by', 'rev BIGINT')}."
+    ordering = _match_columns(table, [*values, *source_only], [name for name, _ in typed], "value column", advice)
+    return ExistingTable(definition, version, keys, values, list(map(to_topic_name, ordering)), computed, source_only)
+
+
+def _find_source_column(text: str, stored: Sequence[str], source_types: Mapping[str, str]) -> tuple[str, str | None]:
+    """Return the name of an ordering column, and its type if the table lacks the column and the type is known."""
+    in_table = set(map(fold_name, stored))
+    if fold_name(text) in in_table:
+        return text, None
+    for name, sql_type in source_types.items():
+        if fold_name(name) == fold_name(text):
+            return to_topic_name(name), sql_type
+    if (typed := TYPED_COLUMN.fullmatch(text)) is None:
+        return text, None
+    return to_topic_name(typed[1]), None if fold_name(typed[1]) in in_table else typed[2]
 
 
 def _require_delta(spark: SparkSession, table: TableRef) -> None:
@@ -120,7 +153,9 @@ def _require_delta(spark: SparkSession, table: TableRef) -> None:
         )
 
 
-def _match_columns(table: TableRef, columns: Sequence[str], names: Sequence[str], role: str) -> list[str]:
+def _match_columns(
+    table: TableRef, columns: Sequence[str], names: Sequence[str], role: str, advice: str = ""
+) -> list[str]:
     """Return the table's own spelling of each name, without repeats."""
     spellings = {fold_name(name): name for name in columns}
     for name in names:
@@ -128,7 +163,7 @@ def _match_columns(table: TableRef, columns: Sequence[str], names: Sequence[str]
             raise InvalidRequest(
                 f"{name!r} cannot be a {role} of {table}.{did_you_mean(name, columns)}",
                 effect=NOTHING_WRITTEN,
-                fix=f"Choose from: {', '.join(columns)}.",
+                fix=f"Choose from: {', '.join(columns)}.{advice}",
             )
     return list(dict.fromkeys(spellings[fold_name(name)] for name in names))
 

@@ -79,7 +79,7 @@ def require_writable(log: TopicLog, definition: Definition, predecessor: Predece
     """Raise `Refused` if a rule of the table would reject the topic's changes whatever their values."""
     if definition.is_enabled("delta.appendOnly"):
         raise _refuse(log, definition, "it has delta.appendOnly=true, so no row could be updated", "Unset it")
-    keys = {fold_name(field.name) for field in Conversion(log.types, definition.schema).keys}
+    keys = {fold_name(field.name) for field in Conversion(columns.select_types(log), definition.schema).keys}
     written = index_fields(columns.build_table_schema(log))
     for name, identity in definition.identities.items():
         if fold_name(name) in written and not (identity.accepts_values and fold_name(name) in keys):
@@ -100,7 +100,7 @@ def require_unused(log: TopicLog, definition: Definition, known: Collection[str]
     Cost: a scan of the table's column, if it has one of that name.
     """
     stored = index_fields(definition.schema)
-    new = index_fields(columns.build_schema(log.types)).keys() - set(map(fold_name, known))
+    new = index_fields(columns.build_schema(columns.select_types(log))).keys() - set(map(fold_name, known))
     for name in sorted(stored[folded].name for folded in new & stored.keys()):
         if _is_used(definition, name):
             problem = f"the topic's new column {name} would overwrite the table's own column of that name"
@@ -167,7 +167,7 @@ def plan(log: TopicLog, definition: Definition, predecessor: Predecessor | None,
             changes += [replace(change, path=_respell(definition.schema, change.path)) for change in found]
     alteration = Alteration(changes, [field.name for name, field in stored.items() if name in former], retyped, renamed)
     # The stored rows have no value for a new key column, so each would be deleted and inserted again.
-    keys = {fold_name(field.name) for field in Conversion(log.types, definition.schema).keys}
+    keys = {fold_name(field.name) for field in Conversion(columns.select_types(log), definition.schema).keys}
     has_new_key = bool(former) and not keys <= index_fields(definition.schema).keys()
     if not (alteration.widened or alteration.dropped or retyped or renamed or has_new_key):
         return alteration
@@ -178,7 +178,7 @@ def plan(log: TopicLog, definition: Definition, predecessor: Predecessor | None,
 def _match_renames(log: TopicLog, definition: Definition, renames: Mapping[str, str]) -> dict[str, str]:
     """Return the renames that the table still needs. A name that both the table and the topic have keeps its column."""
     stored = index_fields(definition.schema)
-    written = index_fields(columns.build_schema(log.types))
+    written = index_fields(columns.build_schema(columns.select_types(log)))
     gone = stored.keys() - written.keys()
     added = written.keys() - stored.keys()
     origins = {fold_name(new): fold_name(old) for old, new in renames.items() if fold_name(old) in gone}
@@ -213,7 +213,7 @@ def _require_independent(log: TopicLog, definition: Definition, alteration: Alte
 
 
 def _choose_rewrite(log: TopicLog, definition: Definition, alteration: Alteration) -> bool:
-    conversion = Conversion(log.types, definition.schema)
+    conversion = Conversion(columns.select_types(log), definition.schema)
     new_keys = [field.name for field in conversion.keys if conversion.find(field) is None]
     removed = [*alteration.dropped, *alteration.renamed]
     if alteration.retyped or new_keys:

@@ -11,7 +11,7 @@ from lakelog.latest.erased import Erasure
 from lakelog.model import limits
 from lakelog.model.names import TableRef
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing import copies, ownership, rows, vectors
+from lakelog.publishing import columns, copies, ownership, rows, vectors
 from lakelog.publishing.conversion import Conversion, fold_name
 from lakelog.publishing.definition import Definition
 from lakelog.publishing.layout import Layout
@@ -58,7 +58,7 @@ class Attempt:
     @cached_property
     def conversion(self) -> Conversion:
         """How the topic's columns map to the table's."""
-        return Conversion(self.log.types, self.definition.schema, self.layout.partitioned_by)
+        return Conversion(columns.select_types(self.log), self.definition.schema, self.layout.partitioned_by)
 
     @cached_property
     def last_time_column(self) -> str | None:

@@ -53,7 +53,7 @@ class Changes:
 
         Cost: one Spark job if ``at_most`` says that they are few. Otherwise they are counted first.
         """
-        schema = columns.build_schema(log.types)
+        schema = columns.build_schema(columns.select_types(log))
         fields = zip(columns.list_key_columns(log.types), schema, strict=False)
         keys = [KeyField(name, field.dataType) for name, field in fields]
         ordered = [key for key in keys if key.data_type.typeName() in ENCODINGS]

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, Refused
 from lakelog.latest import views
+from lakelog.model import delta_types
+from lakelog.model.column_settings import select_columns
+from lakelog.model.config import UNPUBLISHED_COLUMNS
 from lakelog.model.names import TableRef, quote_identifier, quote_literal
 from lakelog.model.records import UNUSED_FIELD, Types, format_ddl, list_flat_columns
 from lakelog.model.table_comments import describe_published
@@ -29,6 +32,17 @@ if TYPE_CHECKING:
 NEW_TABLE_PROPERTIES = {"delta.enableChangeDataFeed": "true", DELETION_VECTORS: "false", "delta.appendOnly": "false"}
 
 
+def select_types(log: TopicLog) -> Types:
+    """Return the topic's types without the columns in ``publish.exclude.columns``."""
+    excluded = select_columns(log, UNPUBLISHED_COLUMNS)
+    if not excluded:
+        return log.types
+    value: Any = log.types.value
+    fields = [(field.name, field.dataType) for field in value.fields if field.name not in excluded]
+    value = delta_types.build_struct(fields) if isinstance(value, delta_types.DeltaType) else build_struct(dict(fields))
+    return Types(log.types.key, value)
+
+
 def build_schema(types: Types) -> StructType:
     """Return the published columns: those of the key, then those of the value."""
     sides = {"key": types.key, "value": types.value}
@@ -46,7 +60,7 @@ def build_table_schema(log: TopicLog) -> StructType:
     Raises:
         InvalidConfig: The topic has a column with the name of the time column.
     """
-    schema = build_schema(log.types)
+    schema = build_schema(select_types(log))
     name = log.config.text(TIME_SETTING)
     if name.lower() in map(str.lower, schema.names):
         raise InvalidConfig(

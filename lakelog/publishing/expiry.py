@@ -64,7 +64,7 @@ def _has_live_rows(log: TopicLog, table: TableRef, state: TableState, version: i
         return not count_differences(log, table, state, version)
     published = Table(table, state.version)
     stored = {fold_name(name): '"' + name.replace('"', '""') + '"' for name in published.columns}
-    wanted = columns.list_columns(log.types)
+    wanted = columns.list_columns(columns.select_types(log))
     live = ", ".join(f"{build_field_sql(side, field)} AS c{index}" for index, (_, side, field) in enumerate(wanted))
     copied = ", ".join(f"{stored.get(fold_name(name), 'NULL')} AS c{index}" for index, (name, *_) in enumerate(wanted))
     query = f"""

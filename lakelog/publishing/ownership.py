@@ -54,7 +54,7 @@ class Predecessor(NamedTuple):
     @classmethod
     def of(cls, log: TopicLog, renames: Mapping[str, str] | None = None) -> Predecessor:
         """Describe a topic."""
-        return cls(log.uuid, columns.build_schema(log.types).names, renames or {})
+        return cls(log.uuid, columns.build_schema(columns.select_types(log)).names, renames or {})
 
 
 class Publisher(NamedTuple):

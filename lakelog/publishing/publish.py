@@ -17,7 +17,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.results import Published
 from lakelog.model.retry import Attempts, raise_if_locked
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing import alteration, columns, ownership, target, vectors, writing
+from lakelog.publishing import alteration, columns, ownership, target, vectors, violations, writing
 from lakelog.publishing.attempt import Attempt
 from lakelog.publishing.conversion import REJECTION_MARKER
 from lakelog.publishing.definition import Definition
@@ -80,7 +80,7 @@ def publish(
             # Overwriting covers the changes before the first commit, and no later ones.
             _require_allowed(attempt, overwrite and result is None, predecessor)
             try:
-                with translate_rejections(log, table):
+                with translate_rejections(log, table, attempt):
                     after, written = writing.commit(attempt, predecessor, force=overwrite)
             except Conflict as error:
                 raise_if_locked(error)
@@ -161,21 +161,25 @@ def _add(first: Published, second: Published) -> Published:
 
 
 @contextlib.contextmanager
-def translate_rejections(log: TopicLog, table: TableRef) -> Iterator[None]:
-    """Translate the errors of a write, including those for a constraint that the user put on the table."""
+def translate_rejections(log: TopicLog, table: TableRef, attempt: Attempt | None = None) -> Iterator[None]:
+    """Translate the errors of a write, including those for a constraint that the user put on the table.
+
+    With the ``attempt`` of a publish, the error names the rejected row.
+    """
     try:
         with tables.translate_errors(table):
             yield
     except Exception as error:
         if (match := REJECTED.search(str(error))) is None:
             raise
-        reason = (match[1] or match[2]).rstrip(".:")
-        raise Refused(
+        reason = (match[1] or match[2]).rstrip(".:").removesuffix(" by row with values")
+        rejection = Refused(
             f"{log.name}: the published table {table} rejects the rows: {reason}.",
             effect="Nothing was published.",
             fix="Correct the rows in the topic, or remove that rule from the table.",
             name=alteration.REJECTED,
-        ) from error
+        )
+        raise (rejection if attempt is None else violations.explain_rejection(attempt, rejection)) from error
 
 
 def _require_allowed(attempt: Attempt, overwrite: bool, predecessor: Predecessor | None) -> None:

@@ -79,7 +79,7 @@ def read_changes(log: TopicLog, pending: Pending, erasures: Sequence[Erasure]) -
 
     added = erased.exclude_erased(select(new, "added"), log.uuid, erasures).selectExpr("key", "value", "true AS live")
     pairs = added.join(select(old, "removed").select("key"), "key", "full")
-    return pairs.selectExpr(*columns.build_select_list(log.types), f"live IS NULL AS {DELETED}")
+    return pairs.selectExpr(*columns.build_select_list(columns.select_types(log)), f"live IS NULL AS {DELETED}")
 
 
 def _read_blocks(log: TopicLog, version: int) -> DataFrame:

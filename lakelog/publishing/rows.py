@@ -72,7 +72,7 @@ def read_stored(log: TopicLog, version: int | None, offset: int = 0) -> DataFram
 def read_live(log: TopicLog, version: int | None, erasures: Sequence[Erasure]) -> DataFrame:
     """Read the live rows of a version of the latest table, or of the current one."""
     rows = erased.exclude_erased(read_stored(log, version).filter("NOT tombstone"), log.uuid, erasures)
-    return rows.selectExpr(*columns.build_select_list(log.types))
+    return rows.selectExpr(*columns.build_select_list(columns.select_types(log)))
 
 
 def require_unique_keys(log: TopicLog, version: int) -> None:
@@ -97,7 +97,7 @@ def read_merged(log: TopicLog, version: int, since: Sequence[int], erasures: Seq
     if rows is None:
         rows = read_stored(log, version, min(since)).filter(_is_merged_since(since))
     rows = erased.mark_erased(rows, log.uuid, erasures)
-    return rows.selectExpr(*columns.build_select_list(log.types), f"tombstone OR erased AS {DELETED}")
+    return rows.selectExpr(*columns.build_select_list(columns.select_types(log)), f"tombstone OR erased AS {DELETED}")
 
 
 def _is_merged_since(since: Sequence[int]) -> Column:
@@ -111,7 +111,7 @@ def has_shared_keys(log: TopicLog, version: int, since: Sequence[int], changes: 
         return False
     names = columns.list_key_columns(log.types)
     keys = read_stored(log, version).filter(_is_merged_since(since) | ~F.col("tombstone"))
-    keys = keys.selectExpr(*columns.build_select_list(log.types)[: len(names)])
+    keys = keys.selectExpr(*columns.build_select_list(columns.select_types(log))[: len(names)])
     return not find_duplicate_keys(changes.narrow(keys, names), names).isEmpty()
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from lakelog.errors import Damaged, NotFound
 from lakelog.metadata.progress import parse_commit_progress
 from lakelog.model import limits
-from lakelog.publishing import restored, rows
+from lakelog.publishing import columns, restored, rows
 from lakelog.publishing.attempt import Attempt
 from lakelog.publishing.changes import Changes
 from lakelog.storage import tables
@@ -40,13 +40,17 @@ def _read_merged(attempt: Attempt, since: Sequence[int]) -> Changes | None:
     log = attempt.log
     version = attempt.pending.read_version
     merged = rows.read_merged(log, version, since, attempt.erasures)
-    may_repeat = not attempt.layout.has_vectors and not _has_new_values(attempt)
+    # Any number of records may change only columns that are not published.
+    has_excluded = columns.select_types(log) != log.types
+    may_repeat = not attempt.layout.has_vectors and (has_excluded or not _has_new_values(attempt))
     if may_repeat and attempt.is_small and log.partitions == 1:
         return _drop_applied_in_one_task(attempt, merged)
     changes = Changes.compute(log, merged.coalesce(1) if attempt.is_small else merged, attempt.records)
     if rows.has_shared_keys(log, version, since, changes):
         return None
-    return _drop_repeated(attempt, changes) if may_repeat else changes
+    if not may_repeat:
+        return changes
+    return _drop_applied(attempt, changes) if has_excluded and changes.count else _drop_repeated(attempt, changes)
 
 
 def _read_restored(attempt: Attempt) -> Changes | None:
@@ -80,6 +84,11 @@ def _drop_repeated(attempt: Attempt, changes: Changes) -> Changes:
     conversion = attempt.conversion
     if not changes.count or (changes.can_broadcast and rows.replaces_any(conversion, changes, attempt.stored)):
         return changes
+    return _drop_applied(attempt, changes)
+
+
+def _drop_applied(attempt: Attempt, changes: Changes) -> Changes:
+    conversion = attempt.conversion
     candidates = changes.narrow(attempt.stored, conversion.list_key_sql())
     return Changes.compute(attempt.log, rows.drop_applied(conversion, changes.rows, candidates), changes.count)
 

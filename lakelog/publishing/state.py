@@ -101,7 +101,8 @@ class Cursor:
 
 
 def _hash_types(log: TopicLog) -> str:
-    return compute_digest(log.types.key.simpleString(), log.types.value.simpleString(), *sorted(log.comments.items()))
+    types = columns.select_types(log)
+    return compute_digest(types.key.simpleString(), types.value.simpleString(), *sorted(log.comments.items()))
 
 
 @dataclass(frozen=True)
@@ -146,7 +147,7 @@ def read_state(log: TopicLog, table: TableRef) -> TableState | None:
 
 def _drop_harmless(log: TopicLog, table: TableRef, state: TableState) -> TableState:
     """Pass over other writers' commits, up to the first that changed rows or one of the topic's columns."""
-    names = [name for name, _, _ in columns.list_columns(log.types)]
+    names = [name for name, _, _ in columns.list_columns(columns.select_types(log))]
     written = set(map(fold_name, [*names, log.config.text(target.TIME_SETTING)]))
     foreign = list(state.foreign)
     diverged = state.diverged

@@ -66,7 +66,7 @@ def count_differences(
     keys = columns.list_key_columns(log.types)
     definition = Definition.read(log.spark, table, state.version)
     partitioned_by = state.cursor.partitioned_by if state.cursor else definition.partitioned_by
-    conversion = Conversion(log.types, definition.schema, partitioned_by or ())
+    conversion = Conversion(columns.select_types(log), definition.schema, partitioned_by or ())
     for field in conversion.fields:
         plan_type_changes(to_topic_type((conversion.find(field) or field).dataType), field.dataType, (field.name,))
 

@@ -115,12 +115,20 @@ def list_input_files(rows: DataFrame) -> list[str]:
 
 
 def optimize(
-    spark: SparkSession, table: TableRef, where: str | None = None, *, user_metadata: str | None = None
+    spark: SparkSession,
+    table: TableRef,
+    where: str | None = None,
+    *,
+    user_metadata: str | None = None,
+    z_order: list[str] | None = None,
+    conf: dict[str, str] | None = None,
 ) -> tuple[int, int]:
     """Compact small files and return the numbers of files (removed, added).
 
     Args:
         where: A predicate on partition columns and literals. Defaults to all partitions.
+        z_order: Quoted columns by which to Z-order all files.
+        conf: Session settings for the statement.
 
     Raises:
         Conflict: Another writer changed the same files. The table is unchanged.
@@ -128,7 +136,9 @@ def optimize(
     Cost: rewrites the files below Delta's target size. Does not conflict with reads or appends.
     """
     statement = f"OPTIMIZE {table.sql()}{f' WHERE {where}' if where else ''}"
-    metrics = _commit(spark, table, statement, user_metadata)[0]["metrics"]
+    if z_order:
+        statement += f" ZORDER BY ({', '.join(z_order)})"
+    metrics = _commit(spark, table, statement, user_metadata, conf)[0]["metrics"]
     return int(metrics["numFilesRemoved"]), int(metrics["numFilesAdded"])
 
 

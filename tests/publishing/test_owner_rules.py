@@ -1,0 +1,81 @@
+"""A published table keeps its owner's layout, and its constraints name the row that they reject."""
+
+import pytest
+from deltalake import DeltaTable
+
+from lakelog import Refused
+from lakelog.maintenance.clustering import cluster_published_table
+from lakelog.publishing import owner_layout, target
+from lakelog.storage import history
+from tests.printed import run_printed
+from tests.publishing.tables import create_customers, create_published, get_name, put, read_published
+
+ORDERS = "SELECT id, int(id % 30) AS day, md5(string(id)) AS note FROM range(0, 9000, 1, 2)"
+
+
+def count_files(path, day):
+    """Count the files that a query for one day reads, and all files."""
+    files = DeltaTable(path).get_add_actions(flatten=True)
+    spans = list(zip(files["min.day"].to_pylist(), files["max.day"].to_pylist(), strict=True))
+    return sum(low <= day <= high for low, high in spans), len(spans)
+
+
+def test_maintenance_repeats_a_z_order_once_files_have_changed(lake, spark, tmp_path):
+    path = str(tmp_path / "orders")
+    topic = create_customers(lake, path, value="day INT, note STRING", publish_layout="keep")
+    table = target.locate(topic.log)
+    spark.sql(ORDERS).write.format("delta").save(path)
+    history.optimize(spark, table, z_order=["day"], conf={owner_layout.MAX_FILE_SIZE: "70000"})
+    assert cluster_published_table(topic.log, table) == (0, 0)
+    spark.sql(ORDERS).write.format("delta").mode("overwrite").save(path)
+    assert count_files(path, 3) == (2, 2)
+    cluster_published_table(topic.log, table)
+    assert count_files(path, 3) == (1, 4)
+
+
+@pytest.mark.long
+def test_an_adopted_table_keeps_its_layout(lake, spark, tmp_path, monkeypatch):
+    path = str(tmp_path / "orders")
+    spark.sql(ORDERS).repartitionByRange(4, "day").write.format("delta").save(path)
+    lake.adopt("orders", path, key_columns="id")
+    topic = lake.topic("orders")
+    topic.maintain()
+    assert count_files(path, 3) == (1, 4)
+
+    history.optimize(spark, target.locate(topic.log), z_order=["day"], conf={owner_layout.MAX_FILE_SIZE: "70000"})
+    topic.append(spark.sql(ORDERS).filter("id < 30").selectExpr("id", "day", "'new' AS note"))
+    topic.merge()
+    assert topic.publish().updated == 30
+    topic.maintain()
+    assert count_files(path, 3) == (1, 4)
+    assert topic.publish().version is None
+
+    monkeypatch.setattr(owner_layout, "MAX_COMMITS", 1)
+    monkeypatch.setattr(owner_layout, "MANY_FILES", 3)
+    spark.sql(f"ALTER TABLE delta.`{path}` SET TBLPROPERTIES (team = 'sales')")
+    assert topic.maintain().compacted["published"] == (4, 1)
+
+
+def test_a_constraint_names_the_key_and_the_load(lake, spark):
+    customers = create_published(lake)
+    spark.sql(f"ALTER TABLE {get_name(customers)} ADD CONSTRAINT short CHECK (length(email) < 3)")
+    put(customers, k1="ok", k2="long", k5="longer")
+    load = customers.loads()[0].id
+    with pytest.raises(
+        Refused, match=rf'short \(.*\) is violated by the key {{"id":2}}, from the load {load}'
+    ) as caught:
+        customers.publish()
+    assert caught.value.details["count"] == 2
+
+
+@pytest.mark.long
+def test_the_printed_revert_removes_only_the_rejected_file(lake, spark, cli, tmp_path):
+    customers = create_published(lake)
+    spark.sql(f"ALTER TABLE {get_name(customers)} ADD CONSTRAINT short CHECK (length(email) < 3)")
+    (tmp_path / "1.csv").write_text("id,email\n1,ok\n")
+    (tmp_path / "2.csv").write_text("id,email\n2,long\n")
+    customers.append([str(tmp_path / "1.csv"), str(tmp_path / "2.csv")])
+    customers.merge()
+    run_printed(cli, cli(f"--root {lake.root} publish customers").err, "revert")
+    customers.publish()
+    assert read_published(customers) == [(1, "ok"), (2, "b"), (3, "c"), (4, "d")]
