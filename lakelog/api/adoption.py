@@ -7,7 +7,8 @@ row. Each is skipped if it is done, so repeating the call resumes it. Until the 
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -16,8 +17,10 @@ from lakelog.api.lake_context import LakeContext
 from lakelog.api.topic import Topic
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, Refused
 from lakelog.latest import adopted_keys
+from lakelog.metadata.takeover import Takeover
 from lakelog.model import config as settings
 from lakelog.model.arguments import validate_settings
+from lakelog.model.column_settings import validate_column_settings
 from lakelog.model.config import TopicConfig
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
@@ -26,6 +29,7 @@ from lakelog.model.results import Adopted
 from lakelog.model.text import choose_hint
 from lakelog.publishing import adoption, ownership, publish, state, target
 from lakelog.publishing.adoption import ExistingTable
+from lakelog.publishing.conversion import to_topic_name
 from lakelog.publishing.target import SETTING
 from lakelog.storage import frames
 
@@ -40,8 +44,19 @@ def adopt(
     partitions: int,
     config: Mapping[str, Any] | None,
     dry_run: bool,
+    insert_only: str | Sequence[str] | None = None,
+    source_types: Mapping[str, str] | None = None,
+    publish_to: str | None = None,
+    prepare: Callable[[Topic], Sequence[str]] | None = None,
 ) -> Adopted:
-    """Adopt a table. See `Lake.adopt`."""
+    """Adopt a table. See `Lake.adopt`.
+
+    Args:
+        source_types: The SQL types of the source's columns, for an ordering column that the table lacks.
+        publish_to: Another value for ``publish.table``. The topic then starts from the table's rows, and never writes
+            to that table.
+        prepare: Called once the topic has the rows, and before any table is claimed or published. It returns notes.
+    """
     check_topic_name(name)
     lifecycle.validate_partitions(partitions)
     keys = _split_names(key_columns, "key_columns")
@@ -51,16 +66,16 @@ def adopt(
     if SETTING in given:
         raise InvalidConfig(f"The adopted table becomes the published table. Leave out {SETTING}.", setting=SETTING)
     location = _qualify(context, table)
-    target.require_separate(context.spark, context.root, name, location)
-    ref = target.resolve(context.spark, context.root, name, location)
-    assert ref is not None
+    ref = locate_table(context, name, location)
     time_column = TopicConfig(given, context.table.defaults()).text(target.TIME_SETTING)
-    existing = adoption.examine(context.spark, ref, keys, _split_names(order_by or (), "order_by"), time_column)
-    ordering = {"compaction.strategy": "column", "compaction.strategy.column": ",".join(existing.order_by)}
-    # Readers use the published table, so the latest table needs no reader but lakelog.
-    stored = {settings.AUTO_VECTORS: "true", **(ordering if existing.order_by else {}), **given, SETTING: location}
+    ordering = _split_names(order_by or (), "order_by")
+    existing = adoption.examine(context.spark, ref, keys, ordering, time_column, source_types)
+    stored = _choose_settings(existing, given, _split_names(insert_only or (), "insert_only"))
+    stored |= settings.parse({SETTING: publish_to or location})
+    destination = target.resolve(context.spark, context.root, name, stored[SETTING])
+    assert destination is not None
     types, rule = _validate_topic(context, existing, stored)
-    topic = _open_resumable(context, name, ref, types, rule)
+    topic = _open_resumable(context, name, destination, types, rule)
     result = Adopted(
         name,
         str(ref),
@@ -76,23 +91,67 @@ def adopt(
     )
     if dry_run:
         return result
-    topic = topic or _create(context, name, existing, partitions, stored)
-    published = state.read_state(topic.log, ref)
-    if published and (published.cursor or not published.foreign) and ownership.is_owned(topic.log, ref, published):
+    topic = topic or _create(context, name, existing, destination, partitions, stored)
+    published = state.read_state(topic.log, destination)
+    is_done = (
+        published
+        and (published.cursor or not published.foreign)
+        and ownership.is_owned(topic.log, destination, published)
+    )
+    if not is_done and result.rows:
+        _load_rows(topic, existing)
+    if prepare is not None:
+        result = replace(result, notes=[*result.notes, *prepare(topic)])
+    if is_done:
         return result
-    if result.rows and not any(topic.ends().values()):
+    merge.merge_all(topic._context)
+    if publish_to is not None:
+        publish.publish(topic.log, destination)
+        return result
+    return replace(result, version=publish.claim(topic.log, ref))
+
+
+def _choose_settings(existing: ExistingTable, given: Mapping[str, str], insert_only: Sequence[str]) -> dict[str, str]:
+    # Readers use the published table, so the latest table needs no reader but lakelog.
+    chosen = {settings.AUTO_VECTORS: "true", settings.PUBLISHED_LAYOUT: "keep"}
+    if existing.order_by:
+        chosen |= {"compaction.strategy": "column", "compaction.strategy.column": ",".join(existing.order_by)}
+    chosen |= given
+    listed = {settings.INSERT_ONLY_COLUMNS: insert_only, settings.UNPUBLISHED_COLUMNS: list(existing.source_only)}
+    for setting, names in listed.items():
+        if names:
+            chosen[setting] = ",".join(dict.fromkeys([*TopicConfig(given).names(setting), *map(to_topic_name, names)]))
+    return chosen
+
+
+def _load_rows(topic: Topic, existing: ExistingTable) -> None:
+    """Append and merge the table's rows, and mark the topic as adopted. Do nothing if it has that mark."""
+    if Takeover.parse(topic._context.properties) is not None:
+        return
+    if not any(topic.ends().values()):
         # The token keeps two adoptions at the same time from loading the rows twice.
         topic.append(existing.select_records(), token=f"adopt-{topic.uuid}")
     merge.merge_all(topic._context)
     adopted_keys.record_newest_version(topic.log)
-    return replace(result, version=publish.claim(topic.log, ref))
+    Takeover().store(topic.log)
+    topic.refresh()
 
 
 def _split_names(names: str | Sequence[str], argument: str) -> list[str]:
-    listed = names.split(",") if isinstance(names, str) else names
+    # A comma in parentheses belongs to a type, as in DECIMAL(20,0).
+    listed = re.split(r",(?![\d ]*\))", names) if isinstance(names, str) else names
     if not isinstance(listed, Sequence) or not all(isinstance(name, str) for name in listed):
         raise InvalidRequest(f"{argument}={names!r}: pass a list of column names.")
     return [name.strip() for name in listed if name.strip()]
+
+
+def locate_table(context: LakeContext, name: str, table: str | os.PathLike[str]) -> TableRef:
+    """Resolve the table to adopt, and check that it is not one of the lake's own."""
+    location = _qualify(context, table)
+    target.require_separate(context.spark, context.root, name, location)
+    ref = target.resolve(context.spark, context.root, name, location)
+    assert ref is not None
+    return ref
 
 
 def _qualify(context: LakeContext, table: str | os.PathLike[str]) -> str:
@@ -120,22 +179,26 @@ def _validate_topic(
     try:
         types = Types(
             frames.parse_type(context.spark, existing.format_type(existing.keys), what="key"),
-            frames.parse_type(context.spark, existing.format_type(existing.values), what="value"),
+            frames.parse_type(context.spark, existing.format_value_type(), what="value"),
         )
         list_flat_columns(types.key, types.value)
         effective = TopicConfig(stored, context.table.defaults())
         effective.check()
         rule = OrderingRule.from_config(effective)
         rule.version_type(types.value)
+        validate_column_settings(effective, types.value, stored)
     except InvalidConfig as error:
         raise InvalidConfig(
-            f"{existing.table} cannot be adopted. {error}", effect=NOTHING_WRITTEN, **error.details
+            f"{existing.table} cannot be adopted. {error.problem}",
+            effect=NOTHING_WRITTEN,
+            fix=error.fix,
+            **error.details,
         ) from error
     return types, rule
 
 
-def _open_resumable(context: LakeContext, name: str, table: TableRef, types: Types, rule: OrderingRule) -> Topic | None:
-    """Return the topic if an earlier call with the same arguments created it, or None if it does not exist."""
+def require_unpublished(context: LakeContext, name: str, table: TableRef) -> list[Topic]:
+    """Raise `Refused` if a topic other than ``name`` publishes to the table. Return the lake's topics."""
     topics = context.open_all(context.open_topic) if context.is_lake() else []
     for other in topics:
         if other.name != name and target.is_same(table, target.locate(other.log)):
@@ -145,6 +208,12 @@ def _open_resumable(context: LakeContext, name: str, table: TableRef, types: Typ
                 fix=f"Set that topic's {SETTING} to false first.",
                 name=ownership.NOT_MANAGED,
             )
+    return topics
+
+
+def _open_resumable(context: LakeContext, name: str, table: TableRef, types: Types, rule: OrderingRule) -> Topic | None:
+    """Return the topic if an earlier call with the same arguments created it, or None if it does not exist."""
+    topics = require_unpublished(context, name, table)
     topic = next((topic for topic in topics if topic.name == name), None)
     if topic is None:
         return None
@@ -160,17 +229,22 @@ def _open_resumable(context: LakeContext, name: str, table: TableRef, types: Typ
 
 
 def _create(
-    context: LakeContext, name: str, existing: ExistingTable, partitions: int, stored: Mapping[str, str]
+    context: LakeContext,
+    name: str,
+    existing: ExistingTable,
+    destination: TableRef,
+    partitions: int,
+    stored: Mapping[str, str],
 ) -> Topic:
     key = existing.format_type(existing.keys)
-    value = existing.format_type(existing.values)
+    value = existing.format_value_type()
     try:
         return lifecycle.create_topic(context, name, key=key, value=value, partitions=partitions, config=stored)
     except InvalidRequest as error:
         # This also completes a topic whose creation was interrupted.
         if error.name != "TOPIC_ALREADY_EXISTS" or not context.is_lake():
             raise
-        topic = _open_resumable(context, name, existing.table, *_validate_topic(context, existing, stored))
+        topic = _open_resumable(context, name, destination, *_validate_topic(context, existing, stored))
         if topic is None:
             raise
         return topic

@@ -19,6 +19,7 @@ from lakelog.latest import silver
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.latest.redelivery import UNREADABLE
 from lakelog.metadata.tail import LogEnd
+from lakelog.metadata.takeover import TAKEOVER
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
@@ -65,6 +66,18 @@ def record_newest_version(log: TopicLog) -> None:
         retry_on_conflict(log.table, lambda: table_properties.change(log.spark, log.table, stored))
 
 
+def forget_revision_counter(log: TopicLog, *, events: int) -> None:
+    """Stop the check if the version counts each key's revisions, so that every new key would look late.
+
+    A sequence that all keys share is at least as high as its number of ``events``. An explicit `SETTING` still applies.
+    """
+    newest = find_newest_version(log, table_properties.read(log.spark, log.table) or {})
+    if newest is None or log.config.is_set(SETTING) or not _list_types(log)[0].endswith("int"):
+        return
+    if int(newest[0] or 0) < events:
+        retry_on_conflict(log.table, lambda: table_properties.change(log.spark, log.table, {NEWEST_ADOPTED: None}))
+
+
 def _list_types(log: TopicLog) -> list[str]:
     return [data_type.simpleString() for data_type in _list_data_types(log)]
 
@@ -82,8 +95,14 @@ def find_newest_version(log: TopicLog, properties: Mapping[str, str]) -> list[st
 
 
 def carry_over(old: TopicLog, new: TopicLog) -> dict[str, str]:
-    """Return the property for a copy of a topic. Its ordering columns may have other names and wider types."""
+    """Return the properties of an adoption for a copy of the topic."""
     properties = table_properties.read(old.spark, old.table) or {}
+    takeover = {TAKEOVER: properties[TAKEOVER]} if TAKEOVER in properties else {}
+    return takeover | _carry_over_newest(old, new, properties)
+
+
+def _carry_over_newest(old: TopicLog, new: TopicLog, properties: Mapping[str, str]) -> dict[str, str]:
+    """Translate `NEWEST_ADOPTED`. The copy's ordering columns may have other names and wider types."""
     if NEWEST_ADOPTED not in properties or len(old.rule.columns) != len(new.rule.columns):
         return {}
     try:

@@ -28,10 +28,11 @@ def append_from(
 
     Raises:
         InvalidRequest: There are no sources.
-        Refused: The topic is paused (TOPIC_PAUSED).
+        Refused: The topic is paused (TOPIC_PAUSED), or it was adopted and needs a position (POSITION_UNKNOWN).
         LakelogError: A source failed. Earlier batches stay in the log; ``details["sources"]`` lists finished sources.
     """
     from lakelog.api.reloading import finish_if_loaded
+    from lakelog.sources.takeover import take_over
 
     if not sources:
         raise InvalidRequest(
@@ -41,6 +42,8 @@ def append_from(
     if topic._context.pause is not None:
         topic.refresh()
         stop_if_paused(topic.name, topic._context.properties)
+    for note in take_over(topic, sources):
+        log_warning("%s: %s", topic.name, note)
     for source in sources[1:]:
         source.check(topic)
     results: list[Taken] = []

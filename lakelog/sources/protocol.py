@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from lakelog.api.topic import Topic
     from lakelog.log.stored_rows import LedgerRow
     from lakelog.model.topic_log import TopicLog
+    from lakelog.sources.replay import Replay
     from lakelog.sources.sample import Sampler
 
 # Called after each append with the work done and the total, in the source's own unit.
@@ -124,6 +125,10 @@ class Source(ABC):
         raise InvalidRequest(
             f"A topic cannot be derived from {self}.", effect=NOTHING_WRITTEN, fix="Declare it in lakelog.toml."
         )
+
+    def open_replay(self, topic: Topic) -> Replay | None:
+        """Return the source's past events for an adopted topic, or None if the source has only current rows."""
+        return None
 
     @abstractmethod
     def check(self, topic: Topic) -> None:

@@ -13,6 +13,7 @@ from lakelog.maintenance.transfer.manifest import LOG, SILVER, Manifest
 from lakelog.metadata.log_rows import WITHDRAWN_SEGMENT, filter_spans
 from lakelog.metadata.progress import Progress
 from lakelog.metadata.tail import LogEnd
+from lakelog.metadata.takeover import TAKEOVER
 from lakelog.model.config import format_setting
 from lakelog.model.log_state import CONFIGURE, TRUNCATE
 from lakelog.model.positions import SnapshotPosition, find_usable_snapshots
@@ -27,7 +28,14 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 # The log's properties that describe the data. An import stores them as it does the settings.
-PORTABLE_PROPERTIES = (COMMENTS, ANCESTORS, adopted_keys.NEWEST_ADOPTED, redelivery.TIED_DELETES, revivals.HAS_BARRIERS)
+PORTABLE_PROPERTIES = (
+    COMMENTS,
+    ANCESTORS,
+    adopted_keys.NEWEST_ADOPTED,
+    TAKEOVER,
+    redelivery.TIED_DELETES,
+    revivals.HAS_BARRIERS,
+)
 
 
 def export(

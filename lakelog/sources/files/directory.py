@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.topic import Topic
+    from lakelog.sources.replay import Replay
     from lakelog.sources.sample import Sampler
 
 TEXT_ENDS = tuple(f".{extension}" for extension, name in FORMATS.items() if name != "parquet")
@@ -73,6 +74,12 @@ class DirectorySource(DirectorySettings):
 
         return DirectorySampler(self, topic, start_spark)
 
+    def open_replay(self, topic: Topic) -> Replay:
+        """Return the files that are not loaded."""
+        from lakelog.sources.files.replay import DirectoryReplay
+
+        return DirectoryReplay(topic, self)
+
     def check(self, topic: Topic) -> None:
         """Check that the directory can be listed and that its files have a plan."""
         loading.find_new_files(topic, self, find_copies=False)
@@ -106,6 +113,10 @@ class DirectorySource(DirectorySettings):
 
     def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append the new files."""
+        if self.starting_after:
+            from lakelog.sources.files.replay import skip_stated_files
+
+            skip_stated_files(topic, self)
         return loading.append_new_files(topic, self, on_progress=on_progress)
 
 

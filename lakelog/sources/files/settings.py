@@ -44,6 +44,7 @@ class DirectorySettings(Source):
         done_file: The name of the file that completes a dump in parts, or "" if the sender writes none.
         parts_by_date: With ``sync``, all files whose names have the same date are one dump. With None, an error says so
             if they look like that.
+        starting_after: The first load skips the files up to this one. "" states that it skips none.
     """
 
     KIND: ClassVar[str] = "directory"
@@ -57,6 +58,7 @@ class DirectorySettings(Source):
         "file_order": NonEmpty,
         "done_file": str,
         "parts_by_date": bool,
+        "starting_after": str,
     }
 
     directory: str
@@ -72,6 +74,7 @@ class DirectorySettings(Source):
     file_order: str | None = None
     done_file: str = "_SUCCESS"
     parts_by_date: bool | None = None
+    starting_after: str | None = None
 
     def __post_init__(self) -> None:
         if self.file_order not in (None, *FILE_ORDERS):

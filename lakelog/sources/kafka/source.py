@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.topic import Topic
+    from lakelog.sources.replay import Replay
     from lakelog.sources.sample import Sampler
 
 URI = re.compile(r"kafka://([^/?#]+)/([A-Za-z0-9._-]+)")
@@ -68,6 +69,12 @@ class KafkaSource(KafkaSettings):
     def watch(self, *, is_continuous: bool = False) -> KafkaSource:
         """Return a source that asks the broker for its end offsets from this process."""
         return WatchedKafkaSource.of(self)
+
+    def open_replay(self, topic: Topic) -> Replay | None:
+        """Return the unread messages. An adopted topic cannot be a mirror, which `append` reports."""
+        from lakelog.sources.kafka.replay import KafkaReplay
+
+        return None if self.mirror else KafkaReplay(topic, self)
 
     def check(self, topic: Topic) -> None:
         """Check the broker and the read position. The first call records the start offsets."""

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.topic import Topic
+    from lakelog.sources.replay import Replay
     from lakelog.sources.sample import Sampler
 
 
@@ -59,6 +60,12 @@ class TableSource(TableSettings):
     def delta_table(self) -> TableRef:
         """The table."""
         return self.ref
+
+    def open_replay(self, topic: Topic) -> Replay:
+        """Return the table's versions."""
+        from lakelog.sources.table.replay import TableReplay
+
+        return TableReplay(topic, self)
 
     def check(self, topic: Topic) -> None:
         """Check that the table exists and that its history reaches back to the read position."""

@@ -240,13 +240,34 @@ class Model:
             return replace(message, timestamp=now)
         return message if version is None else replace(self.with_version(message, version), inherited=True)
 
-    def complete(self, update: Message, now: int) -> Message:
-        """Turn a partial update into the complete record that the log stores."""
-        if update.tombstone:
-            return update
-        current = self.find_winners(self.timeline).get(update.key)
-        base = current.value if current and not current.tombstone else {}
-        message = replace(update, value=self.fill({**base, **update.value}))
+    def complete(self, batch: Sequence[tuple[Message, bool]], now: int) -> list[Message]:
+        """Turn messages, each with whether it is a partial update, into the complete records that the log stores.
+
+        Versions are inherited in the order of arrival, and the other fields in the order of the rule.
+        """
+        newest, barriers, ranked = self.find_winners(self.timeline), Counter(), []
+        for index, (message, is_partial) in enumerate(batch):
+            if is_partial and not message.tombstone:
+                message = self._supply_version(message, newest.get(message.key), now)
+            message = replace(message, timestamp=now if message.timestamp is None else message.timestamp)
+            record = Record(0, index, message, self.get_version(message))
+            if self.beats(record, newest.get(record.key)):
+                newest[record.key] = record
+            barriers[record.key] += self.is_barrier(record)
+            ranked.append((barriers[record.key], record.version is not None, record.version or 0, index, record))
+        rows, completed = self.find_winners(self.timeline), {}
+        for *_, index, record in sorted(ranked):
+            current = rows.get(record.key)
+            if record.message.update:
+                base = current.value if current and not current.tombstone else {}
+                record = replace(record, message=replace(record.message, value=self.fill({**base, **record.value})))
+            if self.beats(record, current):
+                rows[record.key] = record
+            completed[index] = record.message
+        return [completed[index] for index in range(len(batch))]
+
+    def _supply_version(self, update: Message, current: Record | None, now: int) -> Message:
+        message = update
         lacks_version = "rev" not in update.value if self.strategy == "column" else self.get_version(update) is None
         if lacks_version:
             message = self.inherit(message, current, now)

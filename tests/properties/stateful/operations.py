@@ -27,6 +27,7 @@ from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.loading import append_new_files
 from lakelog.sources.jdbc.rebuild import rebuild_topic
 from lakelog.sources.kafka.resync import _delete_rows
+from lakelog.sources.takeover import take_over
 from lakelog.storage import own_session
 from tests.properties.stateful.episode import Episode, assert_same, collect, encode
 from tests.properties.stateful.model import Message, Model, Timeline, compute_partition, starts_with
@@ -209,10 +210,13 @@ def _append(episode, messages, token, *, native=False, **options):
     assert result.repeated == (token in model.tokens), f"the append with {token} has repeated={result.repeated}"
     if result.repeated:
         return
+    batch = []
     for message in messages:
         if options.get("ignore_nulls") and not message.tombstone:
             message = replace(message, value={name: cell for name, cell in message.value.items() if cell is not None})
-        model.append(model.complete(message, episode.clock()) if options.get("partial") else message, episode.clock())
+        batch.append((message, options.get("partial", False)))
+    for message in model.complete(batch, episode.clock()):
+        model.append(message, episode.clock())
     if token:
         model.tokens[token] = model.timeline
 
@@ -277,9 +281,9 @@ def requeue(episode):
     episode.note(f"key {key}")
     assert episode.topic.requeue(key={"id": key}, overwrite=True).records == len(records)
     model.quarantine = [record for record in model.quarantine if record.key != key]
-    for record in records:
-        update = record.message.update
-        model.append(model.complete(update, episode.clock()) if update else record.message, episode.clock())
+    batch = [(record.message.update or record.message, bool(record.message.update)) for record in records]
+    for message in model.complete(batch, episode.clock()):
+        model.append(message, episode.clock())
 
 
 # ---- the latest table ----
@@ -664,6 +668,22 @@ def adopt(episode):
     for key in keys:
         model.append(Message(key, old.fill(live[key].value)), episode.clock())
     model.merge()
+    if live:
+        _take_over_folder(episode, live)
+
+
+def _take_over_folder(episode, live):
+    """Skip a file that the old job has applied. It leaves only a tombstone for each key that the table lacks."""
+    model, directory = episode.model, episode.directory / f"applied-{episode.topic.name}"
+    directory.mkdir(parents=True)
+    applied = [Message(key, model.fill({"rev": episode.step // 4})) for key in episode.keys]
+    (directory / "1.ndjson").write_text("".join(f"{json.dumps(record)}\n" for record in encode(applied)))
+    take_over(episode.topic, [DirectorySource(str(directory), starting_after="1.ndjson")])
+    deleted = {message.key: message for message in applied if message.key not in live and model.strategy == "column"}
+    keys = [row["key"]["id"] for row in read_new_records(episode)]
+    assert_same("the set of deleted keys", keys, list(deleted))
+    for key in keys:
+        model.append(replace(deleted[key], tombstone=True), episode.clock())
 
 
 # ---- runs ----

@@ -1,0 +1,103 @@
+"""The rows of a Delta table as a `Replay`. A row's place is the version that wrote its file.
+
+That version is estimated from the file's modification time. The rows before a position are exact, because they are
+read by time travel.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
+from lakelog.ingest.inputs.opening import FileOptions
+from lakelog.ingest.inputs.tabular import EXTRA
+from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.metadata.tail import read_log_end
+from lakelog.model.spark_functions import F
+from lakelog.sources.append import try_record
+from lakelog.sources.replay import ONLY_LANE, Part, Position, Replay
+from lakelog.sources.table.commits import changes_rows, is_append
+from lakelog.sources.table.position import read_last_entry
+from lakelog.sources.table.settings import TableSettings
+from lakelog.storage import history, tables
+from lakelog.storage.session_conf import run_foreign_query
+
+if TYPE_CHECKING:
+    from lakelog.api.topic import Topic
+
+# The number of versions that are told apart. A job that is further behind needs a stated position.
+MAX_VERSIONS = 1000
+
+
+class TableReplay(Replay):
+    """The versions of a table."""
+
+    OPTION = "starting_version"
+    MEANING = "the first version that the job has not applied"
+
+    def __init__(self, topic: Topic, source: TableSettings) -> None:
+        self._topic = topic
+        self._source = source
+        self._epoch = read_log_end(topic.log).epoch
+        with run_foreign_query(topic.spark):
+            self._table_id = tables.read_table_id(topic.spark, source.ref)
+        commits = tables.read_history(topic.spark, source.ref, MAX_VERSIONS)
+        self._commits = {int(commit["version"]): commit for commit in reversed(commits)}
+        newest = max(self._commits)
+        stated = source.starting_version
+        self.start = {ONLY_LANE: 0}
+        self.end = {ONLY_LANE: newest + 1}
+        self.stated = None if stated is None else {ONLY_LANE: stated}
+        self.is_started = read_last_entry(topic, source) is not None
+        if stated is not None and not 0 <= stated <= newest + 1:
+            raise InvalidConfig(
+                f"{topic.name}: {self.OPTION} is {stated}, but {source} is at version {newest}.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Give {self.MEANING}, from 0 to {newest + 1}.",
+                setting=self.OPTION,
+            )
+
+    def read(self, before: Position) -> Iterator[Part]:
+        """Yield the table as it was before a version."""
+        last = before[ONLY_LANE] - 1
+        if last < 0:
+            return
+        versions = [*(version for version in self._commits if version < last), last]
+        rows = history.read_pinned(self._topic.spark, self._source.ref, last)
+        rows = rows.withColumn(f"{EXTRA}place", F.expr(self._build_place_sql(versions)))
+        yield Part(rows, FileOptions(), lambda parsed: parsed.withColumn("lane", F.lit(ONLY_LANE)))
+
+    def _build_place_sql(self, versions: list[int]) -> str:
+        """Build a binary search for the first of these versions that was committed after a row's file was written."""
+        if len(versions) == 1:
+            return f"{versions[0]}L"
+        earlier = versions[: len(versions) // 2]
+        later = versions[len(earlier) :]
+        committed_ms = round(self._commits[earlier[-1]]["timestamp"].timestamp() * 1000)
+        is_earlier = f"unix_millis(_metadata.file_modification_time) <= {committed_ms}"
+        return f"if({is_earlier}, {self._build_place_sql(earlier)}, {self._build_place_sql(later)})"
+
+    def skip_to(self, position: Position) -> None:
+        """Record a first read that ends before the position."""
+        if position != self.start:
+            entry = LedgerEntry("-1", 0, self._table_id, more={"to": position[ONLY_LANE] - 1})
+            try_record(self._topic, SourceToken.of(self._source.identity, [entry]), self._epoch)
+
+    def to_option(self, position: Position) -> int:
+        """Return the version."""
+        return position[ONLY_LANE]
+
+    def is_rewrite(self, place: int) -> bool:
+        """Return whether a version is anything but an append."""
+        return place in self._commits and not is_append(self._commits[place])
+
+    def has_removals(self, first: int, before: Position) -> bool:
+        """Return whether a version may have removed rows, and that would delete their keys."""
+        source = self._source
+        if source.removed_rows == "ignore" or (source.removed_rows is None and source.mapping.delete_when):
+            return False
+        return any(
+            first <= version < before[ONLY_LANE] and changes_rows(commit) and not is_append(commit)
+            for version, commit in self._commits.items()
+        )
