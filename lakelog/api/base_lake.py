@@ -191,38 +191,12 @@ class BaseLake:
         *,
         key_columns: str | Sequence[str],
         order_by: str | Sequence[str] | None = None,
+        insert_only: str | Sequence[str] | None = None,
         partitions: int = 1,
         config: Mapping[str, Any] | None = None,
         dry_run: bool = False,
     ) -> Adopted:
-        """Create a topic from an existing Delta table, load its rows, and make that table the published table.
-
-        The table keeps its name, columns, history, properties and rows. Stop the job that writes to it first. After an
-        interruption, repeat the call to resume. The topic's latest table gets deletion vectors once it is large.
-
-        Args:
-            name: The name of the new topic.
-            table: The table's path or catalog name.
-            key_columns: The columns that identify a row.
-            order_by: The columns whose highest values decide the latest record of a key. By default the last one wins.
-            partitions: The number of log partitions.
-            config: Other settings of the topic.
-            dry_run: Check the table and its keys, and write nothing.
-
-        Returns:
-            The topic's types and ordering rule, the number of ``rows``, and ``notes`` about the table.
-
-        Raises:
-            InvalidRequest: A key is repeated or NULL (INVALID_KEYS), a column is unknown, or the name is taken.
-                Nothing was written.
-            Refused: Another topic publishes to the table, or it changed during the adoption. It is unchanged.
-
-        Cost: reads the table three times, and writes its rows to the log and to the latest table.
-
-        Example::
-
-            lake.adopt("customers", "sales.customers", key_columns=["id"], order_by="updated_at")
-        """
+        """Create a topic from an existing Delta table, without a source. See `Lake.adopt`."""
         self._context.require_session("adopt")
         return adoption.adopt(
             self._context,
@@ -230,6 +204,7 @@ class BaseLake:
             table,
             key_columns=key_columns,
             order_by=order_by,
+            insert_only=insert_only,
             partitions=partitions,
             config=config,
             dry_run=dry_run,

@@ -18,6 +18,7 @@ import typer
 
 from lakelog.api.warning_log import print_warnings
 from lakelog.cli import (
+    adoption,
     apply,
     cleaning,
     consumers,
@@ -92,6 +93,7 @@ for section in (
     databases,
     records,
     publishing,
+    adoption,
     running,
     pausing,
     queries,

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.operations import operation
 from lakelog.api.warning_log import log_warnings
-from lakelog.model.results import ResultList, Run
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.model.results import Adopted, ResultList, Run
 
 if TYPE_CHECKING:
     from lakelog.model.databases import Compared
@@ -156,6 +157,97 @@ class Lake(BaseLake):
             accept=yes,
             start_over=replace,
             dry_run=dry_run,
+        )
+
+    @operation
+    def adopt(
+        self,
+        name: str,
+        table: str | os.PathLike[str],
+        *,
+        key_columns: str | Sequence[str],
+        order_by: str | Sequence[str] | None = None,
+        insert_only: str | Sequence[str] | None = None,
+        partitions: int = 1,
+        config: Mapping[str, Any] | None = None,
+        dry_run: bool = False,
+        source: str | os.PathLike[str] | None = None,
+        trial: bool = False,
+        correct: bool | None = None,
+        **source_options: Any,
+    ) -> Adopted:
+        """Create a topic from an existing Delta table, load its rows, and make that table the published table.
+
+        The table keeps its name, columns, history, properties and rows. Stop the job that writes to it first, unless
+        this is a trial. After an interruption, repeat the call to resume.
+
+        After a trial, the same call without ``trial`` is the switch. It reads the table again, keeps its own columns
+        and the differences that the log cannot explain, and applies what the old job has not read yet.
+
+        Args:
+            name: The name of the new topic.
+            table: The table's path or catalog name.
+            key_columns: The columns that identify a row.
+            order_by: The columns whose highest values decide the latest record of a key. The table may lack them.
+                Without ``source``, such a column needs its type, as in ``"rev BIGINT"``.
+            insert_only: The columns that keep the value of a row's insert.
+            partitions: The number of log partitions.
+            config: Other settings of the topic.
+            dry_run: Check the table and its keys, and write nothing.
+            source: What the old job reads, as in `init`. Its columns that the table lacks are left out.
+            trial: Publish to a table of the topic's own, and never write to ``table``.
+            correct: Whether the switch corrects the old job's mistakes or keeps them. If there are any, the call needs
+                this choice, or ``yes=True`` to correct them.
+            source_options: The keywords of `init` for the source, such as ``delete_when``, ``select`` and ``yes``.
+                ``starting_version``, ``starting_after`` or ``starting_offsets`` states the old job's position.
+                ``replace=True`` deletes the topic, and starts again from the table's rows.
+
+        Returns:
+            The topic's types and ordering rule, the number of ``rows``, and ``notes`` about the table. With a source,
+            also the ``configuration`` for `run` and `compare`.
+
+        Raises:
+            InvalidRequest: A key is repeated or NULL (INVALID_KEYS), a column is unknown, the name is taken, or the
+                corrections are not confirmed. The table is unchanged.
+            Refused: Another topic publishes to the table, it changed during the adoption (SOURCE_CHANGED), or the old
+                job's position has to be stated (POSITION_UNKNOWN). The table is unchanged.
+
+        Cost: reads the table three times, and writes its rows to the log and to the latest table.
+
+        Example::
+
+            result = lake.adopt("orders", "shop.orders", source="shop.bronze", key_columns="id", yes=True, trial=True)
+            lake.run(result.configuration)
+        """
+        self._context.require_session("adopt")
+        if source is None:
+            given = {"trial": trial or None, "correct": correct, **source_options}
+            if unused := [keyword for keyword, value in given.items() if value is not None]:
+                raise InvalidRequest(
+                    f"adopt takes no {unused[0]} without a source.",
+                    effect=NOTHING_WRITTEN,
+                    fix="Name what the old job reads in source.",
+                )
+            return super().adopt(
+                name,
+                table,
+                key_columns=key_columns,
+                order_by=order_by,
+                insert_only=insert_only,
+                partitions=partitions,
+                config=config,
+                dry_run=dry_run,
+            )
+        from lakelog.job.config.adoption import AdoptionOptions
+        from lakelog.job.config.init import Choices
+        from lakelog.job.config.keywords import join_names
+        from lakelog.job.config.python_adoption import adopt_with_source
+
+        choices = Choices(join_names("key_columns", key_columns), join_names("order_by", order_by))
+        kept = join_names("insert_only", insert_only or None)
+        options = AdoptionOptions(table, trial=trial, correct=correct, insert_only=kept, partitions=partitions)
+        return adopt_with_source(
+            self, name, source, choices, options, keywords=source_options, settings=config, dry_run=dry_run
         )
 
     @operation

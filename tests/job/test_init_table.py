@@ -72,7 +72,7 @@ def test_events_in_a_catalog_keep_their_types_and_outlast_trimming(spark, shop):
 
 
 @pytest.mark.long
-@pytest.mark.classic
+@pytest.mark.classic("The CLI starts its own session")
 def test_current_rows_under_a_path_are_followed_and_replaced(spark, cli, tmp_path, monkeypatch):
     table = f"delta.`{tmp_path}/rows`"
     spark.sql(

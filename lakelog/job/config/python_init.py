@@ -117,7 +117,10 @@ class TopicStore(Store):
 
     def recall_source(self, request: SetupRequest) -> dict[str, Any] | None:
         """Complete the source with what an earlier call settled."""
-        return _recall_source(self._lake.topic(request.topic)._context, request)
+        context = self._lake.topic(request.topic)._context
+        if source := _recall_source(context, request):
+            _warn_of_changed_options(context, source)
+        return source
 
     def find_repetition(self, request: SetupRequest, derive: Callable[[], Section]) -> Section | None:
         """Return the section of an existing topic. The source may be empty by now, or have a bad file."""

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Any
 
+from lakelog.model.display import render_html_table
 from lakelog.model.results.result import Result
 from lakelog.model.text import format_count
+
+if TYPE_CHECKING:
+    from lakelog.model.databases import ComparedWithTable
 
 
 @dataclass(frozen=True)
@@ -46,15 +51,21 @@ class Adopted(Result):
     """A topic that was created from an existing table, or would be in a dry run.
 
     Attributes:
-        table: The table, which is now the topic's published table.
-        version: Its version. An adoption adds one commit, which changes no row.
+        table: The table, which is now the topic's published table, except in a trial.
+        version: Its version. An adoption adds one commit, which changes rows only in the switch after a trial.
         rows: Its row count.
         key: The topic's key type.
         value: The topic's value type.
         rule: The topic's ordering rule.
         computed: The generated and identity columns. The table still computes them; the topic lacks them.
         resumed: An earlier call had already created the topic.
-        notes: What the table's owner may not expect, such as that runs vacuum its history.
+        notes: What the table's owner may not expect, such as that runs vacuum its history, and the way back.
+        configuration: With a source, a mapping in the shape of lakelog.toml, for `Lake.run` and `Lake.compare`.
+        trial: The table that a trial publishes to.
+        compared: How the table differed from the trial before the switch.
+        corrected: The number of keys for which the switch corrected a mistake of the old job.
+        kept: The number of differing keys that it kept as the table had them.
+        applied: The number of keys for which it applied changes that the old job had not read yet.
     """
 
     topic: str
@@ -68,6 +79,17 @@ class Adopted(Result):
     resumed: bool = False
     dry_run: bool = False
     notes: list[str] = field(default_factory=list)
+    configuration: dict[str, Any] | None = None
+    trial: str | None = None
+    compared: ComparedWithTable | None = None
+    corrected: int = 0
+    kept: int = 0
+    applied: int = 0
+
+    def _repr_html_(self) -> str:
+        fields = Result._repr_html_(replace(self, notes=[], compared=None, configuration=None))
+        notes = render_html_table(["notes"], [[note] for note in self.notes]) if self.notes else ""
+        return fields + notes + (self.compared._repr_html_() if self.compared else "")
 
 
 @dataclass(frozen=True)

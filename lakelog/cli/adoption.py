@@ -1,0 +1,188 @@
+"""The ``adopt`` command."""
+
+from __future__ import annotations
+
+import functools
+from dataclasses import replace
+from typing import Annotated
+
+import typer
+
+from lakelog.cli import setup
+from lakelog.cli.console import output
+from lakelog.cli.console.context import CommandContext, TopicArgument, register_command
+from lakelog.cli.console.input import parse_settings
+from lakelog.cli.console.progress import show_progress
+from lakelog.cli.topics import DeletionVectors, Settings
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.model.config import ALL_VECTORS, parse
+from lakelog.model.hints import name_option
+from lakelog.model.names import check_topic_name
+from lakelog.model.results import Adopted
+from lakelog.model.text import format_count
+
+commands = typer.Typer()
+
+
+@register_command(commands, example="lakelog adopt customers sales.customers --key-columns id --order-by updated_at")
+def adopt(
+    call: CommandContext,
+    topic: TopicArgument,
+    table: Annotated[str, typer.Argument(metavar="TABLE", help="The path or catalog name of a Delta table.")],
+    key_columns: Annotated[str, typer.Option(metavar="NAMES", help="The key columns, separated by commas.")],
+    order_by: Annotated[
+        str | None,
+        typer.Option(metavar="NAMES", help="The columns whose highest values win. Default: the last record wins."),
+    ] = None,
+    location: Annotated[
+        str | None,
+        typer.Option(
+            "--from", metavar="SOURCE", help="What the old job reads: a Delta table, a directory or kafka://."
+        ),
+    ] = None,
+    delete_when: setup.DeleteWhen = None,
+    trial: Annotated[
+        bool, typer.Option("--trial", help="Publish to a table of the topic's own, and never write to TABLE.")
+    ] = False,
+    correct: Annotated[
+        bool | None,
+        typer.Option(
+            "--correct/--no-correct", help="Whether the switch corrects the old job's mistakes. Default: ask."
+        ),
+    ] = None,
+    insert_only: Annotated[
+        str | None, typer.Option(metavar="NAMES", help="The columns that keep the value of a row's insert.")
+    ] = None,
+    starting_version: Annotated[
+        int | None, typer.Option(min=0, help="The first version of a Delta source that the old job has not applied.")
+    ] = None,
+    starting_after: Annotated[
+        str | None, typer.Option(metavar="FILE", help="The last file that the old job has applied, or '' for none.")
+    ] = None,
+    starting_offsets: Annotated[
+        str | None,
+        typer.Option(metavar="PARTITION=OFFSET,...", help="The first Kafka offsets that the old job has not applied."),
+    ] = None,
+    partitions: Annotated[int, typer.Option(help="Number of log partitions.")] = 1,
+    setting: Settings = None,
+    deletion_vectors: DeletionVectors = False,
+    start_over: Annotated[
+        bool, typer.Option("--replace", help="Delete the topic, and start again from the table's rows.")
+    ] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Check the table and its keys, and write nothing.")
+    ] = False,
+    sync: setup.Sync = None,
+    types: setup.ColumnTypes = None,
+    pattern: setup.Pattern = None,
+    recursive: setup.Recursive = False,
+    exclude: setup.Exclude = None,
+    file_order: setup.FileOrder = None,
+    done_file: setup.DoneFile = None,
+    parts_by_date: setup.PartsByDate = None,
+    source_option: setup.SourceOption = None,
+    *,
+    inputs: setup.SourceInputs,
+) -> None:
+    """Create a topic that takes over an existing Delta table.
+
+    The table keeps its name, columns, history and rows, and becomes the topic's published table. Stop the job that
+    writes to it first. To resume after an interruption, repeat the command.
+
+    --from takes a source with the options of init, and adds it to lakelog.toml. With --trial, the old job keeps
+    running. To switch, stop that job, and repeat the command without --trial.
+    """
+    from lakelog.job.config import keywords
+    from lakelog.job.config.adoption import Adoption, AdoptionOptions
+    from lakelog.job.config.draft import ConfigDraft
+    from lakelog.job.config.init import Choices
+    from lakelog.job.config.topic_setup import SetupRequest
+    from lakelog.sources.locations import describe_source
+
+    check_topic_name(topic)
+    settings = {**(ALL_VECTORS if deletion_vectors else {}), **parse_settings(setting)}
+    offsets = [f"starting_offsets.{item.strip()}" for item in starting_offsets.split(",")] if starting_offsets else []
+    options = setup.parse_source_options(
+        inputs,
+        [*(source_option or ()), *offsets],
+        pattern=pattern or None,
+        recursive=recursive,
+        exclude=exclude or None,
+        file_order=file_order,
+        done_file=done_file,
+        parts_by_date=parts_by_date,
+        starting_version=starting_version,
+        starting_after=starting_after,
+    )
+    if location is None:
+        flags = {"trial": trial or None, "correct": correct, "replace": start_over or None}
+        _require_unused(**flags, delete_when=delete_when, sync=sync, types=types, **options)
+        config = parse(settings)
+        lake = call.lake(creating=True, files=[table])
+        with show_progress(f"{topic}: adopting {table}", lake.spark):
+            result = lake.adopt(
+                topic,
+                table,
+                key_columns=key_columns,
+                order_by=order_by,
+                insert_only=insert_only,
+                partitions=partitions,
+                config=config,
+                dry_run=dry_run,
+            )
+        return call.print_result(result, print_adopted)
+
+    draft = ConfigDraft(root=call.root, config=call.config)
+    folder = draft.file.parent.resolve()
+    request = SetupRequest(
+        topic=topic,
+        source_table=describe_source(location, options, folder),
+        folder=folder,
+        choices=Choices(key_columns, order_by, delete_when, sync),
+        types=types,
+        accept=call.yes,
+        start_over=start_over,
+        dry_run=dry_run,
+        deletion_vectors=False,
+        settings=keywords.parse_topic_settings(settings, folder),
+        in_catalog="/" not in str(draft.settings.root),
+    )
+    wanted = AdoptionOptions(table, trial=trial, correct=correct, insert_only=insert_only, partitions=partitions)
+    plan = setup.set_up(call, draft, request, functools.partial(Adoption, wanted), tables=[table])
+    assert isinstance(plan.course, Adoption)
+    if draft.addition and not call.json:
+        setup.print_section(draft, topic, dry_run=dry_run)
+    configuration = {"root": draft.settings.root, "topics": {topic: plan.section}}
+    call.print_result(replace(plan.course.result, configuration=configuration), print_adopted)
+
+
+def _require_unused(**options: object) -> None:
+    for name, value in options.items():
+        if value is not None:
+            raise InvalidRequest(
+                f"{name_option(name)} requires a source.",
+                effect=NOTHING_WRITTEN,
+                fix="Name what the old job reads with --from.",
+            )
+
+
+def print_adopted(result: Adopted) -> None:
+    """Print the topic that was made from a table, or would be."""
+    table = f"{result.table} with {format_count(result.rows, 'row')}"
+    if result.trial:
+        action = "would publish" if result.dry_run else "publishes"
+        output.print_line(f"{result.topic}: the trial of {table} {action} to {result.trial}")
+    else:
+        output.print_line(f"{result.topic}: {'would adopt' if result.dry_run else 'adopted'} {table}")
+    lines = [f"key {result.key}, value {result.value}, rule {result.rule}"]
+    if result.computed:
+        lines.append(f"computed by the table, and not part of the topic: {', '.join(result.computed)}")
+    if result.compared and result.dry_run:
+        lines += result.compared.describe()
+    elif result.compared:
+        lines.append(
+            f"corrected {format_count(result.corrected, 'key')}, kept {result.kept:,} as the table had them, and"
+            f" applied the pending changes of {result.applied:,}"
+        )
+    for line in (*lines, *result.notes):
+        output.print_line(f"  {line}")
