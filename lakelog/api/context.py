@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
@@ -25,6 +25,8 @@ from lakelog.storage.table_properties import COMMENTS, IDENTITY, PARTITIONS, PRE
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
+    from lakelog.api.expired_input import Rewindable
+
 
 T = TypeVar("T")
 
@@ -44,6 +46,8 @@ class TopicContext:
     clock: Callable[[], int]
     lake_defaults: Callable[[], Mapping[str, str]]
     properties: dict[str, str] = field(default_factory=dict, init=False)
+    # The lake's `LakeContext.declared_sources`.
+    declared_sources: Mapping[str, Sequence[Rewindable]] = field(default_factory=dict, init=False)
     cached_end: LogEnd | None = field(default=None, init=False)
     _types: Types | None = field(default=None, init=False)
     _defaults: Mapping[str, str] | None = field(default=None, init=False)

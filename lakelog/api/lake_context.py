@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -22,6 +22,8 @@ from lakelog.storage.workarounds.frame_transfer import keep_sql_arguments
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
+    from lakelog.api.expired_input import Rewindable
+
 
 @dataclass
 class LakeContext:
@@ -33,6 +35,8 @@ class LakeContext:
 
     def __post_init__(self) -> None:
         self.user_session = self.user_session and get_user_session(self.user_session)
+        # The sources of each topic in the configurations that were used with this lake. A restore consults them.
+        self.declared_sources: dict[str, Sequence[Rewindable]] = {}
         self.table = LakeTable(self.user_session, self.root)
         if self.user_session is not None:
             ignore_repeated_close(self.user_session)
@@ -81,7 +85,9 @@ class LakeContext:
 
     def open_topic(self, name: str) -> Topic:
         """Open a topic, registered or not."""
-        return Topic(self.session, self.root, name, self.clock, self.table.defaults)
+        topic = Topic(self.session, self.root, name, self.clock, self.table.defaults)
+        topic._context.declared_sources = self.declared_sources
+        return topic
 
     def open_all(self, open_topic: Callable[[str], Topic]) -> list[Topic]:
         """Open all registered topics, skipping those left on the list by an interrupted deletion."""

@@ -15,7 +15,7 @@ from lakelog.api.topic import Topic
 from lakelog.errors import Conflict, Damaged, InvalidConfig, InvalidRequest, NotFound, TopicNotFound
 from lakelog.ingest.inputs.inference import combine_settings, infer_topic
 from lakelog.maintenance import create, delete, intents
-from lakelog.maintenance.transfer import load, manifest
+from lakelog.maintenance.transfer import load, manifest, replaced_rows
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.tail import scan_log_end
 from lakelog.model.arguments import is_int, validate_settings
@@ -103,6 +103,8 @@ def create_topic(
     if not created and _finish_deletion(context, topic):
         created = create_log(now=context.clock())
         topic = context.open_topic(name)
+    if replaced_rows.HAS_REPLACED_ROWS in inherited.properties:
+        replaced_rows.take_over(topic.log)
     is_same = (topic.types, topic.partitions, topic._context.settings) == (types, partitions, stored)
     if unregistered is not None and (created or (is_same and context.get_registered_uuid(name) is None)):
         create.complete(topic.log, now=context.clock())
@@ -225,14 +227,16 @@ def delete_topic(context: LakeContext, name: str, *, dry_run: bool, is_replaced:
     if not is_replaced and inheritance.read(context, name) and not inheritance.find_interrupted(context, name):
         # It is left from a replacement that never began, or that had nothing else left to do.
         inheritance.store(context, name, None)
+    passed_on = inheritance.read(context, name) if is_replaced else None
+    keeps_quarantine = passed_on is not None and replaced_rows.HAS_REPLACED_ROWS in passed_on.properties
     # Another process may delete and recreate the topic from here on, so delete only tables with this UUID.
     log_uuid = delete.read_topic_uuid(context.spark, context.root, name)
     delete.require_droppable(context.spark, context.root, tables)
     with contextlib.suppress(NotFound, Damaged):
         topic = context.open_topic(name)
         if topic.uuid == log_uuid:
-            delete.begin(topic.log, now=context.clock())
-    delete.drop(context.spark, context.root, name, log_uuid)
+            delete.begin(topic.log, now=context.clock(), keeps_quarantine=keeps_quarantine)
+    delete.drop(context.spark, context.root, name, log_uuid, keeps_quarantine=keeps_quarantine)
     remaining_uuid = context.get_registered_uuid(name)
     if remaining_uuid is not None and remaining_uuid in (registered_uuid, log_uuid):
         context.table.register_topic(name, None)

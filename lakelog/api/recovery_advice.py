@@ -12,7 +12,7 @@ from lakelog.maintenance.revert.target import is_named
 from lakelog.model.hints import spell_command
 from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.results import Restored
-from lakelog.model.text import choose_hint
+from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots.plan import UndoPoint
 from lakelog.snapshots.removed_inputs import Removal, find_lost_files
@@ -47,6 +47,27 @@ def add_inputs(result: Restored, removals: Sequence[Removal]) -> Restored:
     )
 
 
+def warn_of_expired(
+    result: Restored, removals: Sequence[Removal], unchecked: Sequence[str], undo: UndoPoint | None
+) -> Restored:
+    """Count the records of the loads that their sources cannot repeat, and name the sources that were not checked."""
+    command = "the undo command" if undo is None else f"`{spell_restore(result.topic, undo)}`"
+    expired = [removal.input for removal in removals if removal.is_expired]
+    warnings = []
+    for source in dict.fromkeys(item.source for item in expired):
+        records = [item.records for item in expired if item.source == source]
+        warnings.append(
+            f"{source} cannot deliver {format_count(len(records), 'load')} with {format_count(sum(records), 'record')}"
+            f" again. To keep them, revert only the bad load. After a restore, first run {command}."
+        )
+    warnings += [
+        f"{source} could not be asked whether it still has the removed input. If the next run finds that input"
+        " expired, undo the restore, and revert only the bad load."
+        for source in unchecked
+    ]
+    return replace(result, warnings=[*result.warnings, *warnings])
+
+
 def add_commands(
     result: Restored, removals: Sequence[Removal], appends: Appends, undo: UndoPoint | None, *, is_paused: bool
 ) -> Restored:
@@ -63,7 +84,7 @@ def add_commands(
     keep_out = []
     if suspect.is_source_file:
         keep_out = [revert]
-    elif not suspect.is_lost:
+    elif suspect.is_expired or not suspect.is_lost:
         # A position moves past a load only while that load is in the log.
         keep_out = instead
     loses_others = any(removal.is_lost and not _is_part_of(removal, suspect) for removal in removals)

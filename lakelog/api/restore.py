@@ -10,6 +10,7 @@ from typing import Any
 from lakelog.api import recovery_advice
 from lakelog.api.consumers import read_active_offsets
 from lakelog.api.context import TopicContext
+from lakelog.api.expired_input import check_removals
 from lakelog.errors import Damaged, InvalidRequest, NotFound
 from lakelog.latest.views import find_reader_view
 from lakelog.log import ledger
@@ -218,6 +219,7 @@ def _add_advice(context: TopicContext, planned: _Planned, report: Restored, end:
         batches -= {row.batch for row in earlier.rows if row.end <= cuts[row.partition].end}
     entries = planned.plan_ledger(context, end, appends).list_forgotten(appends.entries)
     removals = removed_inputs.list_removals(appends, batches, entries)
+    removals, unchecked = check_removals(context.log, removals, context.declared_sources.get(context.name, ()))
     report = recovery_advice.add_inputs(report, removals)
     if planned.is_undo:
         return report
@@ -227,6 +229,7 @@ def _add_advice(context: TopicContext, planned: _Planned, report: Restored, end:
         if planned.previous is None or not plan.is_on_history(planned.target, end)
         else plan.UndoPoint(planned.previous, end.version)
     )
+    report = recovery_advice.warn_of_expired(report, removals, unchecked, undo)
     report = replace(report, view=find_reader_view(context.log))
     return recovery_advice.add_commands(report, removals, appends, undo, is_paused=context.pause is not None)
 

@@ -95,6 +95,13 @@ def _reject_topic_as_config(lake: BaseLake, config: Config) -> None:
 
 
 def _load(lake: BaseLake, config: object) -> Settings:
+    """Read a configuration, and tell the lake of its sources."""
+    settings = _parse(lake, config)
+    lake._context.declared_sources.update(settings.sources)
+    return settings
+
+
+def _parse(lake: BaseLake, config: object) -> Settings:
     if isinstance(config, Mapping):
         return parse_mapping(config, lake.root)
     if not isinstance(config, (str, os.PathLike, type(None))):

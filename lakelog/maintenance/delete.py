@@ -26,8 +26,11 @@ from lakelog.storage.table_properties import IDENTITY
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
+# The argument of the intent for a topic that leaves its quarantine table to its replacement.
+KEEPS_QUARANTINE = "keeps_quarantine"
 
-def begin(log: TopicLog, *, now: int) -> None:
+
+def begin(log: TopicLog, *, now: int, keeps_quarantine: bool = False) -> None:
     """Commit the deletion intent. Concurrent appends then fail, and the next write finishes the deletion.
 
     No intent is written to a log that is unreadable or in an older format.
@@ -40,7 +43,7 @@ def begin(log: TopicLog, *, now: int) -> None:
                 end.intent is not None and end.intent.operation == DELETE
             ):
                 return
-            if state.open_intent(log, end, DELETE, {}, now=now):
+            if state.open_intent(log, end, DELETE, {KEEPS_QUARANTINE: True} if keeps_quarantine else {}, now=now):
                 return
         except Conflict:
             raise
@@ -83,7 +86,7 @@ def require_droppable(spark: SparkSession, root: str, existing: list[TableRef]) 
             require_removable(spark, str(table))
 
 
-def drop(spark: SparkSession, root: str, name: str, deleted: str | None) -> None:
+def drop(spark: SparkSession, root: str, name: str, deleted: str | None, *, keeps_quarantine: bool = False) -> None:
     """Drop a topic's views, tables and files. The log is dropped last, because it reserves the topic's name.
 
     Missing and partially deleted tables are tolerated. The published table and anything else of the user's stay, and
@@ -92,13 +95,14 @@ def drop(spark: SparkSession, root: str, name: str, deleted: str | None) -> None
     Args:
         deleted: the topic's UUID, or None if its log was missing or unreadable. If the log now has a different UUID,
             the name has been reused, and the new topic is left alone.
+        keeps_quarantine: leave the quarantine table to the topic that replaces this one.
 
     Raises:
         InvalidRequest: the directories could not be removed.
     """
     log, latest = get_topic_tables(root, name)
     own = ["quarantine", "silver", "bronze"]
-    if has_foreign_quarantine(spark, root, name):
+    if keeps_quarantine or has_foreign_quarantine(spark, root, name):
         own.remove("quarantine")
 
     def was_recreated() -> bool:

@@ -53,7 +53,9 @@ def finish(log: TopicLog, end: LogEnd, *, now: int) -> None:
     elif intent.operation == ERASE:
         erase.finish(log, end, intent, now=now)
     elif intent.operation == DELETE:
-        delete.drop(log.spark, log.root, log.name, log.uuid)
+        delete.drop(
+            log.spark, log.root, log.name, log.uuid, keeps_quarantine=delete.KEEPS_QUARANTINE in intent.arguments
+        )
         raise TopicNotFound(f"The topic {log.name} in {log.root} was being deleted. The deletion is now complete.")
     else:
         raise InvalidConfig(

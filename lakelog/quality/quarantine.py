@@ -99,6 +99,13 @@ def add_removed(
     _merge(log, removed, on=condition, clauses="WHEN NOT MATCHED THEN INSERT *")
 
 
+def replace_table(log: TopicLog, rows: DataFrame) -> None:
+    """Replace the table that an earlier topic of this name has left. The columns that ``rows`` lacks are NULL."""
+    properties = {FORMAT: str(FORMAT_VERSION), IDENTITY: log.uuid, **STATS_PROPERTIES}
+    content = _create_empty_frame(log).unionByName(rows, allowMissingColumns=True)
+    tables.create(content, log.quarantine, properties=properties, replace=True)
+
+
 def add_rejected(
     log: TopicLog,
     screened: Screening,

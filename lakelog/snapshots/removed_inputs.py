@@ -26,6 +26,8 @@ class Removal(NamedTuple):
     is_lost: bool
     entry: LedgerRow | None = None
     path: str | None = None
+    # The source will try to read this position again, but no longer has it.
+    is_expired: bool = False
 
     @property
     def is_source_file(self) -> bool:
@@ -33,11 +35,15 @@ class Removal(NamedTuple):
         return self.entry is not None and self.entry.is_file
 
 
-class _Directories:
+class Directories:
     """Looks for files with one listing of each directory."""
 
     def __init__(self) -> None:
         self._list = functools.cache(_list_names)
+
+    def can_list(self, path: str) -> bool:
+        """Return whether this process can list a file's directory."""
+        return self._list(path.rpartition("/")[0]) is not None
 
     def lacks(self, path: str | None) -> bool:
         """Return whether a file is known to be gone."""
@@ -86,7 +92,7 @@ def list_removals(appends: Appends, batches: Iterable[str], entries: Sequence[Le
     """
     loads = {load.id: load for load in appends.list_loads()}
     directories = locate_directories(appends)
-    listing = _Directories()
+    listing = Directories()
     revisions = {(entry.source, entry.name, entry.revision) for entry in entries}
     removals = []
     for entry in entries:
@@ -138,7 +144,7 @@ def find_lost_files(log: TopicLog) -> list[RemovedInput]:
     newer dump stands for it.
     """
     files = withdrawn.read_withdrawn_files(log)
-    listing = _Directories()
+    listing = Directories()
     newest_dumps = {
         entry.source: entry.dump or entry.name
         for entry in sorted([*files.pending, *files.loaded], key=_get_age)

@@ -112,7 +112,7 @@ def test_snapshot_and_restore_all_topics(here: Path, spark: SparkSession, cli: C
         f"{name}: would restore to friday (0@1), table version 1; log truncated, epoch 1\n"
         "  keys: 0 to add, 1 to change, 1 to remove\n"
         "  2 records would move from the log to quarantine: offsets [1, 3) of partition 0\n"
-        f"  cannot be loaded again, and only in the quarantine: load {loads[name]}\n"
+        f"  cannot be loaded again, and only in the quarantine: load {loads[name]} (2 records)\n"
         for name in names
     )
     assert cli("restore --all --to friday --dry-run") == CliResult(0, planned, "")
@@ -124,7 +124,7 @@ def test_snapshot_and_restore_all_topics(here: Path, spark: SparkSession, cli: C
     output = "".join(
         f"{name}: restored to friday (0@1), table version 1; log truncated, epoch 1\n"
         "  moved from the log to quarantine: offsets [1, 3) of partition 0\n"
-        f"  cannot be loaded again, and only in the quarantine: load {loads[name]}\n"
+        f"  cannot be loaded again, and only in the quarantine: load {loads[name]} (2 records)\n"
         f"  to undo: lakelog restore {name} --to {versions['silver']}+log{versions['bronze']}\n"
         for name, versions in zip(names, before, strict=True)
     )

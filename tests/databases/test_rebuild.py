@@ -252,9 +252,9 @@ def test_a_rebuild_that_stops_at_either_end_is_finished(moment, postgres, cli, h
     def stop(*arguments):
         raise Conflict("The process was stopped.")
 
-    def stop_at_the_copy(spark, root, name, deleted):
+    def stop_at_the_copy(spark, root, name, deleted, **options):
         if name == "t" or moment == "after the last drop":
-            drop(spark, root, name, deleted)
+            drop(spark, root, name, deleted, **options)
         if name != "t":
             stop()
 

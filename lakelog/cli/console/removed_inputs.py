@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from lakelog.model.hints import spell_command
 from lakelog.model.results import RemovedInput, Restored
+from lakelog.model.text import format_count
 
 # The number of inputs that are named. JSON output has all of them.
 MAX_NAMED = 10
@@ -17,7 +18,8 @@ def describe_removed(result: Restored) -> Iterator[str]:
         names = _join([item for item in result.reloading if item.source == source])
         yield f"the next run loads again, from {source}: {names}"
     if result.lost:
-        yield f"cannot be loaded again, and only in the quarantine: {_join(result.lost)}"
+        records = format_count(sum(item.records for item in result.lost), "record")
+        yield f"cannot be loaded again, and only in the quarantine: {_join(result.lost)} ({records})"
     then = "then " if result.dry_run else ""
     if result.keep_out:
         yield f"if {result.suspect} is the bad one, {then}keep it out with:"

@@ -18,7 +18,7 @@ from lakelog.api.reloading import RELOADING
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.job.config import kept_options
 from lakelog.job.config.kept_settings import ORDERING, keep_settings
-from lakelog.job.config.lost_input import find_lost_input
+from lakelog.job.config.lost_input import LostInput
 from lakelog.job.config.settings import Settings
 from lakelog.job.config.topic_setup import Dialog, SetupRequest
 from lakelog.latest import erased_keys
@@ -76,7 +76,7 @@ class Replacement:
         self._source = kept_options.find_source(request, self._sources)
         self._kept_options: set[str] = set()
         self._stored: Mapping[str, str] = {}
-        self._reverted_files: Mapping[str, str] = {}
+        self._lost: LostInput | None = None
 
     @property
     def _published(self) -> TableRef | None:
@@ -155,8 +155,8 @@ class Replacement:
         if self._topic is None:
             return []
         self._require_publishable(self._topic, declared, texts)
-        lost = find_lost_input(self._topic, settings.sources[self._name])
-        self._reverted_files = lost.properties
+        lost = LostInput(self._topic, settings.sources[self._name])
+        self._lost = lost
         for warning in lost.warnings:
             self._dialog.warn(warning)
         if count := erased_keys.count_erased(self._topic.log, self.old.properties):
@@ -196,7 +196,7 @@ class Replacement:
         if not context.is_lake():
             context.table.create()
         table_properties.require_writable(context.root, context.table.require_lake())
-        inherited |= {**self._orphan_claim, **self._reverted_files, **properties}
+        inherited |= {**self._orphan_claim, **(self._lost.hand_over() if self._lost else {}), **properties}
         inheritance.store(context, self._name, replace(self.old, settings=self._stored, properties=inherited))
         if self._topic is None:
             lifecycle.remove_remains(context, self._name)

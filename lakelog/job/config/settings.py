@@ -296,7 +296,9 @@ class Settings:
                 require_unmoved_warehouse(session, table, self.file.absolute().parent)
         # A run that is interrupted by a signal is recorded without Spark.
         stores.use_settings(self.spark, s3_writer=explain_spark_only_writes(session, root))
-        return BaseLake(session, root)
+        lake = BaseLake(session, root)
+        lake._context.declared_sources.update(self.sources)
+        return lake
 
     def _list_published(self) -> list[TableRef]:
         settings = {name: str(topic.settings.get(target.SETTING, "")) for name, topic in self.topics.items()}

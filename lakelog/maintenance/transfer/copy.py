@@ -136,7 +136,11 @@ def _read_records(old: TopicLog, state: TopicState) -> DataFrame:
         return records
     stored = fresh.plan_pinned_query(old, fresh.build_stored_sql(old, state.progress.version))
     lost = stored.join(records.select("partition", "offset"), ["partition", "offset"], "left_anti")
-    # A remembered delete has its version only in the version column.
+    return records.unionByName(revive_remembered_deletes(old, lost))
+
+
+def revive_remembered_deletes(old: TopicLog, lost: DataFrame) -> DataFrame:
+    """Turn the remembered deletes among rows of the latest table into tombstones that carry their version again."""
     rule = old.rule
     version = F.col("version")
     is_remembered = F.col("control").isNotNull() & version.isNotNull()
@@ -152,7 +156,7 @@ def _read_records(old: TopicLog, state: TopicState) -> DataFrame:
             for field in getattr(old.types.value, "fields", [])
         ]
         lost = lost.withColumn("value", F.when(is_remembered, F.struct(*fields)).otherwise(F.col("value")))
-    return records.unionByName(lost)
+    return lost
 
 
 def _summarize_partitions(new: TopicLog, rows: DataFrame) -> dict[int, dict[str, Any]]:

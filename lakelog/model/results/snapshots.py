@@ -107,8 +107,8 @@ class Restored(Result):
         warnings: Anything else that needs attention, as sentences.
         returning: Partition to the offset range [first, end) that an earlier version of the log supplies.
         reloading: The removed files and positions that their sources will read again, oldest first.
-        lost: The removed inputs that nothing will load again: files that have left their directory, the batches of
-            a stream, and direct appends. Their records are in the quarantine.
+        lost: The removed inputs that nothing will load again: files that have left their directory, expired Kafka
+            offsets and table versions, the batches of a stream, and direct appends. The quarantine has their records.
         suspect: The name of the first removed input. The following commands assume that it is the bad one.
         keep_out: The calls or commands that keep it out of later runs.
         bring_back: The calls or commands that bring back all other removed inputs, if some of them are lost.

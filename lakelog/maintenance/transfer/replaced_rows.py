@@ -1,0 +1,112 @@
+"""Carry the rows that no source can deliver again from a replaced topic into its successor's quarantine.
+
+The rows enter the old topic's quarantine, and the deletion of the old topic leaves that table in place. The successor
+then rewrites the table in one commit, in its own types and with only these rows. Every step can be repeated.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from lakelog.errors import InvalidRequest
+from lakelog.ingest.staging.spark import assign_partition
+from lakelog.maintenance.transfer import reshape
+from lakelog.maintenance.transfer.copy import revive_remembered_deletes
+from lakelog.model import derived
+from lakelog.model.hints import spell_command
+from lakelog.model.mapping import RowMapping
+from lakelog.model.records import Types
+from lakelog.model.spark_functions import F
+from lakelog.model.text import format_count
+from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import warn
+from lakelog.quality import quarantine
+from lakelog.quality.requeue import INVALID
+from lakelog.storage import frames, table_properties, tables
+from lakelog.storage.reader import select_if_exists
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+# The reason of the rows in the quarantine.
+REPLACED = "REPLACED"
+# An inherited property of the successor's log. It says that the quarantine table is handed over.
+HAS_REPLACED_ROWS = f"{table_properties.PREFIX}topic.replaced.rows"
+# The quarantine's ``source`` of the rows before and after the handover.
+OUTGOING = "pending replacement"
+INHERITED = "replacement"
+
+
+def spell_requeue(topic: str) -> str:
+    """Return the call or command that appends the rows to the successor."""
+    return spell_command("quarantine requeue", topic, rule=REPLACED)
+
+
+def count_inherited(log: TopicLog) -> int:
+    """Count the rows and deletes from an earlier replacement that were neither requeued nor dropped."""
+    query = "SELECT count(*) AS records FROM t WHERE source = :source AND reason = :reason AND outcome IS NULL"
+    rows = select_if_exists(log.spark, log.quarantine, query, source=INHERITED, reason=REPLACED)
+    return sum(row["records"] for row in rows)
+
+
+def set_aside(log: TopicLog, rows: DataFrame | None, *, now: int) -> None:
+    """Put rows of the latest table into the quarantine, in place of the rows from an interrupted attempt."""
+    if quarantine.exists(log):
+        outdated = quarantine.read_rows(log).filter(F.col("source") == OUTGOING)
+        quarantine.update_rows(log, outdated, "WHEN MATCHED THEN DELETE")
+    if rows is not None:
+        records = revive_remembered_deletes(log, rows).withColumn("batch", F.lit(None).cast("string"))
+        quarantine.add_removed(log, records, [], reason=REPLACED, source=OUTGOING, now=now)
+
+
+def take_over(log: TopicLog) -> None:
+    """Make the replaced topic's quarantine table the quarantine of ``log``, unless that has happened."""
+    if table_properties.read(log.spark, log.quarantine) is None or quarantine.exists(log):
+        return
+    stored = tables.read(log.spark, log.quarantine).filter(f"reason = '{REPLACED}' AND outcome IS NULL")
+    old = replace(log, types=Types(stored.schema["key"].dataType, stored.schema["value"].dataType))
+    original = F.col(reshape.ORIGINAL)
+    is_unfit = F.col("problem").isNotNull()
+    # A delete that does not fit the new key or order protects nothing.
+    rows = _convert(old, log, stored).filter(~(is_unfit & original["tombstone"]))
+    keeps_partition = F.lit(old.types.key == log.types.key) & (original["partition"] < log.partitions)
+    columns = {
+        "partition": F.when(keeps_partition, original["partition"]).otherwise(assign_partition(log, F.col("key"))),
+        "key": F.col("key"),
+        "value": F.col("value"),
+        "headers": derived.remove_headers(original["headers"], derived.PARTIAL),
+        **{name: original[name] for name in ("timestamp", "tombstone", "time")},
+        # Without an offset, a requeue takes every record in the new log for a newer one.
+        "epoch": F.lit(0),
+        "record": F.coalesce(original["offset"], original["record"]),
+        "identity": F.expr("uuid()"),
+        "source": F.lit(INHERITED),
+        "reason": F.when(is_unfit, F.regexp_replace("problem", "\t", ": ")).otherwise(REPLACED),
+        "rules": F.when(is_unfit, F.array(F.lit(INVALID))),
+        "raw": F.when(is_unfit, F.to_json(F.struct(original["key"].alias("key"), original["value"].alias("value")))),
+    }
+    with tables.translate_errors(log.quarantine):
+        converted = frames.checkpoint_lazily(rows.select(*(column.alias(name) for name, column in columns.items())))
+        unfit = converted.filter("raw IS NOT NULL").count()
+    quarantine.replace_table(log, converted)
+    if unfit:
+        listing = spell_command("quarantine list", log.name, source=INHERITED, rule=INVALID)
+        warn(
+            f"{log.name}: the new types do not fit {format_count(unfit, 'row')} of the replaced topic. Such a row stays"
+            f" in the quarantine until you requeue it with a correction. See `{listing}`."
+        )
+
+
+def _convert(old: TopicLog, new: TopicLog, stored: DataFrame) -> DataFrame:
+    """Convert the rows as a copy does. If two types have no conversion, that is the ``problem`` of every row."""
+    selected = reshape.select_columns(old, stored.withColumn("version", F.lit(0)), RowMapping())
+    try:
+        return reshape.convert_records(selected, new)
+    except InvalidRequest:
+        return selected.select(
+            F.lit(None).cast(new.types.key).alias("key"),
+            F.lit(None).cast(new.types.value).alias("value"),
+            F.lit("a column has no lossless conversion to its new type").alias("problem"),
+            reshape.ORIGINAL,
+        )
