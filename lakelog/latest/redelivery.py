@@ -44,7 +44,7 @@ def is_checked(log: TopicLog, properties: Mapping[str, str]) -> bool:
 
 
 def flag_redeliveries(log: TopicLog, request: Request, end: LogEnd, *, is_shared: bool = False) -> Request:
-    """Add a hazard to a request that would undo deletes, in a shared append also those of its earlier files."""
+    """Flag records that would bring back a deleted key, including keys deleted by an earlier file in this batch."""
     from lakelog.ingest.staging.spark import assign_partition
 
     with contextlib.suppress(*UNREADABLE):

@@ -43,7 +43,7 @@ class LedgerChanges(NamedTuple):
     written: list[StoredRow]
 
     def list_forgotten(self, entries: Sequence[LedgerRow]) -> list[LedgerRow]:
-        """Select the entries that their sources will no longer find."""
+        """Select the entries that the restore deletes without reinstating another entry for the same input."""
         deleted = set(self.deleted)
         returning = {entry.input_id for entry in select_entries(self.written) if not entry.is_withdrawn}
         return [entry for entry in entries if entry.address in deleted and entry.input_id not in returning]
@@ -215,7 +215,7 @@ def compute_ledger_return(
 
 
 def _identify(row: StoredRow) -> tuple[RowAddress, str]:
-    """Return what a row keeps when it is withdrawn and reinstated."""
+    """Return an identity for a row that does not change when the row is withdrawn and reinstated."""
     return row.address, json.dumps(row.without_fields("lives", "taken").content, sort_keys=True)
 
 

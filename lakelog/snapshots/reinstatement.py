@@ -39,8 +39,8 @@ class Reinstatement:
     """What a restore takes from an earlier version of the log.
 
     Attributes:
-        version: That version.
-        cuts: The partitions whose rows from ``drop`` to ``end`` it supplies. The others are only truncated.
+        version: The earlier Delta version of the log.
+        cuts: The partitions that get their rows from ``drop`` to ``end`` back. Other partitions are only truncated.
         is_undo: The log returns to that version as a whole, with the records that were not merged yet.
     """
 
@@ -59,7 +59,7 @@ class Reinstatement:
         return rows.unionByName(dated.drop("original"))
 
     def read_positions(self, log: TopicLog) -> DataFrame:
-        """Read the ``partition``, ``offset`` and ``epoch`` of those records, which identify them across restores."""
+        """Read each returning record's ``partition``, ``offset`` and ``epoch``, which identify it across restores."""
         return self._read_all(log).filter("control IS NULL").select("partition", "offset", "epoch")
 
     def read_tails(self, log: TopicLog) -> dict[int, Tail]:
@@ -99,7 +99,7 @@ class Reinstatement:
 def find_reinstatement(
     log: TopicLog, target: RestoreTarget, cuts: Mapping[int, Truncation], end: LogEnd, version: int | None
 ) -> Reinstatement | None:
-    """Plan to take the target's log from the newest version that has it. Return None if none is readable.
+    """Find the newest readable version of the log that still has the target's records, and plan their return.
 
     Args:
         cuts: What the restore would do with the current log alone.

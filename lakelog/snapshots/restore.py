@@ -186,9 +186,9 @@ def finish(
     appends: Appends | None = None,
     target: Progress | None = None,
 ) -> None:
-    """Finish a pending restore. Several processes can run this concurrently. ``appends`` are those at ``end``.
+    """Finish a pending restore. Several processes can run this concurrently.
 
-    ``target`` is the merge progress of the state to restore, if the caller has read it.
+    To save reads, a caller may pass the log's ``appends`` as of ``end``, and the merge progress of the ``target``.
 
     Raises:
         Damaged: the snapshot's files were removed.

@@ -103,7 +103,7 @@ def test_warnings_about_appended_files(expect):
 
 
 @pytest.mark.long
-def test_rule_that_standard_input_fails(expect, cli, tmp_path):
+def test_append_from_standard_input_warns_of_a_failed_rule(expect, cli, tmp_path):
     rule = {"type": "expect_column_values_to_not_be_null", "severity": "warning", "kwargs": {"column": "item"}}
     Path("suites/t").mkdir(parents=True)
     write("suites/t/append.json", {"name": "t.append", "expectations": [rule]})

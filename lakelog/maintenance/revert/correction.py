@@ -1,8 +1,8 @@
-"""Give a corrected file the place of the reverted one, so that it does not undo the loads that came after that.
+"""Give a corrected file the place of the reverted file, so that the correction does not undo later loads.
 
-Its records get new offsets, like any others. So those that a later load would have replaced are left out, and one that
-only partial updates followed sets just the columns that they did not. A source's late file takes its place in the same
-way.
+The corrected records get new offsets, and could therefore beat newer data. To prevent that, a record is left out if a
+later load would have replaced it. If only partial updates followed, the record sets just the columns that the updates
+did not set. A source's late file takes its place in the same way.
 """
 
 from __future__ import annotations
@@ -57,17 +57,17 @@ LATE_FILE = "is older than files that were loaded before it, so records of keys 
 
 @dataclass(frozen=True)
 class Correction:
-    """Corrected files, and what came after the reverted ones.
+    """Corrected files, and the loads that followed the reverted files.
 
     Attributes:
         paths: The unquoted paths of the corrected files.
         later: The records that rank after them.
         earlier: The other records.
         has_later_dump: A dump followed. It stands for every key, also those for which it appended nothing.
-        is_known: The log still has all loads from the reverted one on. Otherwise ``later`` has whatever may be later.
+        is_known: The log still has every load since the reverted file. Otherwise ``later`` has all that may be later.
         is_from_source: A source loads the file, and so it is the entire input.
         reused: A path that was loaded again before the revert, so that the file may also be new data.
-        placement: Set for a late file, which corrects no reverted one.
+        placement: Set for a late file, which corrects no reverted file.
         gaps: The offsets below each log start that may have held later loads.
     """
 
@@ -83,7 +83,7 @@ class Correction:
 
     @property
     def starts(self) -> dict[int, int]:
-        """The first later offset of each partition that has one."""
+        """The offset of the first later record, for each partition that has later records."""
         return {part.partition: part.first for part in sorted(self.later, key=lambda part: -part.first)}
 
     def has_gap(self) -> Column:
@@ -91,11 +91,11 @@ class Correction:
         return F.col("partition").isin([gap.partition for gap in self.gaps])
 
     def assume_gaps_are_later(self) -> Correction:
-        """Return the correction in which every record of a gap counts as a later one."""
+        """Return a correction that treats every record in the ``gaps`` as newer than the corrected files."""
         return replace(self, later=[*self.later, *self.gaps], is_known=False)
 
     def is_later(self) -> Column:
-        """Test whether a row's ``partition`` and ``offset`` are those of a later record."""
+        """Test, by its ``partition`` and ``offset``, whether a row ranks after the corrected files."""
         starts = self.starts
         # These are corrections of files before the reverted one.
         between = [
@@ -112,7 +112,7 @@ def find_correction(
 ) -> Correction | None:
     """Find the reverted files among these files or below these directories. Return None if nothing followed them.
 
-    ``paths`` may be patterns. ``token`` is that of a source which knows that its one file is a correction.
+    ``paths`` may be patterns. A source passes its ``token`` if it knows that its single file is a correction.
     With ``is_new``, a file whose path was loaded again before the revert is new data.
 
     Raises:
@@ -171,7 +171,7 @@ def _list_gaps(order: LoadOrder, end: LogEnd, since: Place) -> list[OffsetRange]
 def _place_late_file(
     order: LoadOrder, end: LogEnd, paths: Sequence[str], source: str, placement: Placement
 ) -> Correction | None:
-    """Describe a file that belongs before others of its source, and before what other writers appended since those."""
+    """Treat a late file as a correction that ranks before the source's newer files, and before all appends since."""
     keys = set(placement.later)
     appends = order.appends
     is_lost = any(
@@ -293,7 +293,10 @@ def _select_corrected(rows: DataFrame, correction: Correction) -> DataFrame:
 def _decide_fates(
     log: TopicLog, records: DataFrame, correction: Correction, current: DataFrame, end: LogEnd
 ) -> DataFrame:
-    """Return the ``fate`` of each ``row_order`` that has one, and the columns ``overridden`` by later updates."""
+    """Decide the ``fate`` of each corrected record that cannot be appended as it is, by its ``row_order``.
+
+    ``overridden`` lists the columns that later partial updates have set.
+    """
     own = records.select(
         *KEY,
         "row_order",

@@ -1,4 +1,4 @@
-"""List the whole dumps in a log: those that were compared with every key, and whose differences were all appended."""
+"""List the whole dumps in a log. A whole dump was compared with every key, and all its differences were appended."""
 
 from __future__ import annotations
 

@@ -63,7 +63,7 @@ class LoadOrder:
         return parts
 
     def _find_place(self, part: Part, earlier: Sequence[Part]) -> Place:
-        """Return a part's own place, unless its ledger entry names a file that it went before."""
+        """Return a part's place in the load order. A late file goes just before the file that its entry names."""
         for entry in self.appends.get_entries(part.load.id)[:1]:
             if entry.placed_before is not None:
                 for other in earlier:
@@ -99,7 +99,7 @@ class LoadOrder:
                 yield Part(load, only, Place(index, 0), Place(index, 0), ranges)
 
     def _corrects(self, part: Part, earlier: Part) -> bool:
-        """Return whether a file was appended after the revert of an earlier one."""
+        """Return whether ``earlier`` was reverted, and ``part`` was appended after the revert."""
         new = self.appends.batches[part.load.id][0]
         old = self.appends.batches[earlier.load.id]
         reverted_at = min((revert["at"] for row in old for revert in row.reverts), default=0)

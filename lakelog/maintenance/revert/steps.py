@@ -5,7 +5,7 @@
 3. In one commit to the log, turn those records into holes, put back the returning rows that compaction had removed,
    update the ledger, start a new epoch at the load's first offset, and close the intent.
 
-The log is unchanged until the last step, so any process can compute the first one again. A revert that only
+The log is unchanged until the last step, so any process can compute the first step again. A revert that only
 changes the ledger has only the last step.
 """
 
@@ -123,7 +123,7 @@ def _select_records(stored: DataFrame, target: Target) -> DataFrame:
 
 
 def _move_to_next_epoch(progress: Progress, end: LogEnd, target: Target) -> Progress:
-    """Give the merged offsets the epoch that they will be in. The snapshot id then differs from the one before."""
+    """Label the merged offsets with the epoch that the revert starts, so that the table gets a new snapshot id."""
     firsts = target.firsts
     marks = {
         index: replace(mark, epoch=end.epoch + 1) if index in firsts and mark.offset >= firsts[index] else mark
@@ -133,7 +133,10 @@ def _move_to_next_epoch(progress: Progress, end: LogEnd, target: Target) -> Prog
 
 
 def _snapshot_if_needed(log: TopicLog, intent: Intent, end: LogEnd, *, now: int) -> None:
-    """Snapshot the reverted table if the log is truncated, because the snapshots that cover that may have the load."""
+    """Snapshot the reverted table if the log is truncated.
+
+    A rebuild of such a topic starts from a snapshot, and the existing snapshots may contain the reverted load.
+    """
     if end.needs_snapshot and (progress := read_progress(log, from_rows=True)).restore == intent.id:
         note = "taken by a revert"
         take.take_snapshot(log, progress, progress.version or 0, end, name=None, keep=None, note=note, now=now)

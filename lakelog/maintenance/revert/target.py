@@ -33,7 +33,7 @@ class Target:
     """What a revert removes.
 
     Attributes:
-        ranges: The chosen ranges that are not reverted yet, and those that only stayed for a chosen dump.
+        ranges: The chosen ranges that are not reverted yet, and the ranges kept only for a chosen dump (see `kept`).
         rows: Their batch rows.
         later_dumps: The other whole dumps that followed any of them.
     """

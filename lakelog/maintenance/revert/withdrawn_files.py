@@ -25,7 +25,7 @@ def get_path(file: LedgerRow) -> str:
 
 
 def choose(log: TopicLog, end: LogEnd, names: Sequence[str]) -> dict[str, list[LedgerRow]]:
-    """Return the withdrawn entries for each name that means such files, and no load in the log.
+    """Return the ledger entries for each name that refers to withdrawn files rather than to a load in the log.
 
     Raises:
         InvalidRequest: A name matches several files.

@@ -1,4 +1,4 @@
-"""What a directory source says when it cannot decide. No remedy needs write access to the directory."""
+"""The messages of a directory source that needs the user's decision. No remedy needs write access to the directory."""
 
 from __future__ import annotations
 
@@ -62,13 +62,13 @@ def describe_wait(done_file: str) -> str:
 
 
 def describe_missing_parts(count: int, previous: str, expected: int) -> str:
-    """Say why a dump that has fewer parts than the one before it waits."""
+    """Explain that a dump waits because it has fewer parts than the previous dump."""
     setting = locate_source_option("done_file", "")
     return f"it has {format_count(count, 'part')}, and {previous} had {expected}; to load it as it is, set {setting}"
 
 
 def describe_late_dump(name: str, newer: str, *, by_name: bool) -> str:
-    """Describe the hazard of a dump that seems older than a loaded one, by its name or else its modification time."""
+    """Describe the hazard of a dump that seems older than a loaded dump, by its name or its modification time."""
     return (
         f"The dump {name} arrived after {newer}, and replaces its rows. To skip older dumps, set"
         f" {_locate_order(NAME if by_name else MODIFIED)}; if this one is loaded, sync {newer} again. If the last dump"
@@ -77,7 +77,7 @@ def describe_late_dump(name: str, newer: str, *, by_name: bool) -> str:
 
 
 def describe_equal_dump(name: str, original: str) -> Hazard:
-    """Describe the hazard of a dump that equals an earlier one, and whose name does not say which is newer."""
+    """Describe the hazard of two dumps with the same content, whose names do not say which dump is newer."""
     return Hazard(
         f"The dump {_describe_copy(name, original)} If it is a new dump, set {_spell_order(ARRIVAL)}.",
         exclude=list_exclude(name),
@@ -85,7 +85,7 @@ def describe_equal_dump(name: str, original: str) -> Hazard:
 
 
 def describe_equal_changes(name: str, original: str) -> Hazard:
-    """Describe the hazard of a file that equals an earlier one, but is named like a delivery of its own."""
+    """Describe the hazard of a file that repeats an earlier file's content, but is named like a new delivery."""
     return Hazard(
         f"{_describe_copy(name, original)} If a higher number always means new changes, set {_spell_order(NAME)}."
         f" If every new name does, set {_spell_order(MODIFIED)}.",
@@ -143,7 +143,8 @@ def describe_mistyped_date(name: str, *, is_placed: bool) -> str:
 def advise_on_mass_deletes(topic: str, allowed_hazards: Sequence[str], *, is_empty: bool) -> str:
     """Say how to accept all dumps of a table that often loses most of its rows.
 
-    A table that empties has few rows at times, so it needs the ratio too. The hazards that it allows stay allowed.
+    A table that is sometimes empty is also sometimes nearly empty, so the advice for an empty dump lifts the delete
+    ratio too. The command repeats ``allowed_hazards``, because it replaces the whole setting.
     """
     settings = {"sync.max.delete.ratio": "1"}
     condition = "dumps often drop this many rows"
@@ -156,7 +157,7 @@ def advise_on_mass_deletes(topic: str, allowed_hazards: Sequence[str], *, is_emp
 
 
 def build_parts_error(topic: str, name: str, reason: str, counts: Mapping[str, int]) -> Refused:
-    """Build the error for a mass delete by a file that shares no keys with the others of its date."""
+    """Build the error for a mass delete by a file that shares no keys with the other files of the same date."""
     return Refused(
         f"{topic}: {reason} As a whole dump, {name} would delete {format_count(counts['deleted'], 'row')}.",
         effect=NOTHING_WRITTEN,

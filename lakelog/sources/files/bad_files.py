@@ -51,7 +51,7 @@ def hash_settings(topic: Topic, source: DirectorySettings) -> str:
 
 
 def is_input_error(error: LakelogError) -> bool:
-    """Return whether an append failed because of what it read, so that another file may load."""
+    """Return whether a file's content made the append fail, in which case other files may still load."""
     return isinstance(error, InvalidRecords) or error.name in (InvalidRequest.name, "GATE_FAILED", "SYNC_UNCONFIRMED")
 
 

@@ -55,7 +55,7 @@ class BatchLimit:
         return count_cores(self._spark) / BATCH_CORES
 
     def admits(self, batch: Sequence[File], file: File) -> bool:
-        """Return whether a file can join others in one append."""
+        """Return whether the batch stays within its limits of files and bytes if this file is added."""
         size = sum(member.size for member in batch) + file.size
         scale = max((len(batch) + 1) / BATCH_FILES, size / BATCH_BYTES)
         return len(batch) < MAX_BATCH_FILES and (scale <= 1 or scale <= self._scale)
@@ -139,8 +139,8 @@ def _identify_layout(file: File, form: str, settings: CsvSettings, contents: Con
 def split_batch(paths: Sequence[str], culprits: Iterable[str]) -> list[slice]:
     """Split a batch that could not be appended, so that the files at fault go alone.
 
-    If none is known, the first file does, because an error in the columns or the settings concerns every file. The
-    files after the last one are halved, so that finding many culprits does not take quadratic time.
+    If no culprit is known, the first file goes alone, because an error in the columns or the settings concerns every
+    file. The files after the last culprit are halved, so that finding many culprits does not take quadratic time.
     """
     named = set(map(FileIndex(paths).find, culprits))
     alone = [index for index, path in enumerate(paths) if path in named] or [0]

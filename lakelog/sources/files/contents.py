@@ -13,7 +13,7 @@ MAX_HEADS = 2000
 
 
 class Contents:
-    """What one plan and its appends have learned about the files' bytes."""
+    """A cache of file digests, shared by one plan and its appends."""
 
     def __init__(self) -> None:
         self._fingerprint = functools.lru_cache(MAX_HEADS)(fingerprint_file)
@@ -24,11 +24,11 @@ class Contents:
         return self._fingerprint(file).digest
 
     def hash_start(self, file: File, size: int) -> str:
-        """Return the digest that a file had when it was ``size`` bytes long, if it has only grown since."""
+        """Return the digest of a file's first ``size`` bytes, which shows whether a loaded file has only grown."""
         return self._fingerprint(file, size).digest
 
     def hash_unpacked(self, file: File) -> Unpacked | None:
-        """Describe what a compressed file holds. None for a damaged one, and without a read for any other file."""
+        """Return the size and digest of the uncompressed content, or None if the file is damaged or not compressed."""
         return self._hash_unpacked(file) if get_codec(file.name) else None
 
     def read_head(self, file: File) -> bytes:

@@ -22,14 +22,17 @@ UNCLEAR = "unclear"
 
 
 class Match(NamedTuple):
-    """An earlier file with the same content, and what the names and times say about that."""
+    """An earlier file with the same content as a new file, and the verdict on whether the new file is a mere copy."""
 
     original: LedgerEntry
     verdict: str
 
 
 class Originals:
-    """The files that a new one may repeat. A new file is read only if it is compressed or has the size of another."""
+    """An index of earlier files by content, for recognizing copies.
+
+    A new file is read only if it is compressed or has the same size as another file.
+    """
 
     def __init__(
         self,
@@ -41,7 +44,7 @@ class Originals:
         contents: Contents,
         are_dumps: bool,
     ) -> None:
-        """Index the ``loaded`` files, oldest first. ``present`` has the ledger keys of those that are still there."""
+        """Index the ``loaded`` files, oldest first. ``present`` has the ledger keys of files still in the folder."""
         self._present = set(present)
         self._order = order
         self._contents = contents
@@ -61,7 +64,7 @@ class Originals:
             self._index(entry)
 
     def match(self, file: File, delivery: Delivery) -> Match | None:
-        """Find the file that a new one was made from, or else the newest with its content."""
+        """Find the loaded file that was moved to this name, or else judge the earlier files with the same content."""
         new = self._describe(file, delivery)
         if new is None:
             return None
@@ -103,7 +106,10 @@ class Originals:
         return self._order.get_day(entry.delivery) is not None
 
     def _judge(self, equal: Sequence[LedgerEntry], new: LedgerEntry) -> Match:
-        """Judge a file that was not moved by the names of the ``equal`` ones, newest first."""
+        """Decide from the names whether a file was sent again or is a new delivery.
+
+        ``equal`` has the earlier files with the same content, newest first.
+        """
         for old in equal:
             if _is_named_after(new.name, old.name) and not self._order.is_same_series(old.name, new.name):
                 return Match(old, RESENT)

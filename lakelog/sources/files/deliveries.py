@@ -40,7 +40,7 @@ EXCLUDED = "matches exclude"
 
 
 class Delivery(NamedTuple):
-    """What loads as a whole: one file, or the parts of a dump, whose ``name`` is then a pattern such as ``day1/*``."""
+    """The unit of loading: one file, or all parts of a dump, whose ``name`` is then a pattern such as ``day1/*``."""
 
     name: str
     files: Sequence[File]
@@ -215,7 +215,7 @@ def _list_folders(name: str) -> list[str]:
 
 
 def _find_marker(dump: str, markers: Mapping[str, File]) -> File | None:
-    """Find the marker in a dump's folder. Spark writes that of a partition, such as day=2026-05-06, above it."""
+    """Find the marker that completes a dump. For a folder such as day=2026-05-06, Spark writes it in the parent."""
     folder = posixpath.dirname(dump)
     while folder not in markers and "=" in posixpath.basename(folder):
         folder = posixpath.dirname(folder)
@@ -240,9 +240,9 @@ def _is_upload_of_part(source: DirectorySettings, name: str) -> bool:
 
 
 def _name_dump(source: DirectorySettings, name: str, marked: Collection[str], series: Collection[str]) -> str:
-    """Name the dump that a file is a part of, or return its own name if it is a whole one.
+    """Return the name of the dump that a file is a part of. A file that is a whole dump keeps its own name.
 
-    ``marked`` are the folders with a marker, and ``series`` those of the folders that are known to hold one dump each.
+    ``marked`` are the folders with a marker, and ``series`` the name series in which each folder holds one dump.
     """
     if source.parts_by_date and has_date(name):
         return _name_date(name)

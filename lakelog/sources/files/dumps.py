@@ -1,4 +1,4 @@
-"""Recognize files that each hold a whole table. Appending those leaves the rows live that a later file lacks."""
+"""Recognize files that each hold a whole table. Appended as changes, such files would never delete a missing row."""
 
 from __future__ import annotations
 
@@ -61,9 +61,9 @@ def _describe_last_dates(files: Sequence[File], options: FileOptions, keys: Sequ
 
 
 def find_first_dump(topic: Topic, files: Sequence[File], loaded: int, options: FileOptions) -> str | None:
-    """Describe the first new file that looks like a dump, unless an earlier run has seen one.
+    """Describe the first new file that looks like a dump, unless an earlier run has already reported a dump.
 
-    ``files`` are in load order, and the first ``loaded`` of them are in the log. Call this before the others are.
+    ``files`` are in load order, and the first ``loaded`` of them are in the log. Call this before loading the rest.
     """
     keys = list_names("key", topic.types.key)
     # Only the last two loaded files are compared again, to tell whether an earlier run has reported them.
@@ -96,7 +96,7 @@ def compare_with_topic(topic: Topic, file: File, options: FileOptions, *, is_ove
 
 
 def read_keys(file: File, options: FileOptions, keys: Sequence[str], limit: int = MAX_ROWS) -> Keys:
-    """Return the keys of a file's first rows as text. Loading the file reports why it is unreadable, if it is."""
+    """Return the keys of a file's first rows as text. An unreadable file has no keys; its load reports the error."""
     with contextlib.suppress(LakelogError):
         rows = read_rows(file, options, keys, limit).rename(options.aliases).rows
         names = {fold_name(name): name for row in rows[:1] for name in row}

@@ -80,7 +80,7 @@ class Position(NamedTuple):
 
 
 class _ParsedName(NamedTuple):
-    """A `Position` with the date under each reading that gives a valid one.
+    """A `Position` whose date is undecided: it has a date for each valid reading, such as day first or month first.
 
     Attributes:
         has_time: A time of day follows the date.
@@ -110,12 +110,12 @@ def strip_codec(name: str) -> str:
 
 
 def get_stem(name: str) -> str:
-    """Return a name without its extension and that of its compression."""
+    """Return a name without the extensions of its format and its compression: ``a`` for ``a.csv.gz``."""
     return re.sub(r"\.[A-Za-z]\w*$", "", strip_codec(name))
 
 
 def get_series(name: str) -> str:
-    """Return what a name shares with those of its series."""
+    """Return the pattern that names share if they differ only in dates and numbers, like day1.csv and day2.csv."""
     return _parse_name(name).series
 
 
@@ -154,7 +154,7 @@ def _parse_name(name: str) -> _ParsedName:
 
 
 def _find_date(text: str, start: int) -> re.Match[str] | None:
-    """Find the valid date that comes first in `DATES`, unless it takes its digits from a likelier one.
+    """Find a valid date by the first matching pattern of `DATES`, unless it overlaps a likelier date.
 
     In ``01-14-2026_09-15-00``, the year and the time of day also look like a date.
     """
@@ -165,7 +165,7 @@ def _find_date(text: str, start: int) -> re.Match[str] | None:
 
 
 def _is_likelier(rival: re.Match[str], date: re.Match[str]) -> bool:
-    """Return whether a whole date that ends inside another is the real one, judging by their separators."""
+    """Return whether ``rival``, which starts earlier and overlaps ``date``, is the real date. The separators decide."""
     if not (rival.start() < date.start() < rival.end() and all(rival.groups())):
         return False
     gaps = set(re.findall("[-_. /]", date[0]))
@@ -341,7 +341,7 @@ class NameOrder:
         return precedes_any
 
     def sort(self, names: Iterable[str]) -> list[str]:
-        """Sort by name. Then let dated names change places by their dates, and random ones by modification time."""
+        """Sort by name, then reorder the dated names by date, and the random names by modification time."""
         ordered = sort_paths(names)
         if self._file_order == MODIFIED or (self.is_random and self._file_order is None):
             ordered = _sort_some(ordered, lambda name: None if name in self.positions else self._times[name])
@@ -366,13 +366,16 @@ class NameOrder:
         return sorted(names, key=lambda name: self._times[name] >= limit)
 
     def _rank_dated(self, name: str, rank: int) -> tuple[Any, ...]:
-        """Rank by date. Of one day's names that differ only in a random id, the one written last is the newest."""
+        """Rank by date. Files of the same day that differ only in a random id rank by modification time."""
         position = self.positions[name]
         is_random = self._parsed[name].random_word and not position.numbers
         return position.day, self._times[name] if is_random else 0, rank
 
     def find_ambiguity(self, new: Iterable[str]) -> Ambiguity | None:
-        """Find a new name that another reading would move, unless the modification times confirm the usual one."""
+        """Find two files whose order depends on how their dates are read, such as day first or month first.
+
+        The order is not in doubt if the modification times agree with the usual reading.
+        """
         for name in new:
             parsed = self._parsed[name]
             readings = self._readings.get(parsed.series, [])
@@ -396,6 +399,6 @@ def _may_be_newer(first: str, second: str) -> bool:
 
 
 def _sort_some(names: Sequence[str], get_key: Callable[[str], Any]) -> list[str]:
-    """Sort the names that have a key among themselves, and leave the others where they are."""
+    """Sort the names that have a sort key among themselves. A name without a key keeps its index."""
     keyed = iter(sorted((name for name in names if get_key(name) is not None), key=get_key))
     return [name if get_key(name) is None else next(keyed) for name in names]

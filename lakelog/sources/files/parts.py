@@ -35,7 +35,10 @@ def explain_mass_delete(
     keys: Sequence[str],
     allowed_hazards: Sequence[str],
 ) -> LakelogError:
-    """Return the error for an unconfirmed dump, with a remedy that lasts. ``files`` are all those of its source."""
+    """Return the error for an unconfirmed dump, with advice that also covers future dumps.
+
+    ``files`` are all the files of the source, among which the dump may have further parts.
+    """
     counts = error.details["counts"]
     first = dump.files[0]
     others = [file for file in files if file not in dump.files]
@@ -52,7 +55,10 @@ def explain_mass_delete(
 
 
 def _describe_parts(source: DirectorySettings, file: File, others: Sequence[File], keys: Sequence[str]) -> str | None:
-    """Describe files of one date if no key is in two of them, unless the source says what they are."""
+    """Say that files with the same date look like parts of one dump, because they share no keys.
+
+    Return None if they do share a key, or if the source sets ``parts_by_date``.
+    """
     if source.parts_by_date is not None or not others:
         return None
     options = FileOptions.of(**source.files)

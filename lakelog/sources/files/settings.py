@@ -31,19 +31,19 @@ class DirectorySettings(Source):
 
     Attributes:
         name: The source's name in the ledger; defaults to its path. A named source can be moved.
-        pattern: A shell pattern for the file names to include. One with a slash is for their relative paths.
+        pattern: A shell pattern for the file names to include. A pattern with a slash matches relative paths.
         recursive: Include subdirectories, except symbolic links. A file's name is then its relative path.
         files: The `FILE_OPTIONS` that are set.
         decode: How to decode files of messages, as in `Topic.append`.
-        sync: Each file is a full dump, as in `Topic.sync`. With None, a run warns if the first files look like that.
+        sync: Each file is a full dump, as in `Topic.sync`. With None, a run warns if the first files look like dumps.
         declared: The ledger keys of all the topic's sources, if this one is from lakelog.toml.
         exclude: Shell patterns for the files to pass over.
         file_order: What decides which file is newer, one of `FILE_ORDERS`. With `AUTO`, the names do, and a file that
             arrives out of order is a hazard. None is the same, except that changes without an ordering column load in
             the order of their arrival, with a warning.
         done_file: The name of the file that completes a dump in parts, or "" if the sender writes none.
-        parts_by_date: With ``sync``, all files whose names have the same date are one dump. With None, an error says so
-            if they look like that.
+        parts_by_date: With ``sync``, all files whose names have the same date are one dump. With None, an error
+            suggests this option if such files share no keys.
         starting_after: The first load skips the files up to this one. "" states that it skips none.
     """
 

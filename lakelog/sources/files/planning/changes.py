@@ -45,7 +45,7 @@ class ChangePlanner(Planner):
                     self.plan.warnings[second] = advice.describe_arrival(second, f"seems older than {first}")
 
     def _place(self, delivery: Delivery) -> Load:
-        """Place a file by what the ledger has under its name."""
+        """Place a file as a correction, a rewrite, a retry or a new file, by the ledger's entry for its name."""
         name = delivery.files[0].name
         entry = self.entries.get(name)
         previous = self._find_previous(name)
@@ -140,7 +140,7 @@ class ChangePlanner(Planner):
         return Load(delivery, placement=Placement(tuple(entry.key for entry in later), hazard, is_certain))
 
     def _warn_of_arrival(self, name: str, later: Sequence[LedgerEntry], match: copies.Match | None) -> None:
-        """Warn of a file that is late, or that repeats one which others may have followed."""
+        """Warn that a file may overwrite newer changes, because it is late or repeats an earlier file."""
         if later:
             self.plan.warnings[name] = advice.describe_arrival(name, f"arrived after {later[0].name}")
         elif match and not match.original.is_empty:

@@ -1,4 +1,4 @@
-"""Plan full dumps. One loads only if it is complete and no newer one is loaded."""
+"""Plan full dumps. A dump loads only if it is complete and no newer dump has been loaded."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class DumpPlanner(Planner):
         return False
 
     def _find_newer_dump(self, dump: Delivery) -> str | None:
-        """Name a loaded dump that certainly makes this one obsolete."""
+        """Name a loaded dump that is certainly newer than ``dump``, and so makes it obsolete."""
         previous = self._find_previous(dump.name)
         if self.policy is Policy.ARRIVAL or (previous and previous.reverted and not previous.unplaced):
             return None
@@ -68,7 +68,10 @@ class DumpPlanner(Planner):
         return None
 
     def _explain_missing_parts(self, dump: Delivery, marker: File | None) -> str | None:
-        """Say that a date has fewer parts than the one before, unless its size or a new marker shows it to be whole."""
+        """Explain why a dump waits if it has fewer parts than the previous dump.
+
+        The dump counts as complete anyway if it has nearly as many bytes, or if a marker followed its parts.
+        """
         if not (self.source.done_file and is_dump_of_date(self.source, dump)):
             return None
         if marker and marker.modified >= dump.modified:

@@ -81,7 +81,7 @@ def _list_void_reasons(entries: Mapping[str, LedgerEntry]) -> set[str]:
 
 
 def _is_appended(file: File, entry: LedgerEntry, contents: Contents) -> bool:
-    """Return whether a file is the one in the ledger. It is read only if its size and mtime leave doubt."""
+    """Return whether a file still matches its ledger entry. The file is read only if its size and mtime leave doubt."""
     is_settled = file.modified // 1_000_000 < entry.taken_ms - MTIME_TOLERANCE_MS
     if is_settled and (file.size, file.modified) == (entry.size, entry.modified):
         return True

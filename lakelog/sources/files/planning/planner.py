@@ -63,7 +63,7 @@ class Planner(ABC):
         self.matches: dict[str, copies.Match] = {}
 
     def add_loads(self, inventory: Inventory, *, find_copies: bool) -> None:
-        """Leave out what is outdated, a copy or incomplete, and give the rest its place."""
+        """Add a load to the plan for each new delivery that is not outdated, incomplete or a copy."""
         if self.policy is Policy.STRICT and (
             ambiguity := self.order.find_ambiguity(delivery.name for delivery in self.new)
         ):
@@ -98,7 +98,7 @@ class Planner(ABC):
 
     @abstractmethod
     def _place(self, delivery: Delivery, /) -> Load:
-        """Find the place of a delivery among the loaded ones."""
+        """Decide where a new delivery belongs in the order of the loaded deliveries."""
 
     def _warn_of_mistyped_dates(self, deliveries: Sequence[Delivery]) -> None:
         for name in self.mistyped.intersection(delivery.name for delivery in deliveries):
@@ -128,7 +128,7 @@ class Planner(ABC):
         }
 
     def _drop_copies(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
-        """Mark the deliveries that only repeat another, and return the others."""
+        """Mark each delivery that is a copy of an earlier delivery as skipped, and return the remaining deliveries."""
         names = {delivery.name for delivery in deliveries}
         outdated = [entry for entry in (*self.history, *self.plan.obsolete) if entry.skipped.startswith(OUTDATED)]
         originals = copies.Originals(
@@ -188,7 +188,7 @@ class Planner(ABC):
         return bool(day and new_day and (day - max(new_day, as_datetime(entry.taken_ms).date())).days >= MISTYPED_DAYS)
 
     def _list_loaded_after(self, first: LedgerEntry) -> list[LedgerEntry]:
-        """List the files that were loaded after an entry was written, except those that are older by their names."""
+        """List the files that were loaded after ``first``, except files whose names show that they are older."""
         after = itertools.takewhile(lambda entry: entry is not first, reversed(self.history))
         return [
             entry
@@ -206,7 +206,7 @@ class Planner(ABC):
         return any(other.revision < entry.revision and not (other.skipped or other.reverted) for other in earlier)
 
     def _is_next_under_name(self, previous: LedgerEntry) -> bool:
-        """Return whether new content under a name is the next delivery, as opposed to an edit of an old one."""
+        """Return whether new content under a loaded name is the next delivery, rather than an edit of the old file."""
         if self.source.stated_order in (ARRIVAL, MODIFIED):
             return True
         if previous.name in self.order.positions:

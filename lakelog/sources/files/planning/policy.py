@@ -1,4 +1,4 @@
-"""Resolve a source's settings to what decides which of its files is the newest."""
+"""Choose the policy that orders a source's files, from its settings and the topic's ordering rule."""
 
 from __future__ import annotations
 
