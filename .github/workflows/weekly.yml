@@ -44,5 +44,7 @@ jobs:
           java-version: "17"
       - run: sudo apt-get update && sudo apt-get install -y postgresql mariadb-server
       - run: conda create -y -p /tmp/pg18 -c conda-forge postgresql=18 && echo PG18_BIN=/tmp/pg18/bin >> $GITHUB_ENV
+      - run: conda create -y -p /tmp/minio -c conda-forge minio-server && sudo ln -s /tmp/minio/bin/minio /usr/local/bin/
+      - run: npm install --global azurite
       - run: pip install -e '.[test]'
       - run: ${{ matrix.command }}
