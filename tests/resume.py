@@ -6,12 +6,15 @@ stops at the first failure, and ``--last-failed`` does not know which tests have
 
 import json
 import random
+import subprocess
 import time
 from collections import Counter
 from datetime import timedelta
 from pathlib import Path
 
 import pytest
+
+from tests.changes import count_changed_lines
 
 # A test has the worst outcome of its setup, call and teardown.
 OUTCOMES = ("failed", "skipped", "passed")
@@ -23,9 +26,12 @@ def pytest_addoption(parser):
     group.addoption("--budget", metavar="MINUTES", type=float, help="Start no test after this time. 0 only reports.")
     group.addoption("--repeat", choices=["failed", "skipped"], help="Run only the tests with this result in FILE.")
     group.addoption("--sample", metavar="SEED", help="Shuffle the files, and pass if the tests that fit the budget do.")
+    group.addoption("--since", metavar="COMMIT", help="Start the sample with the packages that changed since COMMIT.")
 
 
 def pytest_configure(config):
+    if config.option.since and not config.option.sample:
+        raise pytest.UsageError("--since needs --sample=SEED.")
     if config.option.resume:
         config.pluginmanager.register(Journal(config))
     elif config.option.budget is not None or config.option.repeat or config.option.sample:
@@ -50,6 +56,11 @@ class Journal:
         self.results = {result["test"]: result for result in map(json.loads, self.file.read_text().splitlines())}
         # A worker that replaces a crashed one must select the same tests as the others did.
         self.start = {"time": time.time(), "outcomes": {test: item["outcome"] for test, item in self.results.items()}}
+        since = self.options.since
+        try:
+            self.start["changes"] = dict(count_changed_lines(config.rootpath, since)) if since else {}
+        except subprocess.CalledProcessError as error:
+            raise pytest.UsageError(f"--since={since}: {error.stderr}") from error
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_configure_node(self, node):
@@ -66,9 +77,14 @@ class Journal:
             config.workeroutput["selected"] = self.selected
         config.hook.pytest_deselected(items=[item for item in items if not self.is_due(item)])
         items[:] = filter(self.is_due, items)
-        if seed := self.options.sample:
+        if self.options.sample:
             # A file's tests stay together, because they share fixtures.
-            items.sort(key=lambda item: random.Random(seed + item.nodeid.partition("::")[0]).random())
+            items.sort(key=lambda item: self.draw_place(item.nodeid.partition("::")[0]))
+
+    def draw_place(self, file):
+        """Shuffle the files, with the tests of changed code first. More changed lines make an early place likelier."""
+        lines = sum(count for prefix, count in self.start["changes"].items() if file.startswith(prefix))
+        return not lines, random.Random(self.options.sample + file).expovariate(lines or 1)
 
     def is_due(self, item):
         return self.options.budget != 0 and self.start["outcomes"].get(item.nodeid) == self.options.repeat

@@ -13,6 +13,8 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
       - uses: actions/setup-python@v5
         with:
           python-version: "3.11"
@@ -21,3 +23,5 @@ jobs:
           distribution: temurin
           java-version: "17"
       - run: .ci/run
+        env:
+          CI_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}

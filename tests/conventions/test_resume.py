@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from tests.changes import ELSEWHERE, locate_tests
 from tests.conventions.modules import ROOT
 
 SUITE = """
@@ -34,6 +35,27 @@ def test_the_seed_chooses_a_sample_which_fails_only_if_a_test_does(tmp_path):
         piece = run_piece(tmp_path, f"--sample={seed}", "--budget=1e-9")
         assert piece.returncode == code and f"{summary}, 1 to go" in piece.stdout
         (tmp_path / "log").unlink()
+
+
+def test_a_sample_starts_with_the_package_that_changed(tmp_path):
+    for package in ("latest", "log"):
+        for file in (f"lakelog/{package}/code.py", f"tests/{package}/test_{package}.py"):
+            (tmp_path / file).parent.mkdir(parents=True)
+            (tmp_path / file).write_text("def test_it(): pass")
+    for package in ("latest", "log"):
+        before = subprocess.check_output("git init -q && git add . && git write-tree", shell=True, cwd=tmp_path)
+        (tmp_path / f"lakelog/{package}/code.py").write_text("")
+        assert run_piece(tmp_path, "--sample=a", f"--since={before.decode().strip()}", "--budget=1e-9").returncode == 0
+        (result,) = (tmp_path / "log").read_text().splitlines()
+        assert f"tests/{package}/" in result
+        (tmp_path / "log").unlink()
+
+
+def test_each_package_leads_to_tests_that_exist():
+    modules = [file.relative_to(ROOT).as_posix() for file in ROOT.glob("lakelog/*/**/*.py")]
+    assert all((ROOT / package).is_dir() for package in ELSEWHERE)
+    for prefix in {prefix for module in modules for prefix in locate_tests(module)}:
+        assert list(ROOT.glob(f"{prefix}*.py")) or list(ROOT.glob(f"{prefix}/test_*.py")), prefix
 
 
 def test_an_interrupted_sample_does_not_pass(tmp_path):
