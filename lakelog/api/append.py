@@ -22,6 +22,7 @@ from lakelog.ingest.sharing import MustSplit
 from lakelog.ingest.staging import hazards
 from lakelog.ingest.staging.spark import Batch
 from lakelog.latest import adopted_keys, redelivery, revivals
+from lakelog.latest.erased_records import ErasureRule
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.latest.key_updates import flag_unknown_keys
 from lakelog.latest.partial import NO_RULES, complete_records
@@ -194,6 +195,9 @@ class _Append:
             parsed, captured = parse_and_evolve(
                 context, self.opened, mapping, options, self.captured, now, self.rewrite, fit=fit
             )
+            erasures = ErasureRule.read(context.log, captured.end, context.properties)
+            if options.dump is None:
+                parsed = erasures.apply(parsed, options.token)
             if self.is_plain:
                 parsed = flag_undone_deletes(context, parsed, captured.end, is_shared=options.is_shared)
                 parsed = flag_unknown_keys(context.log, parsed, captured.end, mapping)
@@ -203,6 +207,10 @@ class _Append:
                 request = revivals.skip_older_records(context.log, request, captured.end, is_shared=options.is_shared)
             if request is not parsed:
                 options = replace(options, as_of=captured.end)
+            if options.dump:
+                # Leaving a row out of a dump before the comparison would delete its key.
+                request = erasures.apply(request, options.token, is_dump=True)
+            options = replace(options, require_current=erasures.require_current)
             return _stage_and_commit(context, request, options, captured, now)
 
 

@@ -18,7 +18,8 @@ from lakelog.api.lake_table import LakeTable
 from lakelog.errors import NOTHING_WRITTEN, Conflict, NotFound, TopicNotFound, build_needs_spark_error
 from lakelog.ingest.columns import list_awaited
 from lakelog.ingest.staging.native import NativeBatch, collect_input, stage_input
-from lakelog.latest import adopted_keys, known_keys, redelivery, revivals
+from lakelog.latest import adopted_keys, erased_keys, erased_native, known_keys, redelivery, revivals
+from lakelog.latest.erased import Erasure
 from lakelog.log import append, bronze, native_append, state
 from lakelog.log.append import AppendOptions
 from lakelog.log.ledger import SourceToken
@@ -49,6 +50,8 @@ class NativeWriter:
         self._lake_table = LakeTable(None, context.root).table
         self._lake_commit: commit_file.CommitFile | None = None
         self._view: LogView | None = None
+        # The erased keys, under the id of the log's state in which they were read.
+        self._erasures: dict[str, list[Erasure]] = {}
         self._mutex = threading.RLock()
 
     @contextmanager
@@ -125,6 +128,11 @@ class NativeWriter:
                     batch = stage(log, records, now)
                 if isinstance(options.token, SourceToken) and options.dump is None and _may_revive_keys(view, batch):
                     raise build_needs_spark_error("Comparing records with the rows of deleted keys", log.root)
+                if erasures := self._read_erasures(view):
+                    if isinstance(options.token, SourceToken):
+                        raise build_needs_spark_error("Leaving out the old records of erased keys", log.root)
+                    returning = erased_native.check_native_records(log, batch.rows, erasures)
+                    batch = replace(batch, warnings=batch.warnings | returning)
                 if redelivery.is_checked(log, view.table.properties):
                     batch = replace(batch, warnings=batch.warnings | redelivery.check_native_records(log, batch.rows))
                 if newest := adopted_keys.find_newest_version(log, view.table.properties):
@@ -136,6 +144,13 @@ class NativeWriter:
                     batch = _add_files(batch, files)
                 if result := _commit(view, batch, options, attempts.retries, now):
                     return result
+
+    def _read_erasures(self, view: LogView) -> list[Erasure]:
+        """Return the erased keys. An erasure changes the log's state, so they are read once for each state."""
+        state_id = view.end.tails[0].state.batch
+        if state_id not in self._erasures:
+            self._erasures = {state_id: erased_keys.read_erasures(view.log, view.end, view.table.properties)}
+        return self._erasures[state_id]
 
 
 def _may_revive_keys(view: LogView, batch: NativeBatch) -> bool:

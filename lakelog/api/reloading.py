@@ -6,6 +6,8 @@ from collections.abc import Sequence
 
 from lakelog.api.context import TopicContext
 from lakelog.errors import Refused
+from lakelog.latest.erased_inputs import settle_reload
+from lakelog.latest.erased_keys import list_lineage
 from lakelog.model.results import Taken
 from lakelog.model.retry import retry_on_conflict
 from lakelog.publishing import target
@@ -32,6 +34,7 @@ def finish_if_loaded(context: TopicContext, results: Sequence[Taken]) -> None:
 
 def finish(context: TopicContext) -> None:
     """Let the topic be published."""
+    settle_reload(context.log, list_lineage(context.log, context.properties))
     retry_on_conflict(context.name, lambda: table_properties.change(context.spark, context.bronze, {RELOADING: None}))
     context.refresh()
 

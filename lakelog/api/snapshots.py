@@ -8,8 +8,11 @@ from dataclasses import replace
 from lakelog.api.context import TopicContext
 from lakelog.api.inspection import read_snapshot_entries
 from lakelog.api.merge import merge_topic
+from lakelog.api.retained_data import expire_quarantined
 from lakelog.errors import Conflict, Damaged
+from lakelog.latest.erased_inputs import save_reconstructed_limits
 from lakelog.maintenance import maintain
+from lakelog.maintenance.erasure import completion
 from lakelog.maintenance.small_files import combine_small_files
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.progress import read_progress
@@ -162,6 +165,10 @@ def maintain_topic(context: TopicContext) -> Maintained:
     """Expire snapshots, compact small files and vacuum the topic's tables. Readers and writers are not blocked."""
     end = context.prepare_write()
     expired_names = [snapshot.name or snapshot.id for snapshot in expire_snapshots(context, dry_run=False)]
+    discarded = expire_quarantined(context)
+    save_reconstructed_limits(context.log, end)
     result = maintain.maintain(context.log, end, expired_names, now=context.clock())
+    erasures = completion.finish_due(context.log, context.properties, now=context.clock())
+    result = replace(result, erasures=erasures, expired_records=discarded)
     LOGGER.info("%s: maintained, expired %s, promoted %s", context.name, result.expired, result.promoted)
     return result

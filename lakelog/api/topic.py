@@ -27,6 +27,7 @@ from lakelog.api import (
     quarantine,
     republishing,
     restore,
+    retained_data,
     snapshots,
     spark_backend,
     state_transfer,
@@ -268,6 +269,7 @@ class Topic(Discoverable):
         self.refresh()
         result, self._context.cached_end = read_status(self.log, known=self._context.cached_end, now=self.clock())
         result = publishing.add_status(self._context, replace(result, pause=self._context.pause))
+        result = retained_data.add_status(self._context, result)
         if result.epoch:
             result = replace(result, lost_files=find_lost_files(self.log))
         return storage_use.add_storage(self.log, result) if storage else result
@@ -1587,10 +1589,10 @@ class Topic(Discoverable):
         return truncation.delete_records(self._context, partition, offset, dry_run=dry_run)
 
     @_spark_operation
-    def erase(self, key: Any, *, dry_run: bool = False) -> Erased:
-        """Permanently remove a key, such as a person's data, and return a receipt.
+    def erase(self, key: Any = None, *, keys: Any = None, where: str | None = None, dry_run: bool = False) -> Erased:
+        """Permanently remove keys, such as a person's data, and return a receipt. A list takes one pass.
 
-        Every record of the key is removed from all partitions of the log, the latest table and the quarantine.
+        Every record of the keys is removed from the log, the latest table, the published table and the quarantine.
         Offsets, record order and the log end do not change. In addition:
 
         - Named snapshots, snapshot copies and the newest snapshot become separate tables without the key. Expired
@@ -1601,9 +1603,11 @@ class Topic(Discoverable):
         - The key's digest is stored in ``_lakelog/erased``, even if the key was not found. No restore, import or
           requeue in this lake can bring its old records back. Dumps, full reads and comparisons leave the key out
           until a record for it is appended.
+        - A source's record of the key stays out if its input was read before the erasure, or if its version is not
+          newer than the erased version. Any other record, and `append`, brings the key back with a warning.
 
         Old data files and the min/max statistics in ``_delta_log`` can contain the key until their retention ends.
-        ``held`` lists them with that date. Call `erase` again afterwards to get a ``complete`` receipt.
+        ``held`` lists them with that date. `status` lists the erasure until `maintain` has found the files gone.
 
         Consumers at the log end are not notified; append a delete first if they must see one. Consumers that lag in an
         affected partition get OFFSET_OUT_OF_RANGE and must bootstrap again.
@@ -1612,7 +1616,11 @@ class Topic(Discoverable):
         rows (counted in ``unread``), and topics imported from this one earlier.
 
         Args:
-            key: The key as it appears in a record. For a STRUCT key, a dict of all fields.
+            key: The key as it appears in a record. For a STRUCT key with several fields, a dict of all of them.
+            keys: Up to 100,000 keys instead: a list, a DataFrame with the key columns, or the path of a file. The file
+                is CSV or Parquet with the key columns, or text with one key on each line.
+            where: An SQL condition on the topic's columns instead, which also finds deleted keys. A live key that
+                matches only in another row than its current row is left alone, and listed in ``spared``.
             dry_run: Only report what would happen.
 
         Returns:
@@ -1633,7 +1641,7 @@ class Topic(Discoverable):
         Cost: scans the keys of all tables, old files and exports before and after, rewrites the files that contain the
         key, and copies the snapshots that do. Appends wait during this. Then runs `expire_snapshots` and VACUUM.
         """
-        return erasure.erase_key(self._context, key, dry_run=dry_run)
+        return erasure.erase_keys(self._context, key, keys=keys, where=where, dry_run=dry_run)
 
     @_spark_operation
     def explain(self, key: Any, *, config: Mapping[str, Any] | None = None) -> Explained:

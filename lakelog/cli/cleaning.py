@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from typing import Annotated
 
 import typer
 
 from lakelog.cli.console import output, reports
 from lakelog.cli.console.context import CommandContext, TopicArgument, register_command
-from lakelog.cli.console.input import parse_key
+from lakelog.cli.console.erasure import print_erased
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.errors import InvalidRequest
-from lakelog.job.commands.flags import CleanFlags
+from lakelog.job.commands.flags import CleanFlags, EraseFlags
+from lakelog.model.text import format_count
 
 commands = typer.Typer()
 
@@ -111,30 +113,45 @@ def truncate(
     return call.print_result(result, reports.print_truncated)
 
 
-@register_command(commands, example="lakelog erase orders 1017 --dry-run\n  lakelog erase orders 1017 --yes")
+@register_command(
+    commands,
+    example="lakelog erase orders 1017 1018 --dry-run\n  lakelog erase orders --keys requests.csv --yes\n"
+    "  lakelog erase orders --where \"email = 'ann@example.com'\"",
+)
 def erase(
     call: CommandContext,
     topic: TopicArgument,
-    key: Annotated[str, typer.Argument(metavar="KEY", help="The key. Use JSON for keys that are not strings.")],
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Show where the key is stored, without erasing it.")
-    ] = False,
+    key: Annotated[
+        list[str] | None, typer.Argument(metavar="[KEY]...", help="The keys. Use JSON for a key with several fields.")
+    ] = None,
+    *,
+    flags: EraseFlags,
 ) -> None:
-    """Permanently erase a key and its history.
+    """Permanently erase keys and their history.
 
-    Asks for confirmation, then removes the key from the log, the latest table, quarantine, snapshots and exports.
-    Run it again to see where copies of the key remain.
+    Shows a preview and asks for confirmation, then removes the keys from the log, the latest and published tables,
+    quarantine, snapshots and exports. Maintenance removes the old files, and status lists them until then.
     """
-    target = call.lake([topic], writing=not dry_run).topic(topic)
-    parsed_key = parse_key(key, target)
-    if dry_run or not call.yes:
-        with output.show_spinner(f"{topic}: looking for the key"):
-            planned = target.erase(parsed_key, dry_run=True)
-        if dry_run:
-            return call.print_result(planned, reports.print_erased)
+    from lakelog.job.commands.erase import build_arguments, measure_unread_input, require_one_choice
+
+    require_one_choice(key or (), flags)
+    target = call.lake([topic], writing=not flags.dry_run).topic(topic)
+    sources = call.settings().sources.get(topic, ())
+    chosen = build_arguments(target, key or (), flags)
+    spared = []
+    if flags.dry_run or not call.yes:
+        with output.show_spinner(f"{topic}: looking for the keys"):
+            planned = measure_unread_input(target.erase(**chosen, dry_run=True), target, sources)
+        if flags.dry_run:
+            return call.print_result(planned, print_erased)
         if any(planned.removed.values()) or planned.snapshots:
-            reports.print_erased(planned, line=output.print_message)
-            call.confirm(f"Permanently erase this key from {topic}")
+            print_erased(planned, line=output.print_message)
+            keys = "this key" if planned.keys == 1 else format_count(planned.keys, "key")
+            call.confirm(f"Permanently erase {keys} from {topic}")
+        if flags.where is not None:
+            # Erase what was confirmed, even if other rows match by now.
+            chosen = {"keys": planned.matched}
+            spared = planned.spared
     with output.show_spinner(f"{topic}: erasing"):
-        result = target.erase(parsed_key)
-    return call.print_result(result, reports.print_erased)
+        result = measure_unread_input(target.erase(**chosen), target, sources)
+    return call.print_result(replace(result, spared=result.spared or spared), print_erased)

@@ -2,16 +2,17 @@
 
 Each row holds a topic ID, a key digest, and the log's epoch and end offsets at the time of the erasure. Earlier records
 of that key count as erased wherever they reappear: in a restored version, a snapshot copy or an export. Records
-appended later are kept, but see `erased_keys`.
+appended later are kept, but see `erased_keys` and `erased_records`. Further rows are `Note`s about a whole erasure.
 
 The digest is salted with the topic ID. The list contains no keys, but a guessable key can be confirmed against it.
 """
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -34,6 +35,13 @@ COLUMNS = "uuid STRING, id STRING, digest STRING, epoch INT, ends STRING, erased
 # Rows with this suffix on their IDs hold the time of a purge, for one digest or for `ANY_KEY`.
 PURGE_SUFFIX = ":purge"
 ANY_KEY = "*"
+# The kinds of `Note`.
+LIST = "list"  # The digests of several keys, to which an intent refers.
+REQUEST = "request"  # A reference to the digests, and the type of the keys that were hashed.
+LIMITS = "limits"  # The input that was consumed, and the last version of each key.
+OFFSETS = "offsets"  # The partition and offset of each erased record, by load.
+CHECK = "check"  # The places that still had the keys at the last search.
+SAME_ROW = "t.uuid = s.uuid AND t.id = s.id AND t.digest = s.digest"
 CUTOFF_COLUMNS = "e_digest STRING, e_partition INT, e_epoch INT, e_end BIGINT"
 # to_json options for hashing: full microsecond precision, independent of the session time zone.
 HASH_JSON_OPTIONS = {
@@ -46,7 +54,7 @@ HASH_JSON_OPTIONS = {
 
 @dataclass(frozen=True)
 class Erasure:
-    """One erasure: topic ID, operation ID, key digest, the log's epoch and ends, and the time in milliseconds."""
+    """One erased key: topic ID, operation ID, key digest, the log's epoch and ends, and the time in milliseconds."""
 
     uuid: str
     id: str
@@ -59,6 +67,32 @@ class Erasure:
         """Encode the erasure as a table row."""
         ends = json.dumps({str(index): end for index, end in sorted(self.ends.items())})
         return (self.uuid, self.id, self.digest, self.epoch, ends, as_datetime(self.at))
+
+
+@dataclass(frozen=True)
+class Note:
+    """A JSON object about the erasure ``id``. Its row has the kind as a suffix of the topic ID, and no digest."""
+
+    uuid: str
+    kind: str
+    id: str
+    content: Mapping[str, Any]
+    at: int
+
+    def row(self) -> tuple[Any, ...]:
+        """Encode the note as a table row."""
+        return (f"{self.uuid}:{self.kind}", self.id, "", 0, json.dumps(self.content), as_datetime(self.at))
+
+
+def combine_digests(digests: Iterable[str]) -> str:
+    """Return the digest of a single key, or a digest of several keys' digests."""
+    ordered = sorted(digests)
+    return ordered[0] if len(ordered) == 1 else hashlib.sha256(" ".join(ordered).encode()).hexdigest()
+
+
+def build_is_listed_sql(digest: str, digests: Collection[str]) -> str:
+    """Build the condition that the SQL expression ``digest`` is among these digests."""
+    return f"{digest} IN ({', '.join(map(quote_literal, sorted(digests)))})" if digests else "false"
 
 
 def build_key_digest_sql(uuid: str, key_type: DataType, key: str = "key") -> str:
@@ -100,44 +134,65 @@ def _get_table(root: str) -> SmallTable:
     return SmallTable(TableRef.of(root, "_lakelog", "erased"), COLUMNS)
 
 
-def add(spark: SparkSession, root: str, erasure: Erasure) -> None:
-    """Record an erasure unless its ``id`` exists."""
-    _get_table(root).merge(spark, [erasure.row()], on="t.id = s.id", clauses="WHEN NOT MATCHED THEN INSERT *")
+def add(spark: SparkSession, root: str, entries: Sequence[Erasure | Note]) -> None:
+    """Insert the entries that the table does not have yet, in one commit."""
+    if entries:
+        rows = [entry.row() for entry in entries]
+        _get_table(root).merge(spark, rows, on=SAME_ROW, clauses="WHEN NOT MATCHED THEN INSERT *")
 
 
-def read_erasures(spark: SparkSession, root: str, uuid: str) -> list[Erasure]:
-    """Return the topic's erasures, oldest first."""
-    query = "SELECT id, digest, epoch, ends, unix_millis(erased_at) AS ms FROM t WHERE uuid = :uuid ORDER BY ms, id"
-    erasures = []
-    for row in select_if_exists(spark, _get_table(root).table, query, uuid=uuid):
-        ends = {int(index): end for index, end in json.loads(row["ends"]).items()}
-        erasures.append(Erasure(uuid, row["id"], row["digest"], row["epoch"], ends, row["ms"]))
-    return erasures
+def update(log: TopicLog, notes: Sequence[Note]) -> None:
+    """Insert or replace notes, in one commit."""
+    if notes:
+        clauses = "WHEN MATCHED THEN UPDATE SET * WHEN NOT MATCHED THEN INSERT *"
+        _get_table(log.root).merge(log.spark, [note.row() for note in notes], on=SAME_ROW, clauses=clauses)
 
 
-def read_digests(spark: SparkSession, root: str, uuids: Sequence[str]) -> dict[str, list[str]]:
-    """Return the digests of the erased keys of those topics that have any."""
-    digests: dict[str, list[str]] = {}
-    query = "SELECT uuid, digest FROM t WHERE instr(:uuids, uuid) > 0"
-    for row in select_if_exists(spark, _get_table(root).table, query, uuids=" ".join(uuids)):
-        digests.setdefault(row["uuid"], []).append(row["digest"])
-    return digests
+def _read_rows(spark: SparkSession, root: str, uuids: Sequence[str], only: str | None = None) -> list[dict[str, Any]]:
+    strings = {f"uuid{index}": uuid for index, uuid in enumerate(uuids)}
+    condition = f"uuid IN ({', '.join(f':{name}' for name in strings)})"
+    if only is not None:
+        condition += " AND id = :id"
+        strings["id"] = only
+    query = f"SELECT uuid, id, digest, epoch, ends, unix_millis(erased_at) AS ms FROM t WHERE {condition}"  # noqa: S608
+    rows = select_if_exists(spark, _get_table(root).table, query, **strings)
+    return sorted(rows, key=lambda row: (row["ms"], row["id"], row["digest"]))
 
 
-def record_purge(spark: SparkSession, root: str, uuid: str, operation: str, digest: str, *, now: int) -> None:
-    """Record, once per operation, when a key's rows left the live files. File retention counts from then."""
-    add(spark, root, Erasure(uuid + PURGE_SUFFIX, operation + PURGE_SUFFIX, digest, 0, {}, now))
+def read_erasures(spark: SparkSession, root: str, *uuids: str) -> list[Erasure]:
+    """Return the erased keys of these topics, oldest first."""
+    # The keys of a list have the same ends.
+    parse_ends = functools.cache(lambda text: {int(index): end for index, end in json.loads(text).items()})
+    return [
+        Erasure(row["uuid"], row["id"], row["digest"], row["epoch"], parse_ends(row["ends"]), row["ms"])
+        for row in _read_rows(spark, root, uuids)
+    ]
 
 
-def read_purge_times(spark: SparkSession, root: str, uuid: str, digest: str) -> list[int]:
-    """Return the times that `record_purge` stored for a key."""
-    return [purge.at for purge in read_erasures(spark, root, uuid + PURGE_SUFFIX) if purge.digest in (digest, ANY_KEY)]
+def read_notes(log: TopicLog, kind: str, uuids: Sequence[str] = (), *, only: str | None = None) -> list[Note]:
+    """Return the notes of one kind, oldest first. ``uuids`` defaults to the topic, and ``only`` selects an id."""
+    rows = _read_rows(log.spark, log.root, [f"{uuid}:{kind}" for uuid in uuids or [log.uuid]], only)
+    return [Note(row["uuid"].rpartition(":")[0], kind, row["id"], json.loads(row["ends"]), row["ms"]) for row in rows]
+
+
+def record_purge(log: TopicLog, operations: Iterable[str], digest: str, *, now: int) -> None:
+    """Record, once per operation, when its rows left the live files. File retention counts from then."""
+    uuid = log.uuid + PURGE_SUFFIX
+    known = {purge.id for purge in read_erasures(log.spark, log.root, uuid)}
+    new = {operation + PURGE_SUFFIX for operation in operations} - known
+    add(log.spark, log.root, [Erasure(uuid, purge, digest, 0, {}, now) for purge in sorted(new)])
+
+
+def read_purge_times(log: TopicLog, operations: Collection[str]) -> list[int]:
+    """Return the times that `record_purge` stored for these erasures, and for restores."""
+    purges = read_erasures(log.spark, log.root, log.uuid + PURGE_SUFFIX)
+    return [purge.at for purge in purges if purge.digest == ANY_KEY or purge.id.partition(":")[0] in operations]
 
 
 def purge_restored(log: TopicLog, operation: str, *, now: int) -> None:
     """Remove the erased rows that a restore brought back into the latest table, and restart their file retention."""
     if delete_erased(log.spark, log.silver, log.uuid, read_erasures(log.spark, log.root, log.uuid)) is not None:
-        record_purge(log.spark, log.root, log.uuid, operation, ANY_KEY, now=now)
+        record_purge(log, [operation], ANY_KEY, now=now)
         # The next receipt reports a restriction.
         with catalog.skip_if_restricted([]):
             purge_deleted_rows(log.spark, log.silver)

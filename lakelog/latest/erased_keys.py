@@ -6,12 +6,14 @@ is not live. An append brings the key back on purpose, and they then update it l
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
+from lakelog.ingest.columns import fold_name, is_struct
 from lakelog.latest import erased
+from lakelog.latest.erased import Erasure
 from lakelog.metadata.tail import LogEnd
-from lakelog.model.names import quote_literal
+from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
@@ -36,23 +38,69 @@ def build_ancestry(parent: str, properties: Mapping[str, str]) -> dict[str, str]
     return {ANCESTORS: " ".join([parent, *properties.get(ANCESTORS, "").split()])}
 
 
+def list_lineage(log: TopicLog, properties: Mapping[str, str]) -> list[str]:
+    """Return the ids of a topic and of its ancestors."""
+    return [log.uuid, *properties.get(ANCESTORS, "").split()]
+
+
 def count_erased(log: TopicLog, properties: Mapping[str, str]) -> int:
     """Count the keys that were erased in a topic and in each of its ancestors."""
-    digests = erased.read_digests(log.spark, log.root, [log.uuid, *properties.get(ANCESTORS, "").split()])
-    return sum(len(set(listed)) for listed in digests.values())
+    return len({item.digest for item in erased.read_erasures(log.spark, log.root, *list_lineage(log, properties))})
 
 
-def select_is_erased(log: TopicLog, end: LogEnd, properties: Mapping[str, str], key: str = "key") -> Column | None:
-    """Build the condition that ``key`` has been erased. Return None if no key has.
+def read_erasures(log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> list[Erasure]:
+    """Return the erased keys of a topic and of its ancestors.
 
     Cost: at most one metadata query, and none in a lake without erasures.
     """
-    ancestors = properties.get(ANCESTORS, "").split()
     # An erasure adds state rows to every partition.
-    if not ancestors and all(tail.state.sequence == 1 for tail in end.tails.values()):
+    if ANCESTORS not in properties and all(tail.state.sequence == 1 for tail in end.tails.values()):
+        return []
+    return erased.read_erasures(log.spark, log.root, *list_lineage(log, properties))
+
+
+def build_digests_sql(log: TopicLog, erasures: Sequence[Erasure], key: str = "key") -> dict[str, str]:
+    """Build the digest that ``key`` has in each topic that made one of the erasures.
+
+    An ancestor's key may have other types. If its fields have the same names, the key is converted back.
+    """
+    from pyspark.sql.types import StructField
+
+    digests = {uuid: erased.build_key_digest_sql(uuid, log.types.key, key) for uuid in {item.uuid for item in erasures}}
+    ancestors = sorted(digests.keys() - {log.uuid})
+    for note in erased.read_notes(log, erased.REQUEST, ancestors) if ancestors else ():
+        stored = {"name": "key", "type": note.content["key_type"], "nullable": True, "metadata": {}}
+        old_type = StructField.fromJson(stored).dataType
+        if old_type != log.types.key and (converted := _convert_key_sql(key, log.types.key, old_type)):
+            digests[note.uuid] = erased.build_key_digest_sql(note.uuid, old_type, converted)
+    return dict(sorted(digests.items()))
+
+
+def _convert_key_sql(key: str, current: Any, old: Any) -> str | None:
+    """Build the SQL that converts a key to an earlier type. Return None if the types have different fields."""
+    if not is_struct(current) and not is_struct(old):
+        # Any type converts to text and back without an analysis error.
+        return key if current == old else f"try_cast(CAST({key} AS STRING) AS {old.simpleString()})"
+    fields = {fold_name(field.name): field for field in getattr(current, "fields", ())}
+    if fields.keys() != {fold_name(name) for name in getattr(old, "names", ())}:
+        return None
+    members = []
+    for wanted in old.fields:
+        field = fields[fold_name(wanted.name)]
+        converted = _convert_key_sql(f"{key}.{quote_identifier(field.name)}", field.dataType, wanted.dataType)
+        if converted is None:
+            return None
+        members.append(f"{quote_literal(wanted.name)}, {converted}")
+    return f"named_struct({', '.join(members)})"
+
+
+def select_is_erased(log: TopicLog, end: LogEnd, properties: Mapping[str, str], key: str = "key") -> Column | None:
+    """Build the condition that ``key`` has been erased. Return None if no key has. See `read_erasures` for the cost."""
+    erasures = read_erasures(log, end, properties)
+    if not erasures:
         return None
     conditions = [
-        f"{erased.build_key_digest_sql(uuid, log.types.key, key)} IN ({', '.join(map(quote_literal, digests))})"
-        for uuid, digests in erased.read_digests(log.spark, log.root, [log.uuid, *ancestors]).items()
+        erased.build_is_listed_sql(digest, {item.digest for item in erasures if item.uuid == uuid})
+        for uuid, digest in build_digests_sql(log, erasures, key).items()
     ]
-    return F.expr(" OR ".join(conditions)) if conditions else None
+    return F.expr(" OR ".join(conditions))

@@ -88,6 +88,7 @@ class AppendOptions:
         gate: The quality checks to pass.
         as_of: A log end that must be unchanged, in offsets and state, in every partition.
         dump: Set if the records are the differences of a full dump, to the paths of its files.
+        require_current: See `AppendConditions`.
     """
 
     expected_offset: Mapping[int, int] | None = None
@@ -97,6 +98,7 @@ class AppendOptions:
     gate: Gate | None = None
     as_of: LogEnd | None = None
     dump: tuple[str, ...] | None = None
+    require_current: Callable[[LogEnd], None] | None = None
 
     def __post_init__(self) -> None:
         """Raise `InvalidRequest` for an argument of the wrong type."""
@@ -206,7 +208,13 @@ def build_conditions(
     per_key = checked and log.config.text("check.expected.offsets.scope") == "key"
     of_partitions = parse_expected_offsets(options.expected_offset, log.partitions) if checked else {}
     of_records = compute_expected_ends() if checked and not per_key else {}
-    return bronze.AppendConditions(combine_conditions(of_records, of_partitions), per_key, token, as_of=options.as_of)
+    return bronze.AppendConditions(
+        combine_conditions(of_records, of_partitions),
+        per_key,
+        token,
+        as_of=options.as_of,
+        require_current=options.require_current,
+    )
 
 
 def admit_and_commit(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 
 from lakelog.errors import NOTHING_WRITTEN, Conflict
@@ -49,6 +49,7 @@ class AppendConditions:
         mirrored: Set if the records keep their source offsets.
         as_of: If set, every partition must still have this end offset and state.
         whole_dump: Set if the records are all the differences between a dump and ``as_of``, to the dump's paths.
+        require_current: Raises LOG_MOVED if the records must be chosen again before they are appended at a log end.
     """
 
     expectations: Mapping[int, ExpectedEnd] = field(default_factory=dict)
@@ -57,6 +58,7 @@ class AppendConditions:
     mirrored: MirroredRanges | None = None
     as_of: LogEnd | None = None
     whole_dump: tuple[str, ...] | None = None
+    require_current: Callable[[LogEnd], None] | None = None
 
     def list_guarded_partitions(self, partitions: Collection[int]) -> list[int]:
         """List the partitions the guard must check. An append with only a token checks partition 0."""
@@ -69,6 +71,8 @@ class AppendConditions:
         Raises:
             Conflict: It has changed (LOG_MOVED). Nothing was written.
         """
+        if self.require_current is not None:
+            self.require_current(current)
         if self.as_of is None or all(
             (tail.end, tail.state) == (current.tails[index].end, current.tails[index].state)
             for index, tail in self.as_of.tails.items()

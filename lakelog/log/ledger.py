@@ -122,6 +122,7 @@ class SourceToken(Token):
     empty. The entries store it, so that a revert notices such an input even if it appended nothing. A correction
     with a ``placement`` is a late file; one without replaces a reverted file. ``paths`` has the path of each file in
     the order of the entries, or that of their dump.
+    ``repeats_file`` means that the file has grown, and starts with the rows of its previous revision.
     """
 
     source: str = ""
@@ -130,6 +131,7 @@ class SourceToken(Token):
     compared: str = ""
     placement: Placement | None = None
     paths: tuple[str, ...] = ()
+    repeats_file: bool = False
 
     @classmethod
     def of(

@@ -22,6 +22,8 @@ LONG_MAX = 2**63 - 1
 Value = str | int | float | bool
 POLICIES = ("compact", "delete")
 INFERRED = "inferred.columns"
+QUARANTINE_RAW = "quarantine.raw"
+QUARANTINE_RETENTION = "quarantine.retention.ms"
 LATEST_VECTORS = "deletion.vectors"
 AUTO_VECTORS = "deletion.vectors.auto"
 PUBLISHED_VECTORS = "publish.deletion.vectors"
@@ -416,6 +418,19 @@ SETTINGS: Mapping[str, Setting] = {
             "refuse",
             _build_choice_parser("refuse", "quarantine"),
             "how to handle records that fail a critical row rule: refuse (reject the batch) or quarantine",
+        ),
+        Setting(
+            QUARANTINE_RAW,
+            "",
+            _build_choice_parser("input", "mapped", blank=""),
+            "what the quarantine keeps of an invalid record if select drops or computes columns: input, or mapped (the"
+            " mapped values and the place in the source); blank = input, with a warning",
+        ),
+        Setting(
+            QUARANTINE_RETENTION,
+            -1,
+            _build_int_parser(-1),
+            "maintenance drops the records that have been in the quarantine for longer than this; -1 = never",
         ),
         Setting(
             "scratch.directory",

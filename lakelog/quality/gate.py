@@ -13,6 +13,7 @@ attempt's mark. The earlier attempt may only be slow, and must not commit after 
 
 from __future__ import annotations
 
+import functools
 import uuid
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
@@ -27,12 +28,13 @@ from lakelog.log import tokens
 from lakelog.log.append import Stage, fence_batch
 from lakelog.metadata import extent, verdicts
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.config import QUARANTINE_RAW
 from lakelog.model.records import as_datetime
 from lakelog.model.results import BROKEN, FAILED, PASSED, QUARANTINED, Appended, Finding, Verdict
 from lakelog.model.row_rules import RowRules
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import log_warning
-from lakelog.quality import conditions, deletes, engine, input_values, quarantine
+from lakelog.quality import conditions, deletes, engine, input_values, masking, quarantine
 from lakelog.quality.findings import (
     BROKEN_RULE_ADVICE,
     build_gate_error,
@@ -92,6 +94,10 @@ class AppendGate:
     _input: input_values.TappedInput | None = field(default=None, init=False)
     _rows: DataFrame | None = field(default=None, init=False)
     _skipped: set[str] = field(default_factory=set, init=False)
+    # Whether the mapping keeps some of the input from the topic, and the request that locates the records.
+    _hides_input: bool = field(default=False, init=False)
+    _request: Request | None = field(default=None, init=False)
+    _input_warnings: dict[str, int] = field(default_factory=dict, init=False)
 
     @property
     def rules(self) -> RowRules:
@@ -110,6 +116,7 @@ class AppendGate:
         if self.requeue:
             self._skip(input_values.list_rules_on_written_times(self.suite, self.log.types))
             return source
+        self._hides_input = masking.hides_input(mapping)
         written = self.suite if self._input is None else self._input.suite
         self._input = input_values.tap_input(self.log, written, source, mapping)
         return self._input.source
@@ -119,6 +126,7 @@ class AppendGate:
         if self._input is not None:
             request, self.suite = self._input.bind(self.log, request)
             self._rows = request.rows
+        self._request = request
         return request
 
     def _skip(self, names: Sequence[str]) -> None:
@@ -261,6 +269,11 @@ class AppendGate:
         earlier_id = _take_over_earlier_attempt(self.log, token, digest, since, now=self.now)
         batch_id = earlier_id if earlier_id is not None and token is None else uuid.uuid4().hex
         self._again = earlier_id is not None
+        if self._hides_input and screened.invalid and self._request is not None:
+            self._input_warnings = masking.list_warnings(self.log, screened.invalid)
+            if self.log.config.text(QUARANTINE_RAW) == "mapped":
+                mask = functools.partial(masking.mask_input, self.log, request=self._request, screened=screened)
+                screened = replace(screened, mask=mask)
         try:
             quarantine.add_rejected(
                 self.log,
@@ -306,7 +319,7 @@ class AppendGate:
         if self.verdict is None:
             return answer
         run = self.record_verdict(answer.version)
-        warnings = self.verdict.warnings() | deletes.list_warnings(self.verdict.findings)
+        warnings = self.verdict.warnings() | deletes.list_warnings(self.verdict.findings) | self._input_warnings
         if answer.records:
             for name in sorted(self._skipped):
                 log_warning("%s: rule %s was not checked: it reads input that these records lack.", self.log.name, name)

@@ -17,7 +17,8 @@ from lakelog.ingest.values.texts import is_exact_number
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import quote_identifier
 from lakelog.model.point_in_time import parse_version_or_time
-from lakelog.model.records import HEADERS, list_flat_columns
+from lakelog.model.records import HEADERS, build_not_null_sql, list_flat_columns
+from lakelog.model.results.erasure import UNKNOWN_KEY
 from lakelog.model.row_rules import build_rule_columns
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
@@ -41,6 +42,14 @@ def build_sort_order(partition: str = "partition") -> list[Column]:
     # Records excluded by a gate have no offset. Their index in the request orders them across partitions.
     log_partition = F.when(F.col("offset").isNotNull(), F.col(partition))
     return [F.col("time"), F.col("batch"), F.col("epoch"), log_partition, F.col("offset"), F.col("record")]
+
+
+def has_unknown_key(key: DataType) -> Column:
+    """Test whether a quarantined record has no key, or is invalid and lacks a field of its key."""
+    is_unknown = ~F.expr(build_not_null_sql("key", key))
+    for name in getattr(key, "names", ()):
+        is_unknown |= F.col("raw").isNotNull() & F.col("key")[name].isNull()
+    return is_unknown
 
 
 @dataclass(frozen=True)
@@ -68,7 +77,9 @@ class Selection:
         Raises:
             InvalidRequest: The selected key does not match that type.
         """
-        if self.rule is not None:
+        if self.rule == UNKNOWN_KEY:
+            rows = rows.filter(has_unknown_key(key))
+        elif self.rule is not None:
             rules = F.coalesce("rules", F.array().cast("array<string>"))
             rows = rows.filter(F.array_contains(rules, self.rule) | (F.col("reason") == self.rule))
         if self.key is not None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 from pyspark.sql import functions as F
@@ -11,8 +12,8 @@ from pyspark.sql import functions as F
 from lakelog import Lake
 from lakelog.ingest.inputs import keys
 from lakelog.latest import erased
-from lakelog.maintenance.erasure import erase
-from lakelog.model.records import format_ddl, parse_declared_type
+from lakelog.maintenance.erasure.targets import KeyDigests
+from lakelog.model.records import Types, format_ddl, parse_declared_type
 
 # (type, SQL literal, NDJSON value) for every key type.
 EVERY_TYPE = [
@@ -59,7 +60,8 @@ def test_keys_of_every_type_match(lake: Lake, new_york: None) -> None:
         key = keys.parse_key(lake.spark, value, kind)
         rows = lake.spark.sql(f"SELECT CAST({sql} AS {format_ddl(kind)}) AS key")
         actual = rows.select(key.test(), F.expr(erased.build_key_digest_sql(log.uuid, kind))).collect()
-        assert [tuple(row) for row in actual] == [(True, erase.KeyDigests.from_key(log, key).digest)], text
+        target = KeyDigests.from_keys(replace(log, types=Types(kind, log.types.value)), [value, key.shown])
+        assert [tuple(row) for row in actual] == [(True, target.digest)], text
 
 
 @pytest.mark.long

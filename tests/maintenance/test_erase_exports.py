@@ -160,7 +160,7 @@ def test_erasure_does_not_hide_damage(lake: Lake, tmp_path: Path) -> None:
         f"SELECT {build_key_digest_sql(log.uuid, log.types.key)} FROM (SELECT 'ann' AS key)"
     ).collect()
 
-    assert export_registry.erase_key(log, digest) == export_registry.ExportOccurrences(1, [])
+    assert export_registry.erase_keys(log, [digest]) == export_registry.ExportOccurrences(1, [])
     assert read_export_keys(export) == {"bob", "eve", "kim"}
     with pytest.raises(Damaged) as caught:
         manifest.verify_files(str(export), manifest.read(str(export)))
@@ -174,7 +174,7 @@ def test_error_without_message_is_reported(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr(export_registry, "_list_directories", lambda log: ["/export"])
     monkeypatch.setattr(export_registry, "_find_originals", lambda log: {})
     monkeypatch.setattr(manifest, "read", Mock(side_effect=TimeoutError()))
-    [holder] = export_registry.find_key(Mock(), "digest").held
+    [holder] = export_registry.find_keys(Mock(), ["digest"]).held
     assert holder.where == "the export /export, which could not be searched or rewritten: TimeoutError"
 
 

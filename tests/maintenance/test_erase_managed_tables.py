@@ -8,10 +8,10 @@ import pyarrow.parquet
 import pytest
 
 from lakelog import Lake
-from lakelog.cli.console.reports import print_erased
+from lakelog.cli.console.erasure import print_erased
 from lakelog.ingest.inputs.keys import parse_key
 from lakelog.latest import erased
-from lakelog.maintenance.erasure import erase, old_files, receipt
+from lakelog.maintenance.erasure import commit_files, erase, old_files, receipt
 from lakelog.model.names import TableRef, strip_file_scheme
 from lakelog.model.records import as_datetime
 from lakelog.quality import quarantine
@@ -134,7 +134,9 @@ def test_keys_are_found_in_commit_predicates(spark, tmp_path):
 
     def count(key):
         parsed = parse_key(spark, key, rows.schema["key"].dataType)
-        return receipt._select_predicate_matches(SimpleNamespace(spark=spark), f"{path}/_delta_log", parsed, 0).count()
+        return commit_files._select_predicate_matches(
+            SimpleNamespace(spark=spark), f"{path}/_delta_log", parsed, 0
+        ).count()
 
     assert [count(key) for key in ("a.n@x", "zoe", "zo")] == [2, 1, 0]
 
@@ -152,4 +154,5 @@ def test_column_mapping_and_restore_under_a_path(lake, clock, monkeypatch):
     files = tables.read(lake.spark, topic.silver).inputFiles()
     stored = str([pyarrow.parquet.ParquetFile(strip_file_scheme(file)).read().to_pylist() for file in files])
     assert "'bob'" in stored and "'ann'" not in stored
-    assert erased.read_purge_times(lake.spark, lake.root, topic.uuid, result.digest) == [clock.now - DAY, clock.now]
+    (erasure,) = erased.read_erasures(lake.spark, lake.root, topic.uuid)
+    assert erased.read_purge_times(topic.log, [erasure.id]) == [clock.now - DAY, clock.now]

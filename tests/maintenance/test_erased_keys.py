@@ -4,6 +4,7 @@ import pytest
 
 from lakelog import Lake, LakelogWarning
 from lakelog.latest.erased_keys import LEFT_OUT
+from lakelog.model.results.erasure import BROUGHT_BACK
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource
 from tests.job import catalogs
@@ -28,7 +29,9 @@ def test_a_dump_leaves_the_key_out_until_it_is_appended(lake, cli, tmp_path):
     synced = cli(f"--root {lake.root} sync members {tmp_path}/dump.csv")
     assert "1 new" in synced.out and "their keys have been erased" in synced.err
     native = Lake(lake.root, clock=lake.clock).topic("members")
-    assert native.append([{"id": 1, "email": "back"}]).offsets == {0: (1, 2)}
+    appended = native.append([{"id": 1, "email": "back"}])
+    assert (appended.offsets, appended.warnings) == ({0: (1, 2)}, {BROUGHT_BACK: 1})
+    assert native.append([{"id": 1, "email": "live"}]).warnings == {}
     result = topic.sync(DUMP, dry_run=True)
     assert (result.updated, result.unchanged, result.erased, result.warnings) == (1, 1, 0, {})
 

@@ -5,13 +5,11 @@ from __future__ import annotations
 import contextlib
 import glob
 import io
-import json
 import os
 import re
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
-from decimal import Decimal
 from pathlib import Path
 from typing import Any, TextIO
 
@@ -28,6 +26,7 @@ from lakelog.errors import (
 )
 from lakelog.ingest.identity import expand_glob
 from lakelog.model.config import did_you_mean
+from lakelog.model.key_text import parse_key_text
 
 STDIN = "standard input"
 # The number of invalid records that an error lists.
@@ -134,27 +133,8 @@ def parse_settings(texts: Sequence[str] | None, option: str = "--set") -> dict[s
 
 
 def parse_key(text: str | None, topic: Any) -> Any:
-    """Parse a key from the command line.
-
-    Strings are literal, bytes are text or ``{"hex": …}``, and other types are JSON, in which a single date or time
-    needs no quotes. A key with one field may be given as that field's value.
-    """
-    if text is None:
-        return None
-    key_type = topic.types.key
-    fields = getattr(key_type, "fields", [])
-    inner = fields[0].dataType if len(fields) == 1 and not text.lstrip().startswith("{") else key_type
-    name = inner.simpleString()
-    is_literal = name == "string" or (name == "binary" and not text.startswith('{"hex"'))
-    try:
-        value = text if is_literal else json.loads(text, parse_float=Decimal)
-    except ValueError as error:
-        if name.startswith(("struct<", "array<", "binary")):
-            raise InvalidRequest(
-                f"key {text}: a key of {topic.name} is {key_type.simpleString()}: write it as JSON."
-            ) from error
-        value = text
-    return value if inner is key_type else {fields[0].name: value}
+    """Parse a key from the command line. See `parse_key_text`."""
+    return None if text is None else parse_key_text(text, topic.types.key, topic.name)
 
 
 def _is_uri(path: str) -> bool:

@@ -16,13 +16,12 @@ from lakelog.cli.console.output import (
 )
 from lakelog.cli.console.removed_inputs import describe_removed
 from lakelog.model.cleaning_policy import NO_COMPACTION
-from lakelog.model.hints import cli_hint, spell_cli
+from lakelog.model.hints import spell_cli
 from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.results import (
     PASSED,
     Cleaned,
     Dropped,
-    Erased,
     Explained,
     ExplainedRecord,
     Imported,
@@ -182,6 +181,10 @@ def print_maintained(result: Maintained) -> None:
         parts.append(f"copied to separate tables: {', '.join(result.promoted)}")
     if result.dropped:
         parts.append(f"{format_count(len(result.dropped), 'copy', 'copies')} dropped")
+    if result.expired_records:
+        parts.append(f"{format_count(result.expired_records, 'quarantined record')} expired")
+    if result.erasures:
+        parts.append(f"{format_count(len(result.erasures), 'erasure')} completed")
     parts.append(f"{format_count(len(result.vacuumed), 'table')} vacuumed")
     print_line(f"{result.topic}: maintained; {'; '.join(parts)}")
     for reason in result.skipped:
@@ -287,37 +290,6 @@ def print_records_deleted(result: RecordsDeleted, *, line: Callable[[str], None]
     action = "would remove" if result.dry_run else "removed"
     start = f"the log of partition {result.partition} starts at {result.to_offset} (from {result.from_offset})"
     line(f"{result.topic}: {action} {format_count(result.records, 'record')}; {start}")
-
-
-def print_erased(result: Erased, *, line: Callable[[str], None] = print_line) -> None:
-    """Print an erasure receipt: what was removed, or would be, and where the key remains until when."""
-    places = [f"{format_count(rows, 'row')} of {name}" for name, rows in result.removed.items() if rows]
-    if result.snapshots:
-        places.append(f"{format_count(len(result.snapshots), 'snapshot')} ({', '.join(result.snapshots)})")
-    action = "would erase" if result.dry_run else "erased"
-    removed = ", ".join(places) or "nothing: no such key"
-    line(f"{result.topic}: {action} {removed}; key digest {result.digest[:16]}")
-    if result.erased_at is not None and not result.dry_run:
-        line(
-            f"  on the list of erased keys since {result.erased_at:%Y-%m-%d %H:%M} UTC: restore, import and requeue"
-            " will not bring its old records back"
-        )
-    presence = "would stay" if result.dry_run else "still present"
-    for location in result.held:
-        files = "" if location.files is None else f" ({format_count(location.files, 'file')})"
-        deadline = "" if location.until is None else f" until {location.until:%Y-%m-%d %H:%M} UTC"
-        line(f"  {presence} in {location.where}{files}{deadline}. {location.remedy}")
-    if result.unread and not result.dry_run:
-        line(
-            f"  not searched: {format_count(result.unread, 'quarantined row')} that could not be parsed."
-            f" See {cli_hint('quarantine list', result.topic)}."
-        )
-    if result.verified:
-        line("  complete: no table, snapshot or old file of the topic contains the key")
-    elif result.complete:
-        line("  complete, but not verified: the retention has passed for these, which were not searched:")
-        for place in result.unsearched:
-            line(f"    {place}")
 
 
 # Why a record is not the latest for its key. The winning record's offset follows the text.

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from lakelog.cli.console import output
+from lakelog.cli.console.erasure import describe_retained
 from lakelog.cli.console.removed_inputs import describe_lost_files
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, TopicNotFound
 from lakelog.model.hints import cli_hint
@@ -119,6 +120,8 @@ def print_status(
             output.print_message(f"{topic.topic}: {sentence}")
         if topic.pause is not None:
             output.print_line(f"{topic.topic}: {topic.pause.describe()}")
+        for sentence in describe_retained(topic, details=details):
+            output.print_line(f"{topic.topic}: {sentence}")
         if not details:
             continue
         for sentence in describe_freshness(topic.topic, freshness.get(topic.topic)):

@@ -75,16 +75,27 @@ def parse_key(spark: SparkSession, key: Any, data_type: DataType) -> ParsedKey:
     Raises:
         InvalidRequest: The key does not match the topic's key type.
     """
-    from pyspark.sql.types import StringType, StructType
-
-    if isinstance(data_type, StructType) and (not isinstance(key, Mapping) or set(key) != set(data_type.names)):
-        fields = ", ".join(f'"{name}": …' for name in data_type.names)
-        raise InvalidRequest(f"key={key!r}: a key of this topic must have exactly these fields: {{{fields}}}.")
-    if key is None:
-        raise InvalidRequest("key=None: the key must not be null.")
-    rows = parse_request(spark, [{"key": key}], None, Types(data_type, StringType())).rows
+    rows = parse_key_rows(spark, [key], data_type)
     with small_statement(spark):
         row = prepare_for_collect(rows.select("key", "problem", F.xxhash64("key").alias("hash"))).collect()[0]
     if row["problem"] is not None:
         raise InvalidRequest(f"key={key!r}: {split_problem(row['problem'])['reason']}")
     return ParsedKey(row["key"], data_type, row["hash"])
+
+
+def parse_key_rows(spark: SparkSession, keys: Sequence[Any], data_type: DataType) -> DataFrame:
+    """Return the ``key`` and the ``problem`` of each Python or JSON value, in order.
+
+    Raises:
+        InvalidRequest: A key is None, or lacks a field of a STRUCT.
+    """
+    from pyspark.sql.types import StringType, StructType
+
+    for key in keys:
+        if isinstance(data_type, StructType) and (not isinstance(key, Mapping) or set(key) != set(data_type.names)):
+            fields = ", ".join(f'"{name}": …' for name in data_type.names)
+            raise InvalidRequest(f"key={key!r}: a key of this topic must have exactly these fields: {{{fields}}}.")
+        if key is None:
+            raise InvalidRequest("key=None: the key must not be null.")
+    request = parse_request(spark, [{"key": key} for key in keys], None, Types(data_type, StringType()))
+    return request.rows.select("key", "problem")

@@ -52,7 +52,7 @@ def list_problems(
         positions: The position range of each group, from `groups.compute_positions`.
     """
     rows = problems.orderBy(*ORDER).limit(listed).select(*ORDER, "line", "problem").collect()
-    lines = {} if request.lines is None else _read_line_numbers(request.lines)
+    lines = {} if request.lines is None else read_line_numbers(request.lines)
     first_of_file: dict[str, int] = {}
     for (source, _, _), (base, _, _) in positions.items():
         first_of_file[source] = min(base, first_of_file.get(source, base))
@@ -76,7 +76,7 @@ def list_problems(
     return entries
 
 
-def _read_line_numbers(lines: DataFrame) -> dict[tuple[Any, ...], tuple[int, int]]:
+def read_line_numbers(lines: DataFrame) -> dict[tuple[Any, ...], tuple[int, int]]:
     """Map (file, block) to (number of preceding lines, lowest row number), counting blank lines."""
     rows = (
         lines.select("src", "block", F.monotonically_increasing_id().alias("line"))

@@ -7,7 +7,7 @@ input, except to read the quarantined records themselves.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
@@ -40,6 +40,7 @@ class Screening:
         problems: The first rejected records and the rules they failed, if they cause the request to be rejected.
         groups: The statistics that were added up.
         tokens: The token of each ``src``, if each file's records are quarantined under its own.
+        mask: Removes from the records to quarantine what must not be stored.
     """
 
     rules: RowRules
@@ -54,6 +55,7 @@ class Screening:
     problems: list[dict[str, Any]] = field(default_factory=list)
     groups: Sequence[Row] = ()
     tokens: Mapping[str, str] = field(default_factory=dict)
+    mask: Callable[[DataFrame], DataFrame] | None = None
 
     def split(self, file_of_source: Mapping[str, str], files: Iterable[str]) -> dict[str, Screening]:
         """Return the results with the counts of each file, also of one without records."""
@@ -139,9 +141,14 @@ def compute_renumbering(groups: Sequence[Row]) -> dict[Group, int]:
 
 def select_accepted(rows: DataFrame, rules: RowRules) -> DataFrame:
     """Return the accepted rows, renumbered without gaps. They need not be in their original Spark partitions."""
+    return renumber_rows(rows.filter(is_accepted(rules)))
+
+
+def renumber_rows(rows: DataFrame) -> DataFrame:
+    """Close the gaps that a filter has left in ``row_order``."""
     task = "shiftright(row_order, 33)"
     number = f"shiftleft({task}, 33) + row_number() OVER (PARTITION BY {task} ORDER BY row_order) - 1"
-    return rows.filter(is_accepted(rules)).withColumn("row_order", F.expr(number))
+    return rows.withColumn("row_order", F.expr(number))
 
 
 def select_quarantined(results: Screening, *, ordered: bool, partitions: int) -> DataFrame:
@@ -205,6 +212,8 @@ def select_quarantined(results: Screening, *, ordered: bool, partitions: int) ->
             & (F.col("block") == F.col("p_block"))
         )
         positioned = rejected.join(positions, same_row, "left")
+    if results.mask is not None:
+        positioned = results.mask(positioned)
     names = F.when(F.col("problem").isNull(), rules.names()).otherwise(F.array(F.expr(PROBLEM_NAME)))
     return positioned.select(*QUARANTINE_COLUMNS, names.alias("rules"), "record", "identity", "position")
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import InvalidRequest, LakelogError, NotReady
 from lakelog.ingest.options import KAFKA_OPTIONS
 from lakelog.job.commands.each_topic import TopicOutcomes, apply_to_topics, find_failure, list_topics
-from lakelog.job.commands.flags import CleanFlags, CompareFlags, MergeFlags, RunFlags, VerifyFlags
+from lakelog.job.commands.flags import CleanFlags, CompareFlags, EraseFlags, MergeFlags, RunFlags, VerifyFlags
 from lakelog.job.commands.republish import Republished, find_worst_error, republish
 from lakelog.job.config.settings import Settings, get_root_override, load
 from lakelog.job.config.source_options import parse_inputs, select_sources
@@ -288,6 +288,17 @@ def _maintain(work: JobContext) -> Outcome:
     return _run_on_topics(work, "maintained", lambda topic: topic.maintain())
 
 
+def _erase(work: JobContext) -> Outcome:
+    from lakelog.job.commands.erase import build_arguments, measure_unread_input, require_one_choice
+
+    flags = EraseFlags.of(vars(work.given))
+    texts = work.given.key or ()
+    require_one_choice(texts, flags)
+    topic = work.topic
+    result = topic.erase(**build_arguments(topic, texts, flags), dry_run=flags.dry_run)
+    return Outcome(measure_unread_input(result, topic, work.settings.sources.get(topic.name, ())).to_json())
+
+
 def _verify(work: JobContext) -> Outcome:
     flags = VerifyFlags.of(vars(work.given))
     return _run_on_topics(work, flags.json_key, flags.verify)
@@ -320,6 +331,7 @@ _COMMANDS: dict[str, Callable[[JobContext], Outcome]] = {
     "publish": _publish,
     "clean": _clean,
     "maintain": _maintain,
+    "erase": _erase,
     "verify": _verify,
     "compare": _compare,
     "doctor": _doctor,

@@ -238,6 +238,19 @@ class CleanFlags(Flags):
 
 
 @dataclass(frozen=True)
+class EraseFlags(Flags):
+    """The options of ``erase``."""
+
+    keys: str | None = flag(
+        None, "Erase the keys in this file: CSV or Parquet with the key columns, or one key per line.", metavar="FILE"
+    )
+    where: str | None = flag(
+        None, "Erase the live and deleted keys whose rows meet this SQL condition.", metavar="CONDITION"
+    )
+    dry_run: bool = flag(False, "Show where the keys are stored, without erasing them.")
+
+
+@dataclass(frozen=True)
 class VerifyFlags(Flags):
     """The options of ``verify``."""
 
@@ -286,6 +299,7 @@ JOB_FLAGS: Mapping[str, type[Flags]] = {
     "check": CheckFlags,
     "publish": PublishFlags,
     "clean": CleanFlags,
+    "erase": EraseFlags,
     "verify": VerifyFlags,
     "compare": CompareFlags,
 }

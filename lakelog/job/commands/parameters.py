@@ -22,6 +22,7 @@ COMMANDS = (
     "publish",
     "clean",
     "maintain",
+    "erase",
     "verify",
     "compare",
     "apply",
@@ -111,6 +112,8 @@ def _build_parser() -> Parser:
     )
     add_command("clean", "Merge, then remove superseded and expired records from the log.", all=EVERY_TOPIC)
     add_command("maintain", "Optimize and vacuum the tables, preserving retained snapshots.", all=EVERY_TOPIC)
+    erase = add_command("erase", "Permanently erase keys and their history, without asking for confirmation.")
+    erase.add_argument("--key", action="append", type=_require_nonempty, help="a key to erase; may be repeated")
     add_command("verify", "Check the log, and recompute the latest table from it.", all=EVERY_TOPIC)
     add_command("compare", "Compare a topic with its source table over JDBC.", all="every topic that has such a table")
 

@@ -22,6 +22,7 @@ from lakelog.job.config.lost_input import LostInput
 from lakelog.job.config.settings import Settings
 from lakelog.job.config.topic_setup import Dialog, SetupRequest
 from lakelog.latest import erased_keys
+from lakelog.latest.erased_inputs import save_reconstructed_limits
 from lakelog.latest.views import find_reader_view
 from lakelog.metadata.pause import PAUSED, parse_pause
 from lakelog.model import config
@@ -161,9 +162,8 @@ class Replacement:
             self._dialog.warn(warning)
         if count := erased_keys.count_erased(self._topic.log, self.old.properties):
             self._dialog.warn(
-                f"{self._name} has {format_count(count, 'erased key')}. Files of changes and messages that still have"
-                " such a key will load it again, and so will full dumps if the key's columns or types change. Remove"
-                " it from the source first, or erase it again after the next run."
+                f"{self._name} has {format_count(count, 'erased key')}. Their old records stay out, unless the key"
+                " gets other columns. In that case, erase them again after the next run."
             )
         return lost.files
 
@@ -217,5 +217,6 @@ def _pass_on(topic: Topic) -> dict[str, str]:
         name: stored.get(name) for name in (PAUSED, ACCEPTED_ROOTS)
     }
     if erased_keys.count_erased(topic.log, stored):
+        save_reconstructed_limits(topic.log, topic._context.read_end())
         properties |= erased_keys.build_ancestry(topic.uuid, stored)
     return {name: text for name, text in properties.items() if text is not None}

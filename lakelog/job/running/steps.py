@@ -18,11 +18,13 @@ from lakelog.api import cleaning, publishing, reloading, snapshots
 from lakelog.api.merge import confirm_merged
 from lakelog.api.topic import Topic
 from lakelog.errors import Conflict, Damaged, LakelogError, NotReady, extend_message
+from lakelog.latest.erased_keys import LEFT_OUT
 from lakelog.latest.views import find_reader_view
 from lakelog.maintenance.cleaner.findings import save_findings
 from lakelog.metadata.progress import COUNTS, read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import DONE, FAILED, NOTHING, SKIPPED, Cleaned, Merged, Pause, Published, PublishedStatus
+from lakelog.model.results.erasure import OLD_RECORDS
 from lakelog.model.results.runs import Schedule
 from lakelog.model.text import format_count
 from lakelog.model.warning import log_warning, warn
@@ -185,6 +187,9 @@ def _build_append_result(reports: Sequence[Mapping[str, Any]], error: LakelogErr
         "quarantined": sum(batch["quarantined"] for source in reports for batch in source["batches"]),
         "missed": sum(source.get("compared", {}).get("missed", 0) for source in reports),
     }
+    warnings = [batch["warnings"] for source in reports for batch in source["batches"]]
+    if erased := sum(counted.get(key, 0) for counted in warnings for key in (OLD_RECORDS, LEFT_OUT)):
+        counts["erased"] = erased
     outcome = FAILED if error is not None else DONE if files else NOTHING
     return StepResult(
         outcome,

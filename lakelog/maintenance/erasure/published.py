@@ -6,9 +6,10 @@ Only the key is deleted. Nothing else is published, because the latest table may
 from __future__ import annotations
 
 import json
+from collections.abc import Collection
 from dataclasses import replace
 
-from lakelog.latest.erased import build_key_digest_sql, purge_deleted_rows
+from lakelog.latest.erased import build_is_listed_sql, build_key_digest_sql, purge_deleted_rows
 from lakelog.maintenance.erasure.old_files import (
     COLUMN_MAPPING,
     HAS_FEED,
@@ -44,17 +45,17 @@ def _read_conversion(log: TopicLog, table: TableRef) -> Conversion:
     return Conversion(log.types, Definition.read(log.spark, table).schema)
 
 
-def count_rows(log: TopicLog, table: TableRef, digest: str) -> int:
-    """Count the current rows with a key."""
+def count_rows(log: TopicLog, table: TableRef, digests: Collection[str]) -> int:
+    """Count the current rows with any of the keys."""
     definition = Definition.read(log.spark, table)
     with tables.translate_errors(table):
         return definition.rows.filter(
-            f"{_build_digest_sql(log, Conversion(log.types, definition.schema))} = '{digest}'"
+            build_is_listed_sql(_build_digest_sql(log, Conversion(log.types, definition.schema)), digests)
         ).count()
 
 
-def delete_key(log: TopicLog, digest: str) -> None:
-    """Delete a key from the topic's published table, if it has one. The next publish compares all rows."""
+def delete_keys(log: TopicLog, digests: Collection[str]) -> None:
+    """Delete keys from the topic's published table, if it has one. The next publish compares all rows."""
     table = ownership.find_owned(log)
     if table is None:
         return
@@ -63,7 +64,7 @@ def delete_key(log: TopicLog, digest: str) -> None:
         conversion = _read_conversion(log, table)
         with translate_rejections(log, table):
             tables.merge(
-                frames.create_local_frame(log.spark, "digest STRING", [(digest,)]),
+                frames.create_local_frame(log.spark, "digest STRING", [(digest,) for digest in sorted(digests)]),
                 table,
                 on=f"s.digest = {_build_digest_sql(log, conversion, 't.')}",
                 clauses="WHEN MATCHED THEN DELETE",
@@ -106,12 +107,12 @@ def describe_files(log: TopicLog, table: TableRef) -> tuple[OldFiles, OldFiles]:
     return data, replace(commits, obstacle=commits.obstacle or "which have minimums and maximums of any column")
 
 
-def count_files(log: TopicLog, table: TableRef, digest: str) -> int:
+def count_files(log: TopicLog, table: TableRef, digests: Collection[str]) -> int:
     """Count the data files and change files that contain a key. Unreadable ones count too, because they may."""
     # With column mapping, the files have other column names. `describe_files` reports that.
     if table.path is None or describe_old_files(log.spark, table)[0].obstacle == COLUMN_MAPPING:
         return 0
-    hit = f"{_build_digest_sql(log, _read_conversion(log, table))} = '{digest}'"
+    hit = build_is_listed_sql(_build_digest_sql(log, _read_conversion(log, table)), digests)
     fields = columns.build_schema(log.types).fields[: len(columns.list_key_columns(log.types))]
     schema = build_struct({field.name: field.dataType for field in fields})
     # Spark skips directories whose names start with an underscore, unless they are named.

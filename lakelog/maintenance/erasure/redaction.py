@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -53,7 +53,7 @@ def get_runs_table(root: str) -> TableRef:
     return TableRef.of(root, "_lakelog", "runs")
 
 
-def find(log: TopicLog, quoted: Sequence[str]) -> Redactions:
+def find(log: TopicLog, quoted: Collection[str]) -> Redactions:
     """Find the verdicts and reports that may quote a key. ``quoted`` holds the digests of its text forms."""
     stored = verdicts.read_rows(log)
     verdict_rows = []
@@ -74,7 +74,7 @@ def find(log: TopicLog, quoted: Sequence[str]) -> Redactions:
     )
 
 
-def redact(log: TopicLog, quoted: Sequence[str]) -> None:
+def redact(log: TopicLog, quoted: Collection[str]) -> None:
     """Redact the verdicts and reports that may quote a key. Idempotent."""
     redactions = find(log, quoted)
     if redactions.verdicts:
@@ -101,7 +101,7 @@ def _update_rows(rows: DataFrame, table: TableRef, on: str, changes: str) -> Non
     )
 
 
-def count_files(log: TopicLog, quoted: Sequence[str], at: int) -> dict[str, int]:
+def count_files(log: TopicLog, quoted: Collection[str], at: int) -> dict[str, int]:
     """Count the current and old data files of verdicts and runs that may quote a key. Catalog tables are skipped.
 
     Args:
@@ -141,11 +141,11 @@ def _select_reports(rows: DataFrame, log: TopicLog) -> DataFrame:
     return rows.filter((F.col("topic") == log.name) & (F.col("verb") == "run") & F.col("report").isNotNull())
 
 
-def _build_key_matcher(log: TopicLog, quoted: Sequence[str]) -> Callable[[str], bool]:
+def _build_key_matcher(log: TopicLog, quoted: Collection[str]) -> Callable[[str], bool]:
     return lambda text: hash_key_text(log.uuid, text) in quoted
 
 
-def _redact_keys(log: TopicLog, row: Any, quoted: Sequence[str]) -> str | None:
+def _redact_keys(log: TopicLog, row: Any, quoted: Collection[str]) -> str | None:
     """Return a rule result's key list without the erased key, or None if the row needs no redaction."""
     keys = json.loads(row["keys"] or "[]")
     remaining = [key for key in keys if hash_key_text(log.uuid, key) not in quoted]

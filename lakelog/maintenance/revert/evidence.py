@@ -241,9 +241,23 @@ def _list_compacted_ranges(
 
 
 def _count_missing(log: TopicLog, end: LogEnd, evidence: Evidence, needed: Sequence[OffsetRange]) -> int:
+    """Count the records of these ranges that are neither in the evidence nor known to be erased."""
     records = _filter_ranges(log, evidence.read_records(log, end, with_erased=True), needed)
+    places = records.select("partition", "offset")
+    # A kept range counts only some of its offsets, so an erased offset need not be among them.
+    whole = [part for part in needed if not part.kept_by]
+    batches = {part.batch for part in whole}
+    gone = [
+        (batch, *place)
+        for note in erased.read_notes(log, erased.OFFSETS)
+        for batch in batches & note.content.keys()
+        for place in note.content[batch]
+    ]
+    if gone:
+        listed = frames.create_local_frame(log.spark, "batch STRING, partition INT, offset BIGINT", gone)
+        places = places.unionAll(_filter_ranges(log, listed, whole).select("partition", "offset"))
     with tables.translate_errors(log.table):
-        return sum(part.records for part in needed) - records.select("partition", "offset").distinct().count()
+        return sum(part.records for part in needed) - places.distinct().count()
 
 
 def _list_versions_before_removals(log: TopicLog, needed: Sequence[OffsetRange]) -> Iterator[int]:

@@ -10,12 +10,12 @@ deleted. After an interruption, imports reject the unlisted files (`Damaged`) un
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Conflict, NotFound
-from lakelog.latest.erased import build_key_digest_sql
+from lakelog.latest.erased import build_is_listed_sql, build_key_digest_sql
 from lakelog.maintenance.transfer import manifest
 from lakelog.maintenance.transfer.manifest import LOG, SILVER, Manifest
 from lakelog.model.names import TableRef
@@ -61,18 +61,18 @@ def register(log: TopicLog, directory: str, *, now: int) -> None:
     _get_table(log).merge(log.spark, [row, home], on="t.uuid = s.uuid AND t.directory = s.directory", clauses=clauses)
 
 
-def find_key(log: TopicLog, digest: str) -> ExportOccurrences:
-    """Count a key's rows by scanning the key column of the topic's exports."""
+def find_keys(log: TopicLog, digests: Collection[str]) -> ExportOccurrences:
+    """Count the keys' rows by scanning the key column of the topic's exports."""
     return _visit_exports(
-        log, lambda directory, metadata: sum(rows for rows, _ in _count_key_rows(log, directory, digest).values())
+        log, lambda directory, metadata: sum(rows for rows, _ in _count_key_rows(log, directory, digests).values())
     )
 
 
-def erase_key(log: TopicLog, digest: str) -> ExportOccurrences:
-    """Remove a key from the topic's exports. Idempotent."""
+def erase_keys(log: TopicLog, digests: Collection[str]) -> ExportOccurrences:
+    """Remove keys from the topic's exports. Idempotent."""
     # The lock only works on a local disk. Elsewhere, a second process notices the missing files and reports them.
     with table_lock(log.spark, _get_table(log).table):
-        return _visit_exports(log, lambda directory, metadata: _rewrite_without_key(log, directory, metadata, digest))
+        return _visit_exports(log, lambda directory, metadata: _rewrite_without_key(log, directory, metadata, digests))
 
 
 def _list_directories(log: TopicLog) -> list[str]:
@@ -118,21 +118,21 @@ def _read_part(log: TopicLog, directory: str, part: str) -> DataFrame:
     return create_reader(log.spark).parquet(f"{directory.rstrip('/')}/{part}")
 
 
-def _build_key_condition(log: TopicLog, digest: str) -> str:
-    return f"{build_key_digest_sql(log.uuid, log.types.key)} = '{digest}'"
+def _build_key_condition(log: TopicLog, digests: Collection[str]) -> str:
+    return build_is_listed_sql(build_key_digest_sql(log.uuid, log.types.key), digests)
 
 
-def _count_key_rows(log: TopicLog, directory: str, digest: str) -> dict[str, tuple[int, int]]:
+def _count_key_rows(log: TopicLog, directory: str, digests: Collection[str]) -> dict[str, tuple[int, int]]:
     """Count the key's rows in the silver and log parts, as (all rows, rows included in the manifest's counts)."""
     counts = {}
     for part in (SILVER, LOG):
-        hits = _read_part(log, directory, part).filter(_build_key_condition(log, digest))
+        hits = _read_part(log, directory, part).filter(_build_key_condition(log, digests))
         sums = frames.sum_columns(hits, held=F.lit(1), counted=F.when(F.col("control").isNull(), 1).otherwise(0))
         counts[part] = (sums["held"], sums["counted"])
     return counts
 
 
-def _rewrite_without_key(log: TopicLog, directory: str, metadata: Manifest, digest: str) -> int:
+def _rewrite_without_key(log: TopicLog, directory: str, metadata: Manifest, digests: Collection[str]) -> int:
     """Rewrite an export without a key. Return the number of rows removed.
 
     Missing and modified files keep their manifest entries, so that imports still reject a damaged export.
@@ -141,12 +141,12 @@ def _rewrite_without_key(log: TopicLog, directory: str, metadata: Manifest, dige
     present = set(manifest.list_files(directory))
     # Remove the leftovers of an interrupted erasure.
     manifest.remove(directory, [file for file in present if file.path not in listed_paths])
-    counts = _count_key_rows(log, directory, digest)
+    counts = _count_key_rows(log, directory, digests)
     changed = [part for part, (rows, _) in counts.items() if rows]
     if not changed:
         return 0
     for part in changed:
-        kept = _read_part(log, directory, part).filter(f"NOT {_build_key_condition(log, digest)}")
+        kept = _read_part(log, directory, part).filter(f"NOT {_build_key_condition(log, digests)}")
         with use_writer_conf(log.spark):
             kept.write.mode("append").parquet(f"{directory.rstrip('/')}/{part}")
     old = [file for file in metadata.files if file.path.split("/")[0] in changed]

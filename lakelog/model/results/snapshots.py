@@ -181,6 +181,8 @@ class Maintained(Result):
         dropped: Snapshot copies that were dropped.
         vacuumed: The topic's tables that were vacuumed.
         skipped: One sentence for each command that the catalog did not allow.
+        erasures: The digests of the erasures that are now complete.
+        expired_records: The number of quarantined records that were dropped under ``quarantine.retention.ms``.
     """
 
     topic: str
@@ -190,3 +192,5 @@ class Maintained(Result):
     dropped: list[str]
     vacuumed: list[str]
     skipped: list[str] = field(default_factory=list)
+    erasures: list[str] = field(default_factory=list)
+    expired_records: int = 0

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
+from lakelog.model.results.erasure import OpenErasure
 from lakelog.model.results.pauses import Pause
 from lakelog.model.results.publishing import PublishedStatus
 from lakelog.model.results.result import Result
@@ -87,6 +88,9 @@ class TopicStatus(Result):
         lost_files: The files whose records a restore removed, and which have left their source's directory.
         pause: Since when and why runs skip the topic, if it is paused.
         view: The catalog view that readers query, if the topic has no published table.
+        erasures: The erasures whose keys may still be in old files, oldest first.
+        quarantined: The number of records in the quarantine.
+        quarantined_age_ms: How long the oldest of those records has been there.
     """
 
     _SHOWN = (
@@ -102,6 +106,7 @@ class TopicStatus(Result):
         "lost_files",
         "pause",
         "view",
+        "erasures",
     )
 
     topic: str
@@ -126,3 +131,6 @@ class TopicStatus(Result):
     pause: Pause | None = None
     lost_files: list[RemovedInput] = field(default_factory=list)
     view: str | None = None
+    erasures: list[OpenErasure] = field(default_factory=list)
+    quarantined: int = 0
+    quarantined_age_ms: int | None = None

@@ -1,0 +1,165 @@
+"""What a topic had consumed when a key was erased, so that the same input cannot bring the key back.
+
+Each input is a *name* with the position up to which it was read: a Kafka partition has an offset, a Delta table has a
+version, and a file is read whole. A file has several names, so that it is recognized after it was renamed, compressed,
+corrected or extended. Names are stored as short digests. Positions only grow, so each erasure stores only the
+positions that have advanced since the erasure before it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import Any, NamedTuple
+
+from lakelog.ingest.sharing import FileIndex
+from lakelog.latest import erased
+from lakelog.latest.erased import Note
+from lakelog.log import ledger
+from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.log.stored_rows import select_entries
+from lakelog.log.tokens import read_token_rows
+from lakelog.metadata.tail import LogEnd, read_log_end
+from lakelog.model.config import LONG_MAX
+from lakelog.model.topic_log import TopicLog
+
+Positions = dict[str, int]
+# The end of a record's ``src`` in an append of several versions of a Delta table.
+TABLE_VERSION = re.compile(r"@v(\d+)$")
+
+
+def _name(*parts: object) -> str:
+    return hashlib.sha256("\n".join(map(str, parts)).encode()).hexdigest()[:16]
+
+
+def _name_file(source: str, entry: LedgerEntry) -> list[str]:
+    contents = [entry.content, *([entry.unpacked.digest] if entry.unpacked else [])]
+    return [_name(source, entry.key), *map(_name, contents)]
+
+
+def list_positions(source: str, entry: LedgerEntry) -> Positions:
+    """Return what a ledger entry has consumed. A database or a streaming query has no position that it reads twice."""
+    state = entry.more
+    if not state:
+        return dict.fromkeys(_name_file(source, entry), 1)
+    if "offsets" in state:  # a table in a database's change stream
+        return {_name(source, f"{topic}-{partition}"): end for topic, partition, end in state["offsets"]}
+    if isinstance(state.get("to"), int):  # a Delta table, by its id
+        return {_name(entry.content): state["to"] + 1}
+    return list_offsets(source, state.get("to", {}))
+
+
+def list_offsets(source: str | None, ends: Mapping[Any, int]) -> Positions:
+    """Return the positions of a Kafka source's partitions."""
+    return {_name(source, partition): end for partition, end in ends.items()} if source else {}
+
+
+def combine_positions(parts: Iterable[Mapping[str, int]]) -> Positions:
+    """Return the highest position of each input."""
+    highest: Positions = {}
+    for part in parts:
+        for name, position in part.items():
+            highest[name] = max(position, highest.get(name, 0))
+    return highest
+
+
+class _Load(NamedTuple):
+    taken_ms: int
+    positions: Positions
+
+
+def _read_loads(log: TopicLog) -> list[_Load]:
+    """Read what the ledger has consumed, including the input that was reverted or that a restore removed."""
+    rows = select_entries(read_token_rows(log, "TRUE"))
+    return [_Load(row.taken_ms, list_positions(row.source, ledger.to_entry(row))) for row in rows]
+
+
+def read_positions(log: TopicLog, end: LogEnd) -> Positions:
+    """Return everything that the topic has consumed. A mirror has its position in the log end."""
+    mirrored = list_offsets(end.tails[0].state.mirror, end.ends())
+    return combine_positions([mirrored, *(load.positions for load in _read_loads(log))])
+
+
+def reconstruct_limits(log: TopicLog, end: LogEnd, known: Sequence[Note]) -> list[Note]:
+    """Build the missing `erased.LIMITS` of erasures by earlier releases, from the times in the ledger."""
+    noted = {note.id for note in known}
+    missing = {item.id: item for item in erased.read_erasures(log.spark, log.root, log.uuid) if item.id not in noted}
+    loads = sorted(_read_loads(log), key=lambda load: -load.taken_ms) if missing else []
+    notes = []
+    for number, erasure in enumerate(missing.values(), start=-len(missing)):
+        parts = [list_offsets(end.tails[0].state.mirror, erasure.ends)]
+        while loads and loads[-1].taken_ms <= erasure.at:
+            parts.append(loads.pop().positions)
+        content = {"number": number, "positions": combine_positions(parts)}
+        notes.append(Note(log.uuid, erased.LIMITS, erasure.id, content, erasure.at))
+    return notes
+
+
+def save_reconstructed_limits(log: TopicLog, end: LogEnd) -> None:
+    """Store the result of `reconstruct_limits`, before the ledger is trimmed or deleted."""
+    erased.add(log.spark, log.root, reconstruct_limits(log, end, erased.read_notes(log, erased.LIMITS)))
+
+
+def settle_reload(log: TopicLog, uuids: Sequence[str]) -> None:
+    """Give the erasures that were made while a replaced topic reloaded the positions at which the reload ended."""
+    waiting = [note for note in erased.read_notes(log, erased.LIMITS, uuids) if note.content.get("is_reloading")]
+    if waiting:
+        settled = {"positions": read_positions(log, read_log_end(log)), "is_reloading": False}
+        erased.update(log, [replace(note, content={**note.content, **settled}) for note in waiting])
+
+
+class Consumed:
+    """The positions at each erasure of a topic and its ancestors."""
+
+    def __init__(self, limits: Iterable[Note]) -> None:
+        self._limits = sorted(limits, key=lambda note: (note.content["number"] >= 0, note.content["number"], note.at))
+        self._ranks = {note.id: rank for rank, note in enumerate(self._limits)}
+
+    def find_position(self, erasure: str, names: Sequence[str]) -> int:
+        """Return how far an input, which has several names, was read before an erasure. 0 if it was not read."""
+        if erasure not in self._ranks:
+            return 0
+        earlier = self._limits[: self._ranks[erasure] + 1]
+        # The ledger of the replaced topic is gone, so all that is reloaded counts as consumed.
+        if earlier[-1].content.get("is_reloading"):
+            return LONG_MAX
+        return max((note.content["positions"].get(name, 0) for note in earlier for name in names), default=0)
+
+
+@dataclass(frozen=True)
+class SourceInput:
+    """The input of one append from a source. A mirror has no ``token``."""
+
+    source: str
+    token: SourceToken | None = None
+
+    @cached_property
+    def _files(self) -> FileIndex:
+        return FileIndex(self.token.paths if self.token else ())
+
+    def find_first_new_line(self, src: str, consumed: Consumed, erasure: str) -> int:
+        """Return the ``line`` from which the records of a request's ``src`` had not been consumed before an erasure."""
+        entries = self.token.entries if self.token else ()
+        state = (entries[0].more or {}) if entries else {}
+        if self.token is not None and not state:
+            return LONG_MAX if consumed.find_position(erasure, self._name_files(self.token, src)) else 0
+        if isinstance(state.get("to"), int):
+            named = TABLE_VERSION.search(src)
+            version = int(named[1]) if named else state["to"]
+            return LONG_MAX if version < consumed.find_position(erasure, [_name(entries[0].content)]) else 0
+        partition = src if "offsets" in state else src.rpartition("-")[2]
+        return consumed.find_position(erasure, [_name(self.source, partition)])
+
+    def _name_files(self, token: SourceToken, src: str) -> list[str]:
+        entries = token.entries
+        path = self._files.find(src)
+        if path is not None and len(token.paths) == len(entries):
+            entries = (entries[token.paths.index(path)],)
+        names = [name for entry in entries for name in _name_file(self.source, entry)]
+        if token.repeats_file:
+            earlier = [replace(entry, revision=revision) for entry in entries for revision in range(entry.revision)]
+            names += [_name(self.source, entry.key) for entry in earlier]
+        return names

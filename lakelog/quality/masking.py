@@ -1,0 +1,70 @@
+"""Keep out of the quarantine what a source's ``select`` drops or transforms, such as a column that it hashes.
+
+The ``raw`` of an invalid record is normally its input. Under ``quarantine.raw=mapped``, it is the record's place in the
+source, with the values that the mapping could produce.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING
+
+from lakelog.ingest.files.file_order import format_file_path
+from lakelog.ingest.request import Request
+from lakelog.ingest.staging.invalid_records import read_line_numbers
+from lakelog.ingest.staging.screening import Screening
+from lakelog.latest.erased import HASH_JSON_OPTIONS
+from lakelog.model.config import QUARANTINE_RAW
+from lakelog.model.hints import configure_hint
+from lakelog.model.mapping import RowMapping
+from lakelog.model.records import list_flat_columns
+from lakelog.model.spark_functions import F
+from lakelog.model.topic_log import TopicLog
+
+if TYPE_CHECKING:
+    from pyspark.sql import Column, DataFrame
+
+# The end of a problem's reason, which quotes the input.
+QUOTED_INPUT = r"(?s),? (but is|got) .*"
+
+
+def hides_input(mapping: RowMapping) -> bool:
+    """Return whether a mapping may keep some of the input from the topic. Renaming columns hides nothing."""
+    return not mapping.keeps_all_columns or bool(mapping.excluded or mapping.computed)
+
+
+def list_warnings(log: TopicLog, invalid: int) -> dict[str, int]:
+    """Warn that the input of invalid records was stored, unless the topic has chosen what to store."""
+    if not invalid or log.config.text(QUARANTINE_RAW):
+        return {}
+    advice = f"To keep only mapped values, run {configure_hint(log.name, QUARANTINE_RAW, 'mapped')}."
+    return {f"The quarantine may have the input of invalid records as it was before select. {advice}": invalid}
+
+
+def mask_input(log: TopicLog, rows: DataFrame, request: Request, screened: Screening) -> DataFrame:
+    """Replace the input in the ``raw`` and the ``problem`` of the records to quarantine."""
+    columns = [
+        (F.col(side)[field] if field else F.col(side)).alias(name)
+        for name, side, field in list_flat_columns(log.types.key, log.types.value)
+    ]
+    mapped = F.to_json(
+        F.struct(_select_place(request, screened), F.struct(*columns).alias("mapped")), HASH_JSON_OPTIONS
+    )
+    return rows.withColumns(
+        {"raw": F.when(F.col("raw").isNotNull(), mapped), "problem": F.regexp_replace("problem", QUOTED_INPUT, "")}
+    )
+
+
+def _select_place(request: Request, screened: Screening) -> Column:
+    """Select a record's ``offset``, ``line`` or ``row`` in its source, as an error would name it."""
+    if request.offsets or request.numbered:
+        return F.col("line").alias("offset" if request.offsets else "line")
+    lines = {} if request.lines is None else read_line_numbers(request.lines)
+    first_of_file: dict[str, int] = {}
+    shifts = {}
+    for (source, block, _), (base, _, _) in screened.positions.items():
+        before, lowest = lines.get((source and format_file_path(source), block), (0, 0))
+        shifts[f"{source or ''} {block}"] = before - lowest if lines else -first_of_file.setdefault(source, base)
+    by_block = F.from_json(F.lit(json.dumps(shifts)), "map<string,bigint>")
+    shift = F.element_at(by_block, F.expr("concat(coalesce(src, ''), ' ', block)"))
+    return (F.col("line" if lines else "record") + shift + 1).alias("line" if lines else "row")
