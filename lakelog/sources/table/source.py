@@ -15,12 +15,12 @@ from lakelog.sources.protocol import (
     ignore_progress,
 )
 from lakelog.sources.table.commits import are_due_to_pass, needs_load
-from lakelog.sources.table.loading import ingest, report_versions
 from lakelog.sources.table.position import (
     find_consumed_version,
     find_position,
     get_version,
     read_last_entry,
+    report_versions,
 )
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
 from lakelog.storage import tables
@@ -101,4 +101,6 @@ class TableSource(TableSettings):
 
     def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append the new versions."""
+        from lakelog.sources.table.loading import ingest
+
         return ingest(topic, self, on_progress=on_progress)
