@@ -22,6 +22,7 @@ from lakelog.model import config as settings
 from lakelog.model.arguments import validate_settings
 from lakelog.model.column_settings import validate_column_settings
 from lakelog.model.config import TopicConfig
+from lakelog.model.data_limits import choose_limits
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, list_flat_columns
@@ -71,6 +72,7 @@ def adopt(
     ordering = _split_names(order_by or (), "order_by")
     existing = adoption.examine(context.spark, ref, keys, ordering, time_column, source_types)
     stored = _choose_settings(existing, given, _split_names(insert_only or (), "insert_only"))
+    stored |= settings.parse(choose_limits({**context.table.defaults(), **given}))
     stored |= settings.parse({SETTING: publish_to or location})
     destination = target.resolve(context.spark, context.root, name, stored[SETTING])
     assert destination is not None

@@ -6,6 +6,7 @@ is not live. An append brings the key back on purpose, and they then update it l
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -17,6 +18,7 @@ from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
+from lakelog.storage import table_properties
 from lakelog.storage.table_properties import PREFIX
 
 if TYPE_CHECKING:
@@ -24,6 +26,8 @@ if TYPE_CHECKING:
 
 # The ids of the topics that this one was made from or has replaced, separated by spaces. Their erasures apply.
 ANCESTORS = f"{PREFIX}topic.ancestors"
+# By ancestor, the current name of each of its key columns, as JSON. Set only once a copy has renamed a key column.
+RENAMED_KEYS = f"{PREFIX}topic.ancestors.keys"
 ADVICE = "Remove such keys from the source. To load one again, append a record for it."
 LEFT_OUT = f"Rows were left out because their keys have been erased. {ADVICE}"
 
@@ -33,9 +37,20 @@ def describe_erased(count: int) -> str:
     return f"lacks {format_count(count, 'erased key')} that its table still has. {ADVICE}"
 
 
-def build_ancestry(parent: str, properties: Mapping[str, str]) -> dict[str, str]:
-    """Return the property of a topic that is made from the one with this id and these properties."""
-    return {ANCESTORS: " ".join([parent, *properties.get(ANCESTORS, "").split()])}
+def build_ancestry(
+    parent: str, properties: Mapping[str, str], renames: Mapping[str, str] | None = None
+) -> dict[str, str]:
+    """Return the properties of a topic that is made from the topic with this id and these properties.
+
+    ``renames`` has the new names of the parent's key columns, if they change.
+    """
+    ancestors = [parent, *properties.get(ANCESTORS, "").split()]
+    renamed = json.loads(properties.get(RENAMED_KEYS, "{}"))
+    if renames:
+        for uuid in ancestors:
+            earlier = {old: renames.get(name, name) for old, name in renamed.get(uuid, {}).items()}
+            renamed[uuid] = {**renames, **earlier}
+    return {ANCESTORS: " ".join(ancestors), **({RENAMED_KEYS: json.dumps(renamed)} if renamed else {})}
 
 
 def list_lineage(log: TopicLog, properties: Mapping[str, str]) -> list[str]:
@@ -62,7 +77,7 @@ def read_erasures(log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> 
 def build_digests_sql(log: TopicLog, erasures: Sequence[Erasure], key: str = "key") -> dict[str, str]:
     """Build the digest that ``key`` has in each topic that made one of the erasures.
 
-    An ancestor's key may have other types. If its fields have the same names, the key is converted back.
+    An ancestor's key may have other types. If it has the same columns, renamed or not, the key is converted back.
     """
     from pyspark.sql.types import StructField
 
@@ -71,23 +86,26 @@ def build_digests_sql(log: TopicLog, erasures: Sequence[Erasure], key: str = "ke
     for note in erased.read_notes(log, erased.REQUEST, ancestors) if ancestors else ():
         stored = {"name": "key", "type": note.content["key_type"], "nullable": True, "metadata": {}}
         old_type = StructField.fromJson(stored).dataType
-        if old_type != log.types.key and (converted := _convert_key_sql(key, log.types.key, old_type)):
+        if old_type == log.types.key:
+            continue
+        renamed = json.loads((table_properties.read(log.spark, log.table) or {}).get(RENAMED_KEYS, "{}"))
+        if converted := _convert_key_sql(key, log.types.key, old_type, renamed.get(note.uuid, {})):
             digests[note.uuid] = erased.build_key_digest_sql(note.uuid, old_type, converted)
     return dict(sorted(digests.items()))
 
 
-def _convert_key_sql(key: str, current: Any, old: Any) -> str | None:
+def _convert_key_sql(key: str, current: Any, old: Any, renames: Mapping[str, str]) -> str | None:
     """Build the SQL that converts a key to an earlier type. Return None if the types have different fields."""
     if not is_struct(current) and not is_struct(old):
         # Any type converts to text and back without an analysis error.
         return key if current == old else f"try_cast(CAST({key} AS STRING) AS {old.simpleString()})"
     fields = {fold_name(field.name): field for field in getattr(current, "fields", ())}
-    if fields.keys() != {fold_name(name) for name in getattr(old, "names", ())}:
+    if fields.keys() != {fold_name(renames.get(name, name)) for name in getattr(old, "names", ())}:
         return None
     members = []
     for wanted in old.fields:
-        field = fields[fold_name(wanted.name)]
-        converted = _convert_key_sql(f"{key}.{quote_identifier(field.name)}", field.dataType, wanted.dataType)
+        field = fields[fold_name(renames.get(wanted.name, wanted.name))]
+        converted = _convert_key_sql(f"{key}.{quote_identifier(field.name)}", field.dataType, wanted.dataType, {})
         if converted is None:
             return None
         members.append(f"{quote_literal(wanted.name)}, {converted}")

@@ -44,6 +44,8 @@ def test_a_copy_in_a_catalog_leaves_the_key_out(spark):
         copy = lake.copy_topic("members", "people", key="id BIGINT")
         assert copy.sync(DUMP).erased == 1
         assert read_rows(copy) == [(2, "b")]
+        renamed = lake.copy_topic("people", "renamed", select=["id AS member", "email"], key="member STRING")
+        assert renamed.sync([{"member": "1", "email": "a"}], dry_run=True).erased == 1
 
 
 @pytest.mark.long

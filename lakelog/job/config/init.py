@@ -16,7 +16,8 @@ from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.ingest.staging import hazards
 from lakelog.job.config import sample_checks
 from lakelog.model import proposals
-from lakelog.model.config import AUTO_VECTORS, INFERRED, did_you_mean
+from lakelog.model.config import AUTO_VECTORS, INFERRED, QUARANTINE_RAW, did_you_mean
+from lakelog.model.data_limits import MAX_LAG, choose_limits
 from lakelog.model.hints import command_hint, name_invocation, name_option, spell_option, spell_options
 from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, PADDED_KEY
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping, find_references
@@ -59,6 +60,8 @@ SETTING_COMMENTS = {
     AUTO_VECTORS: "deletion.vectors.auto keeps merges cheap as the topic grows. It does not affect that table.",
     hazards.SETTING: "input.hazards stops a load whose rows are likely wrong.",
     INFERRED: 'The types of inferred.columns widen to fit later input. "*,-amount" means all columns except amount.',
+    MAX_LAG: "max.compaction.lag.ms limits how long deleted and replaced values stay in the log.",
+    QUARANTINE_RAW: "quarantine.raw keeps the columns that select drops or hashes out of the quarantine.",
 }
 COMMENTS = {
     "key": "The columns that identify a row.",
@@ -217,7 +220,7 @@ def build_section(
     content = {
         **types,
         "order_by": order[0] if len(order) == 1 else order,
-        "settings": {**settings, **additions.settings},
+        "settings": {**settings, **choose_limits(defaults), **additions.settings},
         "sources": [{**chosen.source_table, **additions.source}],
         "partitions": additions.partitions,
     }

@@ -25,7 +25,7 @@ from lakelog.latest import erased_keys
 from lakelog.latest.erased_inputs import save_reconstructed_limits
 from lakelog.latest.views import find_reader_view
 from lakelog.metadata.pause import PAUSED, parse_pause
-from lakelog.model import config
+from lakelog.model import config, data_limits
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import spell_option
 from lakelog.model.names import TableRef
@@ -118,6 +118,7 @@ class Replacement:
 
     def complete_section(self, derived: dict[str, Any]) -> dict[str, Any]:
         """Return the derived section with the settings and the other sources that are kept."""
+        derived = self._settle_limits(derived)
         if not self.old.uuid and not self._existing:
             return derived
         kept = keep_settings(self._request, derived, self._existing, self.old)
@@ -130,6 +131,18 @@ class Replacement:
             return kept.section
         kept_options.warn_of_dropped(self._dialog, self._source, source)
         return {**kept.section, "sources": [source if item is self._source else item for item in self._sources]}
+
+    def _settle_limits(self, derived: dict[str, Any]) -> dict[str, Any]:
+        """Fit a new topic's `data_limits` to the lake's defaults. A replaced topic keeps the limits that it had."""
+        given = self._request.settings
+        wanted = {} if self.old.uuid else data_limits.choose_limits({**self._lake._context.table.defaults(), **given})
+        settings = dict(derived.get("settings", {}))
+        for name in set(data_limits.NAMES) & settings.keys() - given.keys():
+            if name not in wanted:
+                del settings[name]
+            elif name == data_limits.MAX_LAG:
+                settings[name] = max(settings[name], wanted[name])
+        return {**derived, "settings": settings}
 
     def record_options(self, derived: Mapping[str, Any]) -> dict[str, str]:
         """Return the property that tells the next replacement which options came from this command."""

@@ -114,7 +114,11 @@ def copy_log(
         .unionAll(_read_tokens(old, state, new, {index: (end, end) for index, (_, end) in spans.items()}))
     )
     identity = create.build_identity(new.uuid, partitions, evolution.serialize_types(types.key, types.value))
-    identity |= build_ancestry(old.uuid, table_properties.read(old.spark, old.table) or {})
+    keys = getattr(old.types.key, "names", ())
+    renames = {
+        before: after for before, after in reshaping.trace_renames(old).items() if before in keys and before != after
+    }
+    identity |= build_ancestry(old.uuid, table_properties.read(old.spark, old.table) or {}, renames)
     bronze.create(
         new.spark,
         table,

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import Conflict, InvalidRequest, OffsetOutOfRange
 from lakelog.latest import adopted_keys, erased, evolution, merge, redelivery, revivals, silver
-from lakelog.latest.erased_keys import ANCESTORS
+from lakelog.latest.erased_keys import ANCESTORS, RENAMED_KEYS
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS
 from lakelog.maintenance.transfer import export_registry, manifest
 from lakelog.maintenance.transfer.manifest import LOG, SILVER, Manifest
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 PORTABLE_PROPERTIES = (
     COMMENTS,
     ANCESTORS,
+    RENAMED_KEYS,
     adopted_keys.NEWEST_ADOPTED,
     TAKEOVER,
     redelivery.TIED_DELETES,

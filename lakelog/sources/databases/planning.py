@@ -32,6 +32,7 @@ from lakelog.ingest.inputs.inference import combine_settings
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.ingest.messages.events import TableName
 from lakelog.model.config import AUTO_VECTORS, did_you_mean, parse
+from lakelog.model.data_limits import choose_limits
 from lakelog.model.databases import DatabaseReport
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import configure_hint
@@ -308,6 +309,7 @@ class DatabasePlan:
                 fix=f"Correct {self.database.format_section(table)}.",
             )
         settings = combine_settings(derived, parse(self._build_settings(table)))
+        settings = {**settings, **parse(choose_limits({**lake._context.table.defaults(), **settings}))}
         # Other tools may read the latest table of an existing or unpublished topic, so that keeps its protocol.
         if target.is_enabled(settings[target.SETTING]):
             settings = {AUTO_VECTORS: "true", **settings}

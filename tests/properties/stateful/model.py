@@ -34,6 +34,16 @@ class Message:
     sync_time: bool = False
 
 
+@dataclass(frozen=True)
+class Erasure:
+    """An erased key, its highest version, the files that had been loaded, and whether an ancestor erased it."""
+
+    key: int
+    version: int | None
+    files: frozenset[str]
+    inherited: bool = False
+
+
 @dataclass(frozen=True, eq=False)
 class Record:
     """A record in the log. Records are compared by identity, because a restore lets offsets be reused."""
@@ -98,6 +108,7 @@ class Model:
         may_have_expired: Whether earlier versions of the log may be unreadable.
         erased: The records that no read may return.
         erased_keys: The keys that no dump may insert.
+        erasures: What decides whether a source may bring those keys back.
         expirable: The tombstones that a clean has seen, and that the latest table may therefore have lost.
         tokens: The timeline just after each token was used.
         ledger: Each load of a file, with the timeline just after it.
@@ -120,6 +131,7 @@ class Model:
     may_have_expired: bool = False
     erased: set[Record] = field(default_factory=set)
     erased_keys: set[int] = field(default_factory=set)
+    erasures: tuple[Erasure, ...] = ()
     expirable: set[Record] = field(default_factory=set)
     quarantine: list[Record] = field(default_factory=list)
     tokens: dict[str, Timeline] = field(default_factory=dict)
@@ -359,19 +371,46 @@ class Model:
 
     def erase(self, key: int) -> None:
         """Remove every record that a key has had, from every state."""
+        restored = [record for record in self.quarantine if record not in self.holes.values()]
+        stored = [*self.log, *self.find_winners(self.merged).values(), *restored]
+        versions = [record.version for record in stored if record.key == key and record.version is not None]
+        files = self.reverted_files.union((name for name, _ in self.ledger), *(item.files for item in self.erasures))
+        is_repeated = any(item.key == key and not item.inherited for item in self.erasures)
+        if not is_repeated or any(record.key == key for record in (*stored, *self.quarantine)):
+            self.erasures += (Erasure(key, max(versions, default=None), frozenset(files)),)
         self.erased.update(record for record in self.created if record.key == key)
         self.erased_keys.add(key)
         self.lose(self.erased)
         self.quarantine = [record for record in self.quarantine if record.key != key]
 
+    def admit(self, file: str, messages: Iterable[Message]) -> list[Message]:
+        """Return the messages of a source's file without the old data of erased keys."""
+        live = self.find_live(self.timeline)
+        admitted = []
+        for message in messages:
+            is_live = message.key in live
+            erasures = [item for item in self.erasures if item.key == message.key and not (item.inherited and is_live)]
+            version = None if is_live and message.tombstone else self.get_version(message)
+            limits = [item.version for item in erasures if None not in (version, item.version)]
+            if any(file in item.files for item in erasures) or any(version <= limit for limit in limits):
+                continue
+            is_emptied = erasures and message.tombstone and not is_live and self.strategy != "column"
+            admitted.append(replace(message, value=None) if is_emptied else message)
+        return admitted
+
+    def _inherit_erasures(self) -> None:
+        self.erasures = tuple(replace(item, inherited=True) for item in self.erasures)
+
     def import_from(self, snapshot: Timeline) -> None:
         """Become the import of an export, whose log starts at the snapshot."""
+        self._inherit_erasures()
         self.lose(snapshot)
         self.merged, self.versions = snapshot, {0: snapshot}
         self.quarantine, self.tokens, self.snapshots = [], {}, {}
 
     def copy(self, partitions: int, expired: set[Record]) -> None:
         """Become a copy, whose log also has the rows that only the table had. ``expired`` tombstones have no value."""
+        self._inherit_erasures()
         rows = set(self.find_winners(self.merged).values()) - (expired if self.strategy == "offset" else set())
         loaded, timeline = {name for name, _ in self.ledger if self.has_loaded(name)}, []
         sizes: Counter[int] = Counter()

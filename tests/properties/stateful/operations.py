@@ -189,7 +189,7 @@ def _deliver_files(episode):
     for name, messages in episode.files.items():
         if not (directory / name).exists():
             (directory / name).write_text("".join(f"{json.dumps(record)}\n" for record in encode(messages)))
-    for message in (message for name in new for message in episode.files[name]):
+    for message in [message for name in new for message in model.admit(name, episode.files[name])]:
         model.append(message, episode.clock())
     model.ledger += [(name, model.timeline) for name in new]
     return str(directory)
@@ -432,7 +432,11 @@ def correct_file(episode):
     bad, later = episode.draw_batch(), episode.draw_batch()
     # Without a version, a record that a later load follows is always skipped, whatever that load's version.
     drawn = [episode.draw_message(key) for key in episode.keys]
-    fixed = {message.key: message for message in drawn if message.sequence is not None}
+    fixed = {
+        message.key: message
+        for message in drawn
+        if message.sequence is not None and message.key not in model.erased_keys
+    }
     episode.note(f"{encode(bad)}, then {encode(later)}, corrected to {encode(list(fixed.values()))}")
     ideal = replace(model, created=[])
     for message in (*fixed.values(), *later):
@@ -533,9 +537,11 @@ def forget_deleted_snapshots(episode):
 @operation(0.8, when=lambda episode: episode.model.timeline)
 def erase(episode):
     key = episode.random.choice(episode.model.timeline).key
-    episode.note(f"key {key}")
-    episode.topic.erase({"id": key})
-    episode.model.erase(key)
+    keys = sorted({key, episode.model.timeline[0].key if episode.step % 3 else key})
+    episode.note(f"keys {keys}")
+    episode.topic.erase(keys=keys)
+    for key in keys:
+        episode.model.erase(key)
 
 
 @operation(0.8, when=lambda episode: episode.model.merged)
