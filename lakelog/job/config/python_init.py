@@ -137,7 +137,7 @@ class TopicStore(Store):
     def keep_options(self, request: SetupRequest, earlier: Replacement) -> SetupRequest:
         """Keep the choices, and not the other options, as a repeated call does."""
         options = _read_last_options(earlier)
-        return keep_options(request, self._dialog, options, stated=options.keys() - CHOICES)
+        return keep_options(request, self._dialog, options, stated=options.keys() - {*CHOICES, "removed_rows"})
 
     def remember(self, request: SetupRequest, section: Section, earlier: Replacement | None) -> dict[str, str]:
         """Record what the choices and the sample have added to the source."""
