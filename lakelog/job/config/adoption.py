@@ -276,6 +276,9 @@ class Adoption(Course):
         switched = switch.switch(
             topic, self._existing, load=lambda: self._load(topic, settings.sources[topic.name]), confirm=self._confirm
         )
+        filled = topic.config.names(config.INSERT_ONLY_COLUMNS)
+        if kept := [name for name in topic.config.names(config.KEPT_COLUMNS) if name not in filled]:
+            self._notes.append(f"New rows get NULL in {', '.join(kept)}, unless the source has a value.")
         return replace(
             result,
             version=tables.read_latest_version(topic.spark, self._table),
