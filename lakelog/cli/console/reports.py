@@ -39,8 +39,8 @@ from lakelog.model.results import (
     Verdict,
     WhatIf,
 )
-from lakelog.model.results.run_display import count_append_warnings, describe_unloaded_files
 from lakelog.model.results.runs import NOTHING
+from lakelog.model.results.steps import count_append_warnings, describe_unloaded_files
 from lakelog.model.text import format_count, format_size
 
 # The noun and the description for each tombstone counter of `Cleaned`.
@@ -225,7 +225,7 @@ def print_unloaded_files(runs: Sequence[Run]) -> None:
 def print_run_warnings(run: Run) -> None:
     """Print the number of records that a run quarantined, and each warning of its appends once, with its total."""
     print_quarantined(run.topic, run.counts.get("quarantined", 0))
-    print_warnings(count_append_warnings(run))
+    print_warnings(count_append_warnings(run.steps))
 
 
 def print_cleaned(result: Cleaned) -> None:

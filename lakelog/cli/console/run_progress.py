@@ -23,7 +23,7 @@ from lakelog.job.running.preparation import Caller
 from lakelog.job.running.progress import STEP_LABELS, RunProgress
 from lakelog.job.running.run import QUIET, Watcher
 from lakelog.model.results import NOTHING, SKIPPED, Step
-from lakelog.model.results.run_display import format_step
+from lakelog.model.results.steps import format_step
 from lakelog.sources.protocol import ProgressCallback
 
 

@@ -12,7 +12,7 @@ from lakelog.cli.console.removed_inputs import describe_lost_files
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, TopicNotFound
 from lakelog.model.hints import cli_hint
 from lakelog.model.results import BROKEN, FAILED, INTERRUPTED
-from lakelog.model.results.run_display import describe_unloaded_files
+from lakelog.model.results.steps import describe_unloaded_files
 from lakelog.model.text import drop_subject, format_count, format_size, hints_for_topic
 
 if TYPE_CHECKING:

@@ -33,13 +33,13 @@ from lakelog.model.results.runs import (
     SKIPPED,
     Run,
     Schedule,
-    Step,
     TableState,
     Taken,
     TakenBatch,
 )
 from lakelog.model.results.snapshots import Maintained, RemovedInput, Restored, Snapshot, SnapshotDeleted
 from lakelog.model.results.status import CleaningStatus, PartitionStatus, TableStorage, TopicStatus
+from lakelog.model.results.steps import Step
 from lakelog.model.results.topics import Repaired, TopicDeleted, TopicDescription, Upgraded, Verified
 from lakelog.model.results.transfer import Exported, Imported, Truncated
 from lakelog.model.results.versions import TopicVersion

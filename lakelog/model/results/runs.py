@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import datetime
+import html
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypedDict
 
+from lakelog.model.display import render_html_table
 from lakelog.model.results.pauses import Pause
 from lakelog.model.results.result import Result, RuleName, format_warnings, label_lines
-from lakelog.model.results.run_display import count_append_warnings, render_run
+from lakelog.model.results.steps import Step, count_append_warnings, summarize_step
+from lakelog.model.text import format_count
 
 # Outcomes of a step or a run, in addition to `FAILED`.
 DONE = "done"
@@ -118,19 +121,6 @@ class Taken(Result):
 
 
 @dataclass(frozen=True)
-class Step(Result):
-    """A step of a run. ``outcome`` is done, nothing (no work was due), skipped (see ``why``), failed or interrupted."""
-
-    _SHOWN = ("step", "outcome", "seconds", "why")
-
-    step: str
-    outcome: str
-    seconds: float
-    report: Any = None
-    why: str | None = None
-
-
-@dataclass(frozen=True)
 class Run(Result):
     """The report of a run, successful or not. It is printed as JSON and stored in the lake's table of runs.
 
@@ -198,12 +188,29 @@ class Run(Result):
         return next((step for step in self.steps if step.step == name), None)
 
     def _repr_html_(self) -> str:
-        return render_run(self)
+        return _render_run(self)
 
     @classmethod
     def _render_list(cls, results: Sequence[Run]) -> str:
-        return "".join(map(render_run, results))
+        return "".join(map(_render_run, results))
 
     def _list_warnings(self) -> list[str]:
         # The run has issued those in its ``warnings`` already.
-        return label_lines(self.topic, format_warnings(count_append_warnings(self)))
+        return label_lines(self.topic, format_warnings(count_append_warnings(self.steps)))
+
+
+def _render_run(run: Run) -> str:
+    """Render a run's steps, its warnings and the place of its published table or view as HTML."""
+    notes = [f"Warning: {text}" for text in (*run.warnings, *format_warnings(count_append_warnings(run.steps)))]
+    if quarantined := run.counts.get("quarantined"):
+        notes.append(f"Warning: {format_count(quarantined, 'record')} went to the quarantine.")
+    if run.error:
+        notes.append(f"Error: {run.error['message']}")
+    if run.published:
+        notes.append(f"Published table: {run.published['table']} ({run.published['state']})")
+    if run.view:
+        notes.append(f"View: {run.view}")
+    heading = f"<p><b>{html.escape(run.topic)}</b>: {run.outcome} in {run.seconds:.1f} s</p>"
+    rows = [[step.step, summarize_step(step), f"{step.seconds:.1f}"] for step in run.steps]
+    steps = render_html_table(["step", "result", "seconds"], rows)
+    return heading + steps + "".join(f"<p>{html.escape(note)}</p>" for note in notes)

@@ -1,36 +1,28 @@
-"""Describe a run for people, in the same words in a terminal and in a notebook."""
+"""The steps of a run, described in the same words in a terminal and in a notebook."""
 
 from __future__ import annotations
 
-import html
 from collections import Counter
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any
 
-from lakelog.model.display import render_html_table
 from lakelog.model.results.publishing import Published
-from lakelog.model.results.result import RuleName, format_warnings
+from lakelog.model.results.result import Result, RuleName
 from lakelog.model.text import format_count, format_size
 
-if TYPE_CHECKING:
-    from lakelog.model.results.runs import Run, Step
 
+@dataclass(frozen=True)
+class Step(Result):
+    """A step of a run. ``outcome`` is done, nothing (no work was due), skipped (see ``why``), failed or interrupted."""
 
-def render_run(run: Run) -> str:
-    """Render a run's steps, its warnings and the place of its published table or view as HTML."""
-    notes = [f"Warning: {text}" for text in (*run.warnings, *format_warnings(count_append_warnings(run)))]
-    if quarantined := run.counts.get("quarantined"):
-        notes.append(f"Warning: {format_count(quarantined, 'record')} went to the quarantine.")
-    if run.error:
-        notes.append(f"Error: {run.error['message']}")
-    if run.published:
-        notes.append(f"Published table: {run.published['table']} ({run.published['state']})")
-    if run.view:
-        notes.append(f"View: {run.view}")
-    heading = f"<p><b>{html.escape(run.topic)}</b>: {run.outcome} in {run.seconds:.1f} s</p>"
-    rows = [[step.step, summarize_step(step), f"{step.seconds:.1f}"] for step in run.steps]
-    steps = render_html_table(["step", "result", "seconds"], rows)
-    return heading + steps + "".join(f"<p>{html.escape(note)}</p>" for note in notes)
+    _SHOWN = ("step", "outcome", "seconds", "why")
+
+    step: str
+    outcome: str
+    seconds: float
+    report: Any = None
+    why: str | None = None
 
 
 def format_step(topic: str, step: Step) -> str:
@@ -82,10 +74,10 @@ def describe_unloaded_files(report: Mapping[str, Any], limit: int = 3) -> list[s
     return phrases
 
 
-def count_append_warnings(run: Run) -> Counter[str]:
+def count_append_warnings(steps: Iterable[Step]) -> Counter[str]:
     """Return each warning of a run's appends, with the total number of records that it affects."""
     totals: Counter[str] = Counter()
-    step = next((step for step in run.steps if step.step == "append"), None)
+    step = next((step for step in steps if step.step == "append"), None)
     if step is None or not step.report:
         return totals
     for source in step.report["sources"]:
