@@ -28,13 +28,13 @@ from lakelog.api import (
     republishing,
     restore,
     retained_data,
+    reverted_inputs,
     snapshots,
     spark_backend,
     state_transfer,
     storage_use,
     sync,
     truncation,
-    undo,
 )
 from lakelog.api.context import ContextAttribute, TopicContext
 from lakelog.api.discovery import Discoverable
@@ -1284,7 +1284,7 @@ class Topic(Discoverable):
         rewrites the files that have its records or rows.
         """
         republishing.check_option(publish)
-        result = undo.revert_inputs(self._context, loads, dry_run=dry_run, reload=reload)
+        result = reverted_inputs.revert_inputs(self._context, loads, dry_run=dry_run, reload=reload)
         return republishing.conclude(self._context, result, publish=publish)
 
     @operation
