@@ -13,7 +13,7 @@ from collections.abc import Mapping
 
 from lakelog.metadata.tail import group_by_end_offset
 from lakelog.model.names import format_sql_list
-from lakelog.model.ordering import OrderingRule
+from lakelog.model.ordering import OrderingRule, build_barrier_sql
 
 BY_KEY = "PARTITION BY `partition`, key"
 IS_KEYED_RECORD = "`partition` >= 0 AND segment >= 0 AND control IS NULL AND key IS NOT NULL"
@@ -46,7 +46,7 @@ def build_supersedes_sql(rule: OrderingRule, later: str, earlier: str) -> str:
     """Build the condition that a record outranks one with the same key and a lower offset. Both are table aliases."""
     if not rule.versioned:
         return "true"
-    is_barrier = f" OR ({later}.tombstone AND {later}.version IS NULL)" if rule.barriers else ""
+    is_barrier = f" OR {build_barrier_sql(later)}" if rule.barriers else ""
     return f"({earlier}.version IS NULL OR coalesce({later}.version >= {earlier}.version, false){is_barrier})"
 
 
@@ -123,7 +123,7 @@ def _add_barriers(rule: OrderingRule, source: str, by_key: str = BY_KEY) -> str:
     if not rule.barriers:
         return source
     return f"""(
-        SELECT *, max(CASE WHEN tombstone AND version IS NULL THEN `offset` END)
+        SELECT *, max(CASE WHEN {build_barrier_sql()} THEN `offset` END)
             OVER ({by_key} ORDER BY `offset` ROWS UNBOUNDED PRECEDING) AS barrier
         FROM {source}
     )"""

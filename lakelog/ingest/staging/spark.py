@@ -214,7 +214,7 @@ def stage_request(
     suspects = [column.alias(name) for name, column in build_suspects(log, request, now).items()]
     rows = validate_records(log, prepare_checks(log, request), now, keep=suspects)
     if log.rule.barriers:
-        rows = rows.withColumn(BARRIER, F.col("tombstone") & log.rule.version().isNull())
+        rows = rows.withColumn(BARRIER, log.rule.is_barrier())
     deferred: RowRules | None = None
     if rules is not None and assume and request.repeatable:
         rules, deferred = rules.split_by_effect()
