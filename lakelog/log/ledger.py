@@ -39,19 +39,19 @@ class _CacheKey(NamedTuple):
 
 
 class Unpacked(NamedTuple):
-    """The size and the SHA-256 digest of what a compressed file holds."""
+    """The size and the SHA-256 digest of a compressed file's uncompressed content."""
 
     size: int
     digest: str
 
 
 class Placement(NamedTuple):
-    """The place of a file that belongs before others of its source.
+    """The place of a late file: a file that belongs before files that its source has already loaded.
 
     Attributes:
-        later: The keys of the others' entries, oldest first.
-        hazard: What to report if the file is appended as the newest, and replaces changes of the others.
-        is_certain: The file is to take that place. Otherwise it only may belong there, and is appended as the newest.
+        later: The ledger keys of the loaded files that should follow the late file, oldest first.
+        hazard: The message to report if the late file is appended as the newest, and overwrites newer changes.
+        is_certain: The file is known to be late, and takes this place. Otherwise it is appended as the newest.
     """
 
     later: tuple[str, ...]
@@ -70,11 +70,11 @@ class LedgerEntry:
         modified: Its modification time in nanoseconds.
         taken_ms: The ingestion time in milliseconds.
         more: Source-specific state needed to resume after it.
-        reverted: It is a file whose records were reverted. A file with other content may take its name.
-        reload: It is reverted, and is to be loaded again even if it is unchanged.
-        unplaced: It is reverted, and the log has no load of it whose place a new file could take.
+        reverted: The file's records were reverted. A file with other content may take its name.
+        reload: The reverted file is to be loaded again, even if it is unchanged.
+        unplaced: The reverted file's load is no longer in the log, so only its name can position a correction.
         revision: The number of earlier files of this name.
-        unpacked: What it holds, if it is a compressed file.
+        unpacked: For a compressed file, the size and digest of the uncompressed content.
         dump: The name of the dump that it is a part of, if any.
         skipped: Why the file was not loaded, if it is a copy or was set aside.
         settings: For a file that was set aside, a digest of the settings under which it failed.
@@ -101,12 +101,12 @@ class LedgerEntry:
 
     @property
     def delivery(self) -> str:
-        """The name that gives its place in time: that of its dump, or its own."""
+        """The name by which the file is ordered: its dump's name if it is a part, and otherwise its own name."""
         return self.dump or self.name
 
     @property
     def key(self) -> str:
-        """What a source loads only once: the name, and the revision if the name is reused."""
+        """The identity under which an input loads only once: its name, plus the revision if the name is reused."""
         return build_entry_key(self.name, self.revision)
 
 
@@ -120,8 +120,8 @@ class SourceToken(Token):
 
     ``unchanged`` raises an error if the input no longer matches the entries. ``compared`` is `DUMP`, `CORRECTION` or
     empty. The entries store it, so that a revert notices such an input even if it appended nothing. A correction
-    with a ``placement`` is a late file; one without replaces a reverted file. ``paths`` has the path of each file in
-    the order of the entries, or that of their dump.
+    with a ``placement`` is a late file; any other correction replaces a reverted file. ``paths`` has the path of each
+    file in the order of the entries, or a single path for all parts of a dump.
     ``repeats_file`` means that the file has grown, and starts with the rows of its previous revision.
     """
 
@@ -145,7 +145,7 @@ class SourceToken(Token):
 
     @property
     def deliveries(self) -> dict[str, str]:
-        """The token that each of the ``paths`` has in an append of its own."""
+        """For each of the ``paths``, the token that the file would have if it were appended alone."""
         if len(self.paths) < 2:
             return dict.fromkeys(self.paths, self.text)
         return {path: self.of(self.source, [entry]).text for path, entry in zip(self.paths, self.entries, strict=True)}
@@ -279,7 +279,7 @@ def read_entries(log: TopicLog, *source: str) -> dict[str, LedgerEntry]:
 def add_entries(
     cached: Mapping[Hashable, Any], control_rows: Sequence[tuple[Any, ...]], now: int
 ) -> dict[Hashable, dict[str, LedgerEntry]]:
-    """Return the entries among a commit's cached values, as they are after an append of these control rows."""
+    """Add an append's entries to the previous commit's cached ledgers, so that a run need not read them again."""
     contents = [json.loads(row[-1]) for row in control_rows if row[0] == TOKEN_PARTITION]
     added = [content for content in contents if content["type"] == ROW_TYPE]
     return {
@@ -292,7 +292,7 @@ def add_entries(
 
 
 def _is_known_to_be_new(log: TopicLog, source: str, new: Sequence[LedgerEntry]) -> bool:
-    """Return whether this run has read the source's entries, and none has the name and revision of a new one."""
+    """Return whether the ledger that this run has cached proves that none of the ``new`` entries is in the log."""
     newest = commit_cache.find_in_run(log.table)
     return newest is not None and any(
         isinstance(key, _CacheKey)

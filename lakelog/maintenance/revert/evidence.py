@@ -205,12 +205,15 @@ def is_compacted(end: LogEnd, part: OffsetRange) -> bool:
 
 
 def _may_lack_deletes(state: TopicState, target: Target, index: int) -> bool:
-    """Return whether a delete of the load, or a later one, may have left both the log and the latest table."""
+    """Return whether a delete from the load onward may be gone from both the log and the latest table."""
     return state.end.tails[index].state.deletes_from > target.firsts[index]
 
 
 def _find_needed_ends(log: TopicLog, state: TopicState, target: Target) -> dict[int, int]:
-    """Return the offset up to which records are needed. Under offset ordering, no later one lost to the load."""
+    """Return the offset up to which each partition's records are needed to rank the load's keys again.
+
+    Under offset ordering, a record after the load cannot have lost to the load, so it is usually not needed.
+    """
     lasts = {part.partition: part.first for part in sorted(target.ranges, key=lambda part: part.first)}
     return {
         index: merged if log.rule.versioned or _may_lack_deletes(state, target, index) else min(lasts[index], merged)
@@ -222,7 +225,7 @@ def _find_needed_ends(log: TopicLog, state: TopicState, target: Target) -> dict[
 def _list_compacted_ranges(
     state: TopicState, target: Target, evidence: Evidence, ends: Mapping[int, int]
 ) -> tuple[list[OffsetRange], list[OffsetRange]]:
-    """List the ranges after the base that may have lost records, and those of them that must be complete."""
+    """List the compacted ranges after the base version, and the subset whose every record must be recovered."""
     compacted = []
     needed = []
     for row in target.appends.rows:
@@ -296,7 +299,11 @@ def _may_have_hidden_records(log: TopicLog, state: TopicState, target: Target) -
 
 
 def _settle(log: TopicLog, state: TopicState, target: Target, cause: str, setting: str) -> Evidence:
-    """Do without the missing records if later ones have superseded the entire load. Otherwise raise `LogIncomplete`."""
+    """Allow a revert despite missing records, if later records have superseded the entire load.
+
+    Raises:
+        LogIncomplete: The load may still affect the latest table.
+    """
     if not _may_have_hidden_records(log, state, target):
         rows = history.read_pinned(log.spark, log.silver, state.progress.version).filter("bucket >= 0")
         with tables.translate_errors(log.silver):

@@ -51,7 +51,7 @@ MAX_SKIPPED = 100
 
 @dataclass(frozen=True)
 class Listing:
-    """A plan and what it was made from. It is valid only in the log's ``epoch``: a restore rolls the ledger back."""
+    """A plan with its inputs. It is valid only in the log's ``epoch``, because a restore rolls the ledger back."""
 
     plan: Plan
     entries: Mapping[str, LedgerEntry]
@@ -128,7 +128,7 @@ def _read_withdrawn(topic: Topic, source: DirectorySettings) -> dict[str, int]:
 
 
 def _is_file_of(entry: LedgerEntry, file: File | None, contents: Contents) -> bool:
-    """Return whether a file is the one that an entry describes, or may be its correction."""
+    """Return whether a file has the content in a ledger entry, or may be the correction of a reverted entry."""
     if file is None:
         return False
     return entry.reverted or (file.size == entry.size and contents.hash(file) == entry.content)
@@ -161,7 +161,7 @@ def append_new_files(
 
 
 def report_plan(topic: str, source: DirectorySettings, plan: Plan, done: Sequence[TakenBatch] = ()) -> Taken:
-    """Report the batches that were appended, and the files that were not. Those set aside or reverted come first."""
+    """Report the appended batches and the skipped files. Files that were set aside or reverted are listed first."""
     skipped = sorted(
         plan.skipped.items(),
         key=lambda item: (item[1] == bad_files.SET_ASIDE, item[1] == REVERTED, item[0]),
@@ -213,7 +213,7 @@ class _Loader:
         return not plan.obsolete or len(loads) < len(plan.loads) or self._record(plan.obsolete) is not None
 
     def _load(self, batch: Sequence[Load]) -> bool:
-        """Append a batch. If that fails, append its files in smaller batches, until the bad one is alone."""
+        """Append a batch. If the append fails, split the batch repeatedly until the bad file is alone."""
         files = [file for load in batch for file in load.delivery.files]
         start = batch[0].completes
         if start and self._may_have_wrong_row(files[0], start) and self._revert_start(files[0], start):
@@ -261,7 +261,7 @@ class _Loader:
         return {warning: 0} if warning and self.topic.config.text("input.hazards") != "ignore" else {}
 
     def _may_have_wrong_row(self, file: File, start: LedgerEntry) -> bool:
-        """Return whether the loaded start of a CSV file ended in a field that the whole file cannot simply overwrite.
+        """Return whether loading a half-uploaded CSV file may have left a row that the whole file will not replace.
 
         If ``1275`` was cut to ``12`` in a key column, the key 12 has a row that is not its own.
         """
