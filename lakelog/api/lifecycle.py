@@ -19,6 +19,7 @@ from lakelog.maintenance.transfer import load, manifest, replaced_rows
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.tail import scan_log_end
 from lakelog.model.arguments import is_int, validate_settings
+from lakelog.model.column_settings import validate_column_settings
 from lakelog.model.config import SETTINGS, TopicConfig, parse
 from lakelog.model.log_state import DELETE
 from lakelog.model.names import TableRef, check_topic_name, resolve_root
@@ -80,6 +81,7 @@ def create_topic(
     comments = frames.parse_comments(context.spark, key=key, value=value)
     list_flat_columns(types.key, types.value)
     OrderingRule.from_config(settings).version_type(types.value)
+    validate_column_settings(settings, types.value, config or {})
     target.require_separate(context.spark, context.root, name, settings.text(target.SETTING))
     if not is_lake:
         context.table.create()

@@ -66,6 +66,17 @@ def test_a_late_update_warns_only_of_values_that_nothing_newer_has_set(lake):
     assert read_rows(topic)[1] == (3, 5)
 
 
+@pytest.mark.long
+def test_a_revert_names_the_key_that_an_earlier_file_has_completed_from_it(lake, tmp_path):
+    topic = create_topic(lake, [(1, 0, 0, 0)])
+    (tmp_path / "1.csv").write_text("id,rev,a,b\n1,2,,2\n2,1,1,1\n")
+    (tmp_path / "2.csv").write_text("id,rev,a,b\n1,1,10,\n2,2,2,\n")
+    topic.append([str(tmp_path / "1.csv"), str(tmp_path / "2.csv")], ignore_nulls=True)
+    topic.merge()
+    assert read_rows(topic) == {1: (10, 2), 2: (2, 1)}
+    assert topic.revert("2.csv", dry_run=True).derived_keys == [{"id": 1}]
+
+
 REVISIONS = [(1, 1, 1, 1), (1, 3, 1, 3), (1, 2, 1, 2), (1, 4, None, 4), (1, 5, None, 5), (1, 6), (1, 7, None, 7)]
 PERIODS = [(1, 3, 1, 4, False), (None, 5, 4, 6, False), (None, 7, 7, None, True)]
 

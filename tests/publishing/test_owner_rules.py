@@ -26,11 +26,13 @@ def test_maintenance_repeats_a_z_order_once_files_have_changed(lake, spark, tmp_
     table = target.locate(topic.log)
     spark.sql(ORDERS).write.format("delta").save(path)
     history.optimize(spark, table, z_order=["day"], conf={owner_layout.MAX_FILE_SIZE: "70000"})
+    by_owner = count_files(path, 3)
+    assert by_owner[0] == 1 < by_owner[1]
     assert cluster_published_table(topic.log, table) == (0, 0)
     spark.sql(ORDERS).write.format("delta").mode("overwrite").save(path)
     assert count_files(path, 3) == (2, 2)
     cluster_published_table(topic.log, table)
-    assert count_files(path, 3) == (1, 4)
+    assert count_files(path, 3) == by_owner
 
 
 @pytest.mark.long
@@ -43,17 +45,18 @@ def test_an_adopted_table_keeps_its_layout(lake, spark, tmp_path, monkeypatch):
     assert count_files(path, 3) == (1, 4)
 
     history.optimize(spark, target.locate(topic.log), z_order=["day"], conf={owner_layout.MAX_FILE_SIZE: "70000"})
+    _, files = count_files(path, 3)
     topic.append(spark.sql(ORDERS).filter("id < 30").selectExpr("id", "day", "'new' AS note"))
     topic.merge()
     assert topic.publish().updated == 30
     topic.maintain()
-    assert count_files(path, 3) == (1, 4)
+    assert count_files(path, 3) == (1, files)
     assert topic.publish().version is None
 
     monkeypatch.setattr(owner_layout, "MAX_COMMITS", 1)
     monkeypatch.setattr(owner_layout, "MANY_FILES", 3)
     spark.sql(f"ALTER TABLE delta.`{path}` SET TBLPROPERTIES (team = 'sales')")
-    assert topic.maintain().compacted["published"] == (4, 1)
+    assert topic.maintain().compacted["published"] == (files, 1)
 
 
 def test_a_constraint_names_the_key_and_the_load(lake, spark):

@@ -129,7 +129,8 @@ def with_sources(*long, default=None):
 def test_stored_versions_tell_the_position(shop):
     shop.create_table()
     shop.source.send(PENDING)
-    if isinstance(shop.source, Table):
+    if "/" not in shop.table:
+        # This mixes the applied and the pending events in one file.
         shop.lake.spark.sql(f"OPTIMIZE {shop.source.name}")
     shop.adopt()
     report = shop.run()

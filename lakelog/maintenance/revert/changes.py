@@ -279,6 +279,11 @@ def _build_derived_sql(log: TopicLog, target: Target) -> str:
     if not log.rule.versioned:
         partial += " AND last_complete < last_own"
     conditions = [partial]
+    shared = [row for row in target.rows if len(row.file_ranges) > 1]
+    if log.rule.versioned and shared:
+        # A load is completed in the order of the rule, so an earlier file of it can have values of a later one.
+        in_load = " OR ".join(f"(`partition` = {row.partition} AND new.offset >= {row.first})" for row in shared)
+        conditions.append(f"new.partial AND new.offset = was.offset AND ({in_load})")
     if _was_compared_later(target):
         # A dump appends nothing for a key that it agrees with or is late for, and its records can inherit a version.
         conditions += ["replaces", "last_other < last_own", *(["new.from_dump"] if log.rule.versioned else [])]

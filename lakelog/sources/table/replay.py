@@ -18,7 +18,7 @@ from lakelog.model.spark_functions import F
 from lakelog.sources.append import try_record
 from lakelog.sources.replay import ONLY_LANE, Part, Position, Replay
 from lakelog.sources.table.commits import changes_rows, is_append
-from lakelog.sources.table.position import read_last_entry
+from lakelog.sources.table.position import NO_VERSION, read_last_entry
 from lakelog.sources.table.settings import TableSettings
 from lakelog.storage import history, tables
 from lakelog.storage.session_conf import run_foreign_query
@@ -81,7 +81,7 @@ class TableReplay(Replay):
     def skip_to(self, position: Position) -> None:
         """Record a first read that ends before the position."""
         if position != self.start:
-            entry = LedgerEntry("-1", 0, self._table_id, more={"to": position[ONLY_LANE] - 1})
+            entry = LedgerEntry(str(NO_VERSION), 0, self._table_id, more={"to": position[ONLY_LANE] - 1})
             try_record(self._topic, SourceToken.of(self._source.identity, [entry]), self._epoch)
 
     def to_option(self, position: Position) -> int:
