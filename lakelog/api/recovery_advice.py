@@ -55,10 +55,10 @@ def warn_of_expired(
     expired = [removal.input for removal in removals if removal.is_expired]
     warnings = []
     for source in dict.fromkeys(item.source for item in expired):
-        records = [item.records for item in expired if item.source == source]
+        records = sum(item.records for item in expired if item.source == source)
         warnings.append(
-            f"{source} cannot deliver {format_count(len(records), 'load')} with {format_count(sum(records), 'record')}"
-            f" again. To keep them, revert only the bad load. After a restore, first run {command}."
+            f"{source} cannot deliver {format_count(records, 'record')} again. To keep the good ones, revert only the"
+            f" bad load. After a restore, first run {command}."
         )
     warnings += [
         f"{source} could not be asked whether it still has the removed input. If the next run finds that input"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 from urllib.parse import unquote
 
@@ -103,6 +103,8 @@ def list_removals(appends: Appends, batches: Iterable[str], entries: Sequence[Le
             is_overwritten = (source, entry.name, entry.revision + 1) in revisions
             removed = RemovedInput(entry.name, source, entry.batch, _count_records(appends, entry.batch, path))
             removals.append(Removal(removed, is_overwritten or listing.lacks(path), entry, path))
+        elif load is not None and isinstance(entry.position.get("to"), int) and len(load.files) > 1:
+            removals += _list_versions(appends, load, entry)
         elif load is not None and load.position is not None:
             removed = RemovedInput(load.position, source, load.id, _count_records(appends, load.id))
             # A streaming query keeps its position in its own checkpoint.
@@ -122,6 +124,14 @@ def list_removals(appends: Appends, batches: Iterable[str], entries: Sequence[Le
         return times[batch], ranks.get(batch, len(ranks)), number, removal.input.name
 
     return sorted(removals, key=get_place)
+
+
+def _list_versions(appends: Appends, load: Load, entry: LedgerRow) -> Iterator[Removal]:
+    """Describe each table version of a shared append, so that the advice reverts only the first."""
+    for path in load.files:
+        records = 0 if path in load.reverted_files else _count_records(appends, load.id, path)
+        removed = RemovedInput(f"version {path.rpartition('@v')[2]}", entry.source, load.id, records)
+        yield Removal(removed, is_lost=False, entry=entry, path=path)
 
 
 def _name_append(load: Load) -> str:

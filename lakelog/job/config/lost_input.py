@@ -113,7 +113,8 @@ class LostInput:
         if self._has_only_dumps or self._topic.log.rule.versioned:
             return
         lost = {entry.name for entry in self._missing}
-        paths = [path for load in reversed(self._appends.list_loads()) for path in load.files]
+        loads = [load for load in reversed(self._appends.list_loads()) if load.source and load.position is None]
+        paths = [path for load in loads for path in load.files if path not in load.reverted_files]
         is_gone = [not lost.isdisjoint(_list_endings(path)) for path in paths]
         if is_gone != sorted(is_gone, reverse=True):
             yield (

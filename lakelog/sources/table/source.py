@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig
+from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.names import TableRef, resolve_root
 from lakelog.model.results import Taken
+from lakelog.model.topic_log import TopicLog
 from lakelog.sources.protocol import (
     Backlog,
     ProgressCallback,
     ignore_progress,
 )
+from lakelog.sources.remainder import Remainder
 from lakelog.sources.table.commits import are_due_to_pass, needs_load
 from lakelog.sources.table.position import (
     find_consumed_version,
@@ -83,6 +86,21 @@ class TableSource(TableSettings):
             return None
         pending = sum(needs_load(self, commit) for commit in later)
         return Backlog(pending, None, report_versions(topic.name, self, [], get_version(last)))
+
+    def find_remainder(self, topic: Topic) -> Remainder:
+        """Offer the table's rows. Only a table of events can lose a row without deleting its key."""
+        from lakelog.sources.table.remainder import read_remaining_records
+
+        if self.starting_version is not None:
+            # A first load repeats the same versions, or stops because they have expired.
+            return Remainder(has_all_rows=True)
+        return Remainder(self.removed_rows != IGNORE, read_records=lambda: read_remaining_records(topic, self))
+
+    def select_expired(self, log: TopicLog, entries: Sequence[LedgerRow]) -> list[LedgerRow] | None:
+        """Select the loads with versions that can no longer be read."""
+        from lakelog.sources.table.remainder import select_expired_versions
+
+        return select_expired_versions(log.spark, self, entries)
 
     def read_digest(self, spark: SparkSession | None) -> str | None:
         """Return the id and version of a local table, or the newest commit of another if there is a session."""

@@ -1,0 +1,89 @@
+"""Find what a Delta table can still deliver, before a replacement or a restore relies on reading it again."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from lakelog.errors import NotFound
+from lakelog.ingest.inputs.mapping import apply_mapping
+from lakelog.ingest.inputs.opening import FileOptions, open_input
+from lakelog.log.stored_rows import LedgerRow
+from lakelog.snapshots.removed_inputs import Directories
+from lakelog.sources.table.added_files import list_added_files
+from lakelog.sources.table.commits import changes_rows, is_append, needs_load
+from lakelog.sources.table.position import EXTRA_HISTORY
+from lakelog.sources.table.settings import IGNORE, TableSettings
+from lakelog.storage import change_feed, tables
+from lakelog.storage.session_conf import run_foreign_query
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, Row, SparkSession
+
+    from lakelog.api.topic import Topic
+
+
+def read_remaining_records(topic: Topic, source: TableSettings) -> DataFrame:
+    """Return the table's rows as records. Rows that ``where`` excludes count as still there."""
+    mapping = replace(source.mapping, where=None)
+    rows = open_input(topic.spark, tables.read(topic.spark, source.ref), FileOptions(), topic.types)
+    if mapping.transforms:
+        rows = apply_mapping(rows, mapping, topic.types, raw=False, ignore_unknown=True)
+    return rows.request(topic.types, ignore_unknown=True).rows
+
+
+def select_expired_versions(
+    spark: SparkSession, source: TableSettings, entries: Sequence[LedgerRow]
+) -> list[LedgerRow] | None:
+    """Select the entries with a version whose commit has expired, or whose files VACUUM has removed.
+
+    An entry is named after the version before its first. Return None if the table's files cannot be listed.
+    """
+    with run_foreign_query(spark):
+        detail = tables.read_detail(spark, source.ref)
+    if any(entry.checksum != detail["id"] for entry in entries):
+        return list(entries)
+    oldest = min(int(entry.name) for entry in entries)
+    count = tables.read_latest_version(spark, source.ref) - oldest + EXTRA_HISTORY
+    commits = {row["version"]: row for row in tables.read_history(spark, source.ref, count) if row["version"] > oldest}
+    if oldest < 0 and source.starting_version is None:
+        return _select_trimmed(source, entries, commits)
+
+    spans = [range(int(entry.name) + 1, entry.position["to"] + 1) for entry in entries]
+    versions = sorted({version for span in spans for version in span})
+    expired = {version for version in versions if version not in commits}
+    # Only a commit other than an append lets VACUUM remove a file.
+    if not all(map(is_append, commits.values())):
+        needed = [version for version in versions if version in commits and needs_load(source, commits[version])]
+        appends = [version for version in needed if is_append(commits[version])]
+        files = list_added_files(spark, source.ref, detail["location"], appends)
+        listing = Directories()
+        if files is None or not all(listing.can_list(file.path) for file in files):
+            return None
+        expired |= {file.version for file in files if listing.lacks(file.path)}
+        expired |= _find_expired_feeds(spark, source, sorted({*needed} - {*appends}))
+    return [entry for entry, span in zip(entries, spans, strict=True) if not expired.isdisjoint(span)]
+
+
+def _select_trimmed(source: TableSettings, entries: Sequence[LedgerRow], commits: Mapping[int, Row]) -> list[LedgerRow]:
+    """Without a position, a load reads the table as it is now. Select the loads whose events may be trimmed."""
+    if source.removed_rows != IGNORE:
+        return []
+    removals = [version for version, commit in commits.items() if changes_rows(commit) and not is_append(commit)]
+    last_removal = max(removals, default=min(commits) - 1)
+    return [entry for entry in entries if entry.position["to"] < last_removal]
+
+
+def _find_expired_feeds(spark: SparkSession, source: TableSettings, versions: Sequence[int]) -> set[int]:
+    """Find the versions whose change data is gone. VACUUM goes by age, so a readable version ends the search."""
+    expired = set()
+    for version in versions:
+        try:
+            with change_feed.translate_missing_files(source.ref):
+                change_feed.read_changes(spark, source.ref, version)
+        except NotFound:
+            expired.add(version)
+        else:
+            break
+    return expired
