@@ -69,6 +69,7 @@ nav:
       - reference/python.md
       - reference/configuration.md
       - reference/lakelog-toml.md
+      - reference/sources.md
       - reference/records.md
       - reference/errors.md
       - reference/limits.md

@@ -13,13 +13,10 @@ from lakelog.maintenance import create, delete
 from tests.databases.replicas import read_rows, run
 from tests.job.catalogs import create_schema
 from tests.job.incidents import CHOICES, INIT, deliver, open_published
+from tests.job.kills import Killed, die_after
 from tests.platforms.connect_server import connect_to
 
 REPLACE = f"{INIT} --replace --yes"
-
-
-class Killed(BaseException):
-    """Ends a command like a kill: nothing in it handles this."""
 
 
 @pytest.fixture(autouse=True)
@@ -171,15 +168,3 @@ def test_kill_at_each_step_loses_neither_settings_nor_table(spark, cli):
     assert open_published().metadata().id == before.metadata().id
     run(cli, "topic delete orders --yes")
     assert inheritance.read(Lake("./lake")._context, "orders") is None
-
-
-def die_after(function, passes):
-    calls = []
-
-    def call(*arguments, **options):
-        if len(calls) == passes:
-            raise Killed
-        calls.append(arguments)
-        return function(*arguments, **options)
-
-    return call

@@ -7,9 +7,9 @@ from tests.api.kafka.broker import running
 from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to
 from tests.properties.incidents.episode import Episode
-from tests.properties.incidents.feeds import DeltaSource, Folder, KafkaTopic
+from tests.properties.incidents.feeds import DeltaEvents, Folder, KafkaTopic
 from tests.properties.incidents.model import DUMPS, ORDERED, UNORDERED
-from tests.properties.incidents.operators import DELETES, Notebook, Terminal
+from tests.properties.incidents.operators import Notebook, Terminal
 
 pytestmark = pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
 EVERY_STEP = "load load archive pause load recover revert undo restore run replace run".split()
@@ -50,13 +50,7 @@ def test_kafka_source(terminal, tmp_path):
 
 @pytest.mark.long
 def test_delta_source(spark, tmp_path):
-    feed = DeltaSource(spark, tmp_path / "source")
-    section = {
-        "key": "id BIGINT",
-        "value": "qty BIGINT, rev BIGINT",
-        "settings": {"publish.table": True},
-        "sources": [{"table": feed.location, "delete_when": DELETES}],
-    }
+    feed = DeltaEvents(spark, tmp_path / "source")
     lake = Lake(spark, str(tmp_path / "lake"))
-    notebook = Notebook(lake, f"delta.`{lake.root}/orders/published`", {"topics": {"orders": section}})
+    notebook = Notebook(lake, f"delta.`{lake.root}/orders/published`")
     Episode(notebook, feed, UNORDERED, seed=3).play(EVERY_STEP)

@@ -6,15 +6,12 @@ import warnings
 from deltalake import DeltaTable
 
 from lakelog import Lake, LakelogWarning
+from lakelog.model.hints import spell_cli
+from tests.databases.replicas import LOGIN
 from tests.printed import split_command
 from tests.properties.incidents.model import DUMPS, ORDERED, UNORDERED
 
 DELETES = "op = 'D'"
-FLAGS = {
-    ORDERED: f'--order-by rev --delete-when "{DELETES}"',
-    UNORDERED: f'--order-by none --delete-when "{DELETES}"',
-    DUMPS: "--sync",
-}
 KEYWORDS = {
     ORDERED: {"order_by": "rev", "delete_when": DELETES},
     UNORDERED: {"order_by": "none", "delete_when": DELETES},
@@ -34,14 +31,16 @@ class Terminal:
 
     def follow(self, command):
         result = self.cli(["--yes", "--json", *split_command(command)])
-        assert result.code == 0, result
+        assert result.code == 0, result.err
         return json.loads(result.out)
 
-    def init(self, location, kind, *, replace=False):
+    def init(self, location, kind, *, settings=None, **options):
         """Set the topic up, and return what was said."""
-        command = f"init orders {location} --key-columns id {FLAGS[kind]} --yes"
-        result = self.cli(f"{command} --replace" if replace else command)
-        assert result.code == 0, result
+        command = spell_cli("init", "orders", location, key_columns="id", set=settings, **KEYWORDS[kind] | options)
+        if location.startswith("jdbc:"):
+            command = f"lakelog replicate {location} {LOGIN}"
+        result = self.cli(["--yes", *split_command(command)])
+        assert result.code == 0, result.err
         return result.out + result.err
 
     def run(self):
@@ -56,22 +55,27 @@ class Terminal:
     def revert(self, name):
         return self.follow(f"lakelog revert orders {name}")
 
-    def restore(self, to):
-        return self.follow(f"lakelog restore orders --to {to}")
+    def restore(self, to, *, dry_run=False):
+        return self.follow(spell_cli("restore", "orders", to=to, dry_run=dry_run or None))
 
-    def read_published(self):
+    def erase(self, key):
+        self.follow(f"lakelog erase orders {key}")
+
+    def count_quarantined(self):
+        return DeltaTable("lake/orders/quarantine").to_pyarrow_table()["outcome"].null_count
+
+    def read_published(self, column="qty"):
         rows = DeltaTable("lake/orders/published").to_pyarrow_table().to_pylist()
-        return sorted((row["id"], row["qty"]) for row in rows)
+        return sorted((row["id"], row[column]) for row in rows)
 
 
 class Notebook:
-    """Calls Python, and reads the published table with Spark. ``config`` declares a source that `init` cannot."""
+    """Calls Python, and reads the published table with Spark."""
 
-    def __init__(self, lake, published, config=None):
+    def __init__(self, lake, published):
         self.lake = lake
         self.published = published
-        self.config = config
-        self.is_declared = config is not None
+        self.config = None
 
     @property
     def topic(self):
@@ -80,15 +84,12 @@ class Notebook:
     def follow(self, call):
         return eval(call, {"lake": self.lake}).to_dict()
 
-    def init(self, location, kind, *, replace=False):
+    def init(self, location, kind, **options):
         """Set the topic up, and return what was said."""
-        if self.is_declared:
-            return str(self.lake.apply(self.config))
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always", LakelogWarning)
-            self.config = self.lake.init(
-                "orders", location, key_columns="id", yes=True, replace=replace, **KEYWORDS[kind]
-            )
+            config = self.lake.init("orders", location, key_columns="id", yes=True, **KEYWORDS[kind] | options)
+        self.config = self.config if options.get("dry_run") else config
         return " ".join(str(warning.message) for warning in caught)
 
     def run(self):
@@ -103,8 +104,14 @@ class Notebook:
     def revert(self, name):
         return self.topic.revert(name, publish=True).to_dict()
 
-    def restore(self, to):
-        return self.topic.restore(to, publish=True).to_dict()
+    def restore(self, to, *, dry_run=False):
+        return self.topic.restore(to, dry_run=dry_run, publish=not dry_run).to_dict()
 
-    def read_published(self):
-        return sorted(map(tuple, self.lake.spark.table(self.published).select("id", "qty").collect()))
+    def erase(self, key):
+        self.topic.erase({"id": key})
+
+    def count_quarantined(self):
+        return self.topic.quarantined().count()
+
+    def read_published(self, column="qty"):
+        return sorted(map(tuple, self.lake.spark.table(self.published).select("id", column).collect()))
