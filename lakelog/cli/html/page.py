@@ -10,7 +10,7 @@ from typing import Any
 
 import jinja2
 
-from lakelog.cli.console import output, status
+from lakelog.cli.console import erasure, output, status
 from lakelog.cli.html import charts, growth
 from lakelog.cli.html.overview import Overview, TopicView
 from lakelog.errors import InvalidRequest
@@ -70,6 +70,7 @@ def _create_environment() -> jinja2.Environment:
         draw_charts=_draw_charts,
         draw_snapshots=_draw_snapshots,
         describe_state=status.describe_state,
+        describe_retained=erasure.describe_retained,
         describe_freshness=status.describe_freshness,
         state_styles=STATE_STYLES,
     )

@@ -430,7 +430,8 @@ class SelfTest:
     def _delete_own_rows(self, table: TableRef, column: str) -> None:
         if table_properties.read(self.spark, table) is not None:
             own = frames.create_local_frame(self.spark, "topic STRING, uuid STRING", [(self.name, self.topic_uuid)])
-            on = f"t.{column} = s.{column}"
+            # The notes of an erasure have a suffix on the topic's id.
+            on = f"substring_index(t.{column}, ':', 1) = s.{column}"
             retry_on_conflict(table, lambda: tables.merge(own, table, on=on, clauses="WHEN MATCHED THEN DELETE"))
 
     def _write_file(self, name: str, text: str) -> str:

@@ -48,7 +48,7 @@ OPERATIONS = {
         Operation("maintain", "named", lambda lake: lake.topic("t").maintain(), is_maintained),
         Operation("clean", "segments", lambda lake: lake.topic("t").clean(force=True), is_cleaned),
         Operation("expire", "expiring", lambda lake: lake.topic("t").clean(roll_idle=True), is_expired),
-        Operation("erase", "named", lambda lake: lake.topic("t").erase(b"a"), is_erased),
+        Operation("erase", "named", lambda lake: lake.topic("t").erase(keys=[b"a", b"nobody"]), is_erased),
         Operation("export", "sound", exported, is_exported),
         Operation("import", "exported", imported, is_imported),
         Operation("publish", "unpublished", publish, is_published),

@@ -111,9 +111,11 @@ def is_erased(operation: Operation, lake: Lake, other_first: bool, begun: bool) 
     """The key is gone everywhere, nothing else has changed, and a restore does not bring it back."""
     topic, batches = lake.topic("t"), [MERGED, WAITING]
     if other_first:
+        # The list of digests is stored first, and has no effect until the intent refers to it.
+        status = topic.status()
         appended(topic, LATER)
         batches.append(LATER)
-        if begun:
+        if status.intent or status.erasures:
             assert not topic.read().filter("key = binary('a')").count(), "the next write finishes the erasure"
     operation.call(lake)
     topic.merge()
