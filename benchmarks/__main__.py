@@ -85,8 +85,10 @@ def main() -> None:
     setups.add_argument("--scale", type=float, default=1.0, help="multiplies the keys and the changes (default 1)")
     setups.add_argument("--age", type=int, default=30, help="runs before the last ones of newest (default 30)")
     waiting = parser.add_argument_group("backlog")
-    waiting.add_argument("--kinds", default=",".join(backlog.CASES), help="default %(default)s")
-    waiting.add_argument("--files", default="200,2000", help="numbers of waiting files (default %(default)s)")
+    waiting.add_argument(
+        "--kinds", default=",".join([*backlog.CASES, *backlog.DELTA_CASES]), help="default %(default)s"
+    )
+    waiting.add_argument("--files", default="200,2000", help="numbers of files or commits (default %(default)s)")
     merges = parser.add_argument_group("merge")
     merges.add_argument("--keys", default="1,4,10", help="million keys (default 1,4,10)")
     merges.add_argument("--batches", type=int, default=5, help="measured batches for each size (default 5)")

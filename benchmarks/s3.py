@@ -16,7 +16,7 @@ from unittest import mock
 
 from deltalake import DeltaTable
 
-from benchmarks.scheduled import INIT_SETUP, check_rows, run_job, write_rows
+from benchmarks.scheduled import build_setup, check_rows, run_job, write_rows
 from benchmarks.script import SCHEMA
 from benchmarks.table import Line, show
 from lakelog.storage.store_settings import build_storage_options
@@ -49,7 +49,7 @@ class Bucket:
         key, value = SCHEMA.split(", ", 1)
         self.config.write_text(
             f'root = "{store.root}"\n[topics.orders]\nkey = "{key}"\nvalue = "{value}"\nsources = ["{INPUT}"]\n'
-            + INIT_SETUP.replace('"publish.table" = true', f'"publish.table" = "{PUBLISHED}"')
+            + build_setup().replace('"publish.table" = true', f'"publish.table" = "{PUBLISHED}"')
         )
 
     def add_file(self) -> None:

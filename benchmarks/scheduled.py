@@ -6,6 +6,8 @@ Every measurement starts from a copy of a saved state, and ends by checking the 
 
 from __future__ import annotations
 
+import contextlib
+import io
 import json
 import os
 import shutil
@@ -23,6 +25,7 @@ from deltalake import DeltaTable
 
 from benchmarks.script import SCHEMA, upsert_with_delta_rs
 from benchmarks.table import Line, show
+from lakelog.cli.main import main as run_cli
 
 CONTENDERS = {
     "script": "script on lakelog's session",
@@ -35,11 +38,6 @@ CONTENDERS = {
 SMALL_TOPICS = 10
 SMALL_KEYS = 1_000
 SMALL_CHANGES = 100
-# What ``lakelog init --key-columns id --order-by updated_at`` adds to the types and the source.
-INIT_SETUP = (
-    'order_by = "updated_at"\nsettings = {"publish.table" = true, "deletion.vectors.auto" = true,'
-    ' "input.hazards" = "fail", "unknown.columns" = "add", "inferred.columns" = "*"}\n'
-)
 REPOSITORY = Path(__file__).resolve().parent.parent
 
 
@@ -107,8 +105,21 @@ def write_rows(file: Path, keys: int, changes: int | None = None, number: int = 
     return file
 
 
-def write_configuration(folder: Path, names: Sequence[str], setup: str = INIT_SETUP) -> None:
+def build_setup() -> str:
+    """Return the lines that ``lakelog init`` adds to a topic's types and source. Its dry run starts no Spark."""
+    with tempfile.TemporaryDirectory(prefix="lakelog-bench-") as folder:
+        sample = write_rows(Path(folder) / "in" / "base.parquet", SMALL_KEYS)
+        choices = ["--key-columns", "id", "--order-by", "updated_at"]
+        with contextlib.redirect_stdout(io.StringIO()) as printed:
+            if run_cli(["init", "t", str(sample.parent), *choices, "--root", f"{folder}/lake", "--dry-run"]):
+                raise SystemExit("lakelog init failed.")
+    lines = printed.getvalue().splitlines(keepends=True)
+    return "".join(line for line in lines if line.startswith(("order_by =", "settings =")))
+
+
+def write_configuration(folder: Path, names: Sequence[str], setup: str | None = None) -> None:
     """Declare the topics, each with a directory as its source. Named sources let the folder be copied."""
+    setup = build_setup() if setup is None else setup
     key, value = SCHEMA.split(", ", 1)
     text = 'root = "./lake"\n'
     for name in names:
