@@ -96,7 +96,8 @@ def parse_input(
         request, value = parse(log.types.value)
         fitted = value
         present = fitting.list_present(value, inferred)
-        if not isinstance(source, TabularInput) or source.text:
+        has_guessed_types = bool(source.text) if isinstance(source, TabularInput) else not source.states_types
+        if has_guessed_types:
             for name in list_awaited(log.types.value, present):
                 fitted = fitting.refine_new_column(fitted, name, request.rows)
         if fit and present:

@@ -21,6 +21,8 @@ from lakelog.model.checks import Check, build_report, list_failed
 from lakelog.model.hints import cli_hint
 from lakelog.model.names import get_scheme
 from lakelog.model.text import Diagnosis, format_count, format_size, hints_for_topic
+from lakelog.sources.kafka.diagnosis import check_source
+from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.storage import databricks_connect, object_store
 from lakelog.storage.deltars import stores
 from lakelog.storage.local_spark import class_archive, log_store, prerequisites
@@ -55,7 +57,7 @@ def run_checks(settings: Callable[[], Settings], *, spark: bool = False) -> list
 
     Args:
         settings: Loads the settings. An error in lakelog.toml is reported as a failed check.
-        spark: Also start Spark, and write and read a small Delta table.
+        spark: Also start Spark, write and read a small Delta table, and contact the brokers of the Kafka sources.
     """
     checks = [check_python()]
     if has_launcher():
@@ -73,9 +75,12 @@ def run_checks(settings: Callable[[], Settings], *, spark: bool = False) -> list
         checks += check_lake(loaded)
     except LakelogError as error:
         checks.append(_to_failed_check("root", error))
+    sources = [source for listed in loaded.sources.values() for source in listed if isinstance(source, KafkaSettings)]
+    loaded = loaded.with_sources(sources)
     if spark:
         checks.append(_check_blocked("spark", checks) or check_spark(loaded))
-    return checks
+    start_spark = loaded.open_session if spark and not list_failed(checks) else None
+    return [*checks, *(check_source(source, start_spark) for source in sources)]
 
 
 def add_self_test(setup: Sequence[Check], call: CommandContext, files_dir: str | None) -> Iterator[Check]:

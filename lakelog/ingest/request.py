@@ -108,6 +108,11 @@ def list_warning_columns(rows: DataFrame) -> list[str]:
 class RecordSource(ABC):
     """Input without a Spark schema, such as JSON or Kafka messages, which is parsed for given types."""
 
+    @property
+    def states_types(self) -> bool:
+        """Whether `infer_types` takes the types from a schema, so that no guess from the values may refine them."""
+        return False
+
     @abstractmethod
     def request(self, types: Types, *, raw: bool = False, ignore_unknown: bool = False) -> Request:
         """Parse the records as ``types``.

@@ -59,6 +59,13 @@ def test_json_format_for_text_keys_names_the_fix(read):
     assert "set a format only for the value" in read(MESSAGES, decode="json")[0]
 
 
+def test_text_key_of_a_change_event_is_not_base64():
+    (record,) = decode_lines(
+        ['1234\t{"op": "c", "after": {"id": 1234, "total": 5}}'], {"id": "long"}, {"total": "integer"}
+    )
+    assert record["key"] == {"id": 1234}
+
+
 def test_python_decoder_reads_text_keys():
     lines = ['17\t{"id": 17, "total": 5}', '{"id": 18}\t{"total": 6}', "17\tnull", '19\t{"id": 20}']
     records = decode_lines(lines, {"id": "long"}, {"total": "integer"}, {"value": "json"})

@@ -35,7 +35,7 @@ from lakelog.ingest.inputs.tabular import (
     get_column,
 )
 from lakelog.ingest.messages.kafka import KafkaRecords
-from lakelog.ingest.messages.text_keys import decode_text_key
+from lakelog.ingest.messages.text_keys import OTHER_KEY_WARNING, decode_text_key
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.request import DOUBTFUL_DELETE, RecordSource
 from lakelog.ingest.values.conversion import convert_column
@@ -192,9 +192,14 @@ def _fill_from_text_key(
     if table.columns.get("key") != StringType() or not sources or not is_unused:
         return table
     name = next((name for name in table.columns if fold_name(name) == fold_name(sources[-1])), sources[-1])
-    values = [F.col(quote_identifier(name))] if name in table.columns else []
-    values.append(decode_text_key(field)[0][field.name])
-    return table.with_rows(table.rows.withColumn(name, F.coalesce(*values)).drop("key"))
+    rows = table.rows
+    key = decode_text_key(field)[0][field.name]
+    if name in table.columns:
+        repeated = F.col(quote_identifier(name))
+        differs = F.col("key").isNotNull() & repeated.isNotNull() & ~repeated.eqNullSafe(key)
+        rows = rows.withColumn(f"{EXTRA}warning_other_key", F.when(differs, OTHER_KEY_WARNING.format(name)))
+        key = F.coalesce(repeated, key)
+    return table.with_rows(rows.withColumn(name, key).drop("key"))
 
 
 @contextlib.contextmanager

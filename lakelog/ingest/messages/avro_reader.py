@@ -6,6 +6,7 @@ This module is sent to executors by value, so they need fastavro but not lakelog
 from __future__ import annotations
 
 import base64
+import copy
 import io
 import json
 import math
@@ -23,6 +24,8 @@ CONNECT_NAMES = {
     "timestamp-micros": "io.debezium.time.MicroTimestamp",
     "timestamp-nanos": "io.debezium.time.NanoTimestamp",
 }
+# Where a parsed field has its default. Under its own name, fastavro would reject some defaults that Java accepts.
+DEFAULT = "lakelog.default"
 
 
 class AvroReader:
@@ -34,15 +37,26 @@ class AvroReader:
             without its length.
         connect: Produce what Kafka Connect's ``JsonConverter`` writes with ``schemas.enable=true``. By default,
             produce lakelog's own JSON conventions.
+
+    Attributes:
+        resolved: The reader schema, as `parse_schemas` returns it, if it is not the writer schema.
     """
 
     def __init__(self, schemas: Sequence[str], *, framed: bool, connect: bool = False) -> None:
+        self.schemas = tuple(schemas)
+        self.resolved: tuple[Any, dict[str, Any]] | None = None
         self._connect = connect
-        self._schema, _ = _parse_schemas(schemas, logical_types=not connect)
-        wrapper, named_types = _parse_schemas(schemas, logical_types=True)
+        self._schema, _ = parse_schemas(schemas, logical_types=not connect)
+        wrapper, named_types = parse_schemas(schemas)
         schema = wrapper["fields"][0]["type"]
         self._raw_bytes = framed and (schema["type"] if isinstance(schema, dict) else schema) == "bytes"
         self._connect_schema = _dump_json(_build_connect_schema(schema, named_types)) if connect else None
+
+    def resolve_to(self, wrapper: Any, named_types: dict[str, Any]) -> AvroReader:
+        """Return a copy that resolves its records to a reader schema."""
+        reader = copy.copy(self)
+        reader.resolved = wrapper, named_types
+        return reader
 
     def read(self, payload: bytes) -> tuple[str | None, str | None]:
         """Return the record as JSON and None, or None and the reason why it is invalid."""
@@ -54,7 +68,12 @@ class AvroReader:
         stream.write(payload)
         stream.seek(0)
         try:
-            wrapper: Any = fastavro.schemaless_reader(stream, self._schema, None)
+            wrapper: Any = fastavro.schemaless_reader(stream, self._schema, self.resolved[0] if self.resolved else None)
+        except fastavro.read.SchemaResolutionError as error:
+            return None, (
+                f"does not fit the latest Avro schema: {str(error)[:100]}; to read each message as it was written, set"
+                " the decode option use.latest.version to false"
+            )
         except Exception as error:
             return None, f"cannot be read with its Avro schema: {type(error).__name__}: {str(error)[:100]}"
         if unread := len(stream.read()):
@@ -82,19 +101,21 @@ def _dump_json(value: Any) -> str:
     return json.dumps(value, ensure_ascii=False, separators=(",", ":"))
 
 
-def _parse_schemas(schemas: Sequence[str], *, logical_types: bool) -> tuple[Any, dict[str, Any]]:
+def parse_schemas(schemas: Sequence[str], *, logical_types: bool = True) -> tuple[Any, dict[str, Any]]:
     """Return the last schema wrapped in a one-field record, and the named types of all schemas.
 
     The wrapper does not change the encoding. fastavro keeps named types only with a record.
     """
     import fastavro
 
-    # Reading needs no defaults, and fastavro rejects some that Java accepts.
-    ignored = ("default",) if logical_types else ("default", "logicalType")
-    *references, schema = [
-        json.loads(text, object_hook=lambda node: {name: node[name] for name in node if name not in ignored})
-        for text in schemas
-    ]
+    def prepare(node: dict[str, Any]) -> dict[str, Any]:
+        if not logical_types:
+            node.pop("logicalType", None)
+        if "type" in node and "default" in node and node["default"] not in node.get("symbols", ()):
+            node[DEFAULT] = node.pop("default")
+        return node
+
+    *references, schema = [json.loads(text, object_hook=prepare) for text in schemas]
     named_types: dict[str, Any] = {}
     for reference in references:
         fastavro.parse_schema(reference, named_types)

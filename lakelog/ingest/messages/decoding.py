@@ -1,7 +1,7 @@
 """The ``decode`` setting, and the decoding of raw, JSON, Avro and Protobuf messages in Spark expressions.
 
 JSON is as strict as NDJSON: nothing is rounded, truncated or guessed. A message that cannot be decoded is an invalid
-record, which fails the batch or is quarantined. Change events are decoded by
+record, which fails the batch or is quarantined. Change events and all else that `Decoding.needs_python` are decoded by
 `lakelog.ingest.messages.decoder`.
 """
 
@@ -19,8 +19,9 @@ from lakelog.ingest.limits import TOO_DEEP, is_too_deep
 from lakelog.ingest.messages import text_keys, wire
 from lakelog.ingest.messages.format import MessageFormat
 from lakelog.ingest.messages.formats import FORMATS
-from lakelog.ingest.messages.options import CHANGE_OPTIONS, Choices, find_choices, validate_option
+from lakelog.ingest.messages.options import CHANGE_OPTIONS, Choices, find_choices, has_layout, validate_option
 from lakelog.ingest.messages.parsing import REGISTRY_ADVICE, describe_not_json
+from lakelog.ingest.messages.values import NANOSECOND_OPTION
 from lakelog.ingest.values.conversion import convert_column
 from lakelog.ingest.values.variant import OBJECT, convert_variant
 from lakelog.model.config import did_you_mean
@@ -70,19 +71,16 @@ class Decoding:
         """The format of the values, for the Python decoder."""
         return FORMATS[self.forms.get("value", "json")]
 
-    def find_text_key(self, key_type: DataType) -> StructField | None:
-        """Return the field that a plain text key fills: the only one of a key that has no format."""
-        return None if "key" in self.forms else text_keys.find_only_field(key_type)
+    @property
+    def needs_python(self) -> bool:
+        """Whether the formats or options are beyond `decode_side`. Protobuf's reader cuts its own timestamps."""
+        truncates = self.settings.get(NANOSECOND_OPTION) == "truncate" and self.forms.get("value") != "protobuf"
+        has_connect = "value" in self.forms and "connect" in self.forms.values()
+        return self.value_format.has_changes or has_layout(self.settings) or has_connect or truncates
 
-    def read_text(self, rows: DataFrame, side: str) -> DataFrame:
-        """Add a side's JSON as the column ``SIDE_text``, and any error in its wire format as ``SIDE_problem``."""
-        text = F.col(side).cast("string")
-        problem = F.lit(None).cast("string")
-        if side in self.readers:
-            rows = rows.withColumn(f"{side}_wire", self.readers[side].to_json(rows, side))
-            text = F.col(f"{side}_wire.json")
-            problem = F.concat(F.lit(f"{side} "), f"{side}_wire.problem")
-        return rows.withColumns({f"{side}_text": text, f"{side}_problem": problem})
+    def find_text_key(self, key_type: DataType) -> StructField | None:
+        """Return the field that a plain text key fills: the only one of a key that has no format or layout."""
+        return None if "key" in self.forms or has_layout(self.settings) else text_keys.find_only_field(key_type)
 
     def decode_side(
         self,
@@ -95,6 +93,7 @@ class Decoding:
     ) -> tuple[DataFrame, Column, Column]:
         """Decode the keys or the values. Returns the rows with intermediate columns, the result and its problem.
 
+        A side that has a format needs the columns of `KafkaRecords.add_texts`.
         ``repeated`` names a field of the key that a value may have too. It moves to the column ``value_repeated``.
 
         Raises:
@@ -104,12 +103,11 @@ class Decoding:
             return rows, *text_keys.decode_text_key(key_field)
         if side not in self.forms:
             return rows, *_keep_raw(side, data_type)
-        rows = self.read_text(rows, side)
         framed = parse_framed(f"{side}_text")
         rows = rows.withColumn(f"{side}_halves", F.try_variant_get(framed, "$", "map<string,variant>"))
         document = F.when(is_single_value(F.col(f"{side}_halves")), F.try_element_at(f"{side}_halves", F.lit("")))
         rows = rows.withColumn(f"{side}_json", document)
-        if self.forms[side] == "debezium":
+        if self.forms[side] in ("debezium", "connect"):
             rows = rows.withColumn(f"{side}_json", _strip_schema(F.col(f"{side}_json")))
         fields = None
         if is_struct(data_type):
@@ -152,6 +150,10 @@ def normalize_decode(decode: str | Mapping[str, Any], where: str, folder: str | 
             validate_option(name, value, choices, where)
         elif name not in SIDES and not wire.is_option(name):
             raise _build_option_error(name, options, where)
+    if "value" not in settings and (own := sorted(settings.keys() & options.keys())):
+        raise InvalidConfig(
+            f'{where}: {own[0]} requires a format for the values, such as value = "json".', setting=where
+        )
     wire.validate(settings, where)
     for side in SIDES:
         name, _, files = settings.get(side, "").partition(":")
@@ -173,7 +175,7 @@ def _build_option_error(name: str, options: Choices, where: str) -> InvalidConfi
             " the option.",
             setting=where,
         )
-    known = (*SIDES, *(options or _list_options(FORMATS["debezium"])))
+    known = (*SIDES, *options)
     return InvalidConfig(
         f"{where}: unknown option {name}.{did_you_mean(name, (*known, *wire.OPTIONS))} Options: {', '.join(known)},"
         " schema.registry.*.",

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, ClassVar
 
 from lakelog.ingest.messages.debezium.values import DebeziumConverters
 from lakelog.ingest.messages.events import ChangeEvent, Schema, TableName
 from lakelog.ingest.messages.options import Choices, DecodeOptions
 from lakelog.ingest.messages.parsing import read_field
+from lakelog.ingest.messages.shapes import LOGICAL_TYPES
 from lakelog.ingest.messages.values import InvalidMessage, MessageConverters
 from lakelog.ingest.values.converter import format_json
 from lakelog.model.changes import SNAPSHOT, SNAPSHOT_END
@@ -42,6 +43,8 @@ class MessageFormat(ABC):
     schemaless_warning: ClassVar[str] = ""
     # How to have the source send every row again.
     snapshot_advice: ClassVar[str] = "Load the whole table again"
+    # The column types for the logical types of Connect schemas.
+    logical_types: ClassVar[Mapping[str, str]] = LOGICAL_TYPES
 
     def __init__(
         self,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 import functools
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
@@ -13,9 +13,11 @@ from lakelog.ingest.columns import fold_name, is_struct
 from lakelog.ingest.messages import text_keys, wire
 from lakelog.ingest.messages.decoding import SIDES, Decoding
 from lakelog.ingest.messages.events import TableName
-from lakelog.ingest.messages.options import DecodeOptions
+from lakelog.ingest.messages.framing import SchemaUse
+from lakelog.ingest.messages.options import USE_LATEST, VALUE_COLUMN, DecodeOptions, has_layout
 from lakelog.ingest.messages.shapes import VOID, Shape, convert_to_shape, convert_to_type, merge_shapes
 from lakelog.ingest.messages.spark_decoder import collect_tables, decode_messages
+from lakelog.ingest.messages.stated import StatedSchema, complete_shape
 from lakelog.ingest.messages.tables import TableChoice, list_tables
 from lakelog.ingest.messages.types import TableTypes, TypeCollector
 from lakelog.ingest.messages.values import NANOSECOND_OPTION, InvalidMessage
@@ -58,6 +60,7 @@ class KafkaRecords(RecordSource):
         partial: The messages are partial updates, so the fields that each one lacks have to be listed.
         mapped: A mapping reads the fields, so a key without a format is the column ``key``.
         choose_tables: Given the tables of the messages and all their columns, returns those that decide the types.
+        schema_uses: The schema ids of each side, once they are known. Copies share them, which saves Spark jobs.
     """
 
     frame: DataFrame
@@ -69,6 +72,7 @@ class KafkaRecords(RecordSource):
     mapped: bool = False
     choose_tables: Callable[[Collection[TableName], Collection[str]], Collection[TableName]] | None = None
     single_partition: bool = False
+    schema_uses: dict[str, list[SchemaUse]] = field(default_factory=dict, compare=False)
 
     @classmethod
     def from_lines(cls, files: Request, decoding: Decoding) -> KafkaRecords:
@@ -84,15 +88,15 @@ class KafkaRecords(RecordSource):
         return cls(lines.filter("trim(value) != ''"), replace(decoding, readers={}), files=files)
 
     def request(self, types: Types, *, raw: bool = False, ignore_unknown: bool = False) -> Request:
-        """Decode the messages. Change events and files are read now, and other messages when they are staged.
+        """Decode the messages. The Python decoder reads them now, and Spark's expressions when they are staged.
 
         Raises:
             InvalidRequest: There is no ``value`` column, or a side needs a format and has none.
         """
         needs_rows = "value" in self.decoding.forms and (self.partial or "key" not in self._list_columns())
-        if self.decoding.value_format.has_changes or self.files or needs_rows:
+        if self.decoding.needs_python or self.files or needs_rows:
             request = decode_messages(
-                self.read_json(),
+                self.read_json(types=types),
                 types,
                 self.decoding.value_format,
                 DecodeOptions(self.decoding.settings, ignore_unknown, UNKNOWN_FIELD_REMEDY),
@@ -101,6 +105,9 @@ class KafkaRecords(RecordSource):
                 partitioned=self.partitioned,
                 mirrored=self.mirrored,
             )
+            if not (self.decoding.value_format.has_changes or self.files or needs_rows):
+                # Producers omit optional fields, and a batch may be a single message.
+                request = replace(request, all_columns_expected=False)
         else:
             request = Request(self._decode_in_spark(types, raw, ignore_unknown))
         if self.files:
@@ -121,10 +128,11 @@ class KafkaRecords(RecordSource):
         topic = {side: convert_to_shape(getattr(declared, side)) if declared else VOID for side in SIDES}
         columns = {name: shape for side in SIDES for name, shape in _list_fields(topic[side]).items()}
         form = self.decoding.value_format
-        messages = self.read_json()
+        messages = self.read_json(types=declared)
+        is_laid_out = has_layout(self.decoding.settings)
         raw_shapes = dict[str, Shape]()
         for side in SIDES:
-            is_raw = topic[side] in ("string", "binary") or not form.has_changes
+            is_raw = (topic[side] in ("string", "binary") or not form.has_changes) and not is_laid_out
             if side not in self.decoding.forms and side in self._list_columns() and is_raw and not self.files:
                 messages = messages.withColumn(side, F.expr("binary(NULL)"))
                 raw_shapes[side] = "binary" if topic[side] == "binary" else "string"
@@ -137,7 +145,8 @@ class KafkaRecords(RecordSource):
             tables = {table: found for table, found in tables.items() if table in chosen}
         shapes: dict[str, Shape] = functools.reduce(merge_shapes, tables.values(), dict.fromkeys(SIDES, VOID))
         key, value = ({**shapes, **raw_shapes}[side] for side in SIDES)
-        repeats_key = form.has_changes or bool(self.files) or "key" not in self._list_columns()
+        value = complete_shape(self.describe_values(declared).shape, value)
+        repeats_key = form.has_changes or is_laid_out or bool(self.files) or "key" not in self._list_columns()
         if declared and not self.mapped and self.decoding.find_text_key(declared.key) and key == "string":
             key = topic["key"]
             repeats_key = True
@@ -147,8 +156,43 @@ class KafkaRecords(RecordSource):
             is_other_key = type(key) is dict and len(in_row) == len(wanted) and not in_row.keys() <= key.keys()
             if key == VOID or (is_other_key and form.has_changes):
                 key = in_row or VOID
-            value = {name: shape for name, shape in value.items() if name not in _list_fields(key)}
+            in_key = set(map(fold_name, _list_fields(key)))
+            value = {name: shape for name, shape in value.items() if fold_name(name) not in in_key}
         return Types(convert_to_type(key), convert_to_type(value))
+
+    @property
+    def states_types(self) -> bool:
+        """Whether `infer_types` takes the types of the values from their schemas."""
+        return self.decoding.forms.get("value") == "connect" or self._follows_schemas()
+
+    def describe_values(self, types: Types | None) -> StatedSchema:
+        """Return what the values' schemas state, if the topic's columns follow them (``use.latest.version``)."""
+        if not self._follows_schemas():
+            return StatedSchema()
+        stated = self.decoding.readers["value"].describe(self._find_uses("value"), _list_topic_columns(types))
+        column = self.decoding.settings.get(VALUE_COLUMN)
+        return StatedSchema({column: stated.shape}) if column else stated
+
+    def _follows_schemas(self) -> bool:
+        return self.decoding.settings.get(USE_LATEST) == "true" and "value" in self.decoding.readers
+
+    def _find_uses(self, side: str) -> list[SchemaUse]:
+        if side not in self.schema_uses:
+            self.schema_uses[side] = self.decoding.readers[side].find_uses(self._complete_frame(), side)
+        return self.schema_uses[side]
+
+    def add_texts(self, rows: DataFrame, sides: Iterable[str], types: Types | None) -> DataFrame:
+        """Add each side's JSON as the column ``SIDE_text``, and any error in its wire format as ``SIDE_problem``."""
+        for side in sides:
+            text = F.col(side).cast("string")
+            problem = F.lit(None).cast("string")
+            if reader := self.decoding.readers.get(side):
+                read = reader.to_json(rows, side, self._find_uses(side), _list_topic_columns(types))
+                rows = rows.withColumn(f"{side}_wire", read)
+                text = F.col(f"{side}_wire.json")
+                problem = F.concat(F.lit(f"{side} "), f"{side}_wire.problem")
+            rows = rows.withColumns({f"{side}_text": text, f"{side}_problem": problem})
+        return rows
 
     def _list_columns(self) -> list[str]:
         # Spark Connect resolves the source when it is first asked about the frame.
@@ -167,12 +211,10 @@ class KafkaRecords(RecordSource):
         missing = [f"{default} AS {name}" for name, default in DEFAULTS.items() if name not in present]
         return self.frame.selectExpr("*", *missing) if missing else self.frame
 
-    def read_json(self, *keep: str) -> DataFrame:
+    def read_json(self, *keep: str, types: Types | None = None) -> DataFrame:
         """Return the Python decoder's input and the ``keep`` columns, with binary and framed messages as JSON."""
-        rows = self._complete_frame()
         readers = self.decoding.readers
-        for side in readers:
-            rows = self.decoding.read_text(rows, side)
+        rows = self.add_texts(self._complete_frame(), readers, types)
         return rows.selectExpr(
             *keep,
             "concat_ws('-', topic, partition) AS src",
@@ -191,6 +233,7 @@ class KafkaRecords(RecordSource):
 
     def _decode_in_spark(self, types: Types, raw: bool, ignore_unknown: bool) -> DataFrame:
         rows = self._complete_frame().withColumn("row_order", F.monotonically_increasing_id())
+        rows = self.add_texts(rows, self.decoding.forms, types)
         rows, key, key_problem = self.decoding.decode_side(rows, "key", types.key)
         has_fields = is_struct(types.value) and "value" in self.decoding.forms
         repeated = self.decoding.find_text_key(types.key) if has_fields else None
@@ -243,7 +286,15 @@ def derive_topic(lines: Iterable[bytes], decoding: Decoding, key: Sequence[str] 
     Raises:
         InvalidRequest: A line is invalid, or the messages do not determine a key and a value.
     """
-    collector = collect_sample(lines, decoding)
+    return describe_table(combine_tables(collect_sample(lines, decoding), decoding), decoding, key)
+
+
+def combine_tables(collector: TypeCollector, decoding: Decoding) -> TableTypes:
+    """Return the types of the tables that the decode option ``table`` chooses.
+
+    Raises:
+        InvalidRequest: It chooses none, or several tables would be mixed by accident.
+    """
     named = [table for table in collector.tables if table]
     choice = TableChoice(decoding.settings.get("table", ""))
     if len(named) > 1 and not choice.allows_several:
@@ -261,13 +312,12 @@ def derive_topic(lines: Iterable[bytes], decoding: Decoding, key: Sequence[str] 
         )
     found = collector.tables.values()
     positioned = {table.positioned for table in found} - {None}
-    combined = TableTypes(
+    return TableTypes(
         functools.reduce(merge_shapes, (table.shapes for table in found), dict.fromkeys(SIDES, VOID)),
         positioned == {True},
         any(table.schemaless for table in found),
         too_precise={name for table in found for name in table.too_precise},
     )
-    return describe_table(combined, decoding, key)
 
 
 def collect_sample(lines: Iterable[bytes], decoding: Decoding) -> TypeCollector:
@@ -342,6 +392,12 @@ def describe_table(table: TableTypes, decoding: Decoding, key: Sequence[str] = (
 
 def _list_fields(shape: Shape) -> dict[str, Shape]:
     return shape if type(shape) is dict else {}
+
+
+def _list_topic_columns(types: Types | None) -> dict[str, Shape]:
+    if types is None:
+        return {}
+    return _list_fields(convert_to_shape(types.key)) | _list_fields(convert_to_shape(types.value))
 
 
 def _require_json(decoding: Decoding) -> None:

@@ -1,4 +1,4 @@
-"""The ``decode`` options that all formats of change events share."""
+"""The ``decode`` options that several formats share."""
 
 from __future__ import annotations
 
@@ -19,6 +19,18 @@ CHANGE_OPTIONS: Choices = {
     "position.field": (),
     "timestamp.field": (),
 }
+KEY_IDENTIFIES_ROW = "key.identifies.row"
+KEY_COLUMN = "key.column"
+VALUE_COLUMN = "value.column"
+USE_LATEST = "use.latest.version"
+KEY_OPTIONS: Choices = {KEY_IDENTIFIES_ROW: ("true", "false"), KEY_COLUMN: ()}
+# The options that say how a key and a value make up a row.
+LAYOUT_OPTIONS: Choices = {**KEY_OPTIONS, VALUE_COLUMN: ()}
+
+
+def has_layout(settings: Mapping[str, str]) -> bool:
+    """Return whether a ``decode`` mapping has any of the `LAYOUT_OPTIONS`."""
+    return not settings.keys().isdisjoint(LAYOUT_OPTIONS)
 
 
 class DecodeOptions(NamedTuple):

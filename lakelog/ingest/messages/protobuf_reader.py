@@ -33,7 +33,7 @@ class ProtobufReader:
     def __init__(
         self, files: Sequence[bytes], *, framed: bool, name: str | None = None, truncates: bool = False
     ) -> None:
-        self._files = list(files)
+        self.files = list(files)
         self._framed = framed
         self._name = name
         self._truncates = truncates
@@ -50,11 +50,11 @@ class ProtobufReader:
         from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
         pool = descriptor_pool.DescriptorPool()
-        for file in self._files:
+        for file in self.files:
             pool.AddSerializedFile(file)
         if self._name and not indexes:
             return message_factory.GetMessageClass(pool.FindMessageTypeByName(self._name))
-        serialized = pool.FindMessageTypeByName(self._name).file.serialized_pb if self._name else self._files[-1]
+        serialized = pool.FindMessageTypeByName(self._name).file.serialized_pb if self._name else self.files[-1]
         file = descriptor_pb2.FileDescriptorProto.FromString(serialized)
         name = file.package
         types = file.message_type
@@ -64,6 +64,10 @@ class ProtobufReader:
         if self._name and name != self._name:
             raise TypeError(f"is a {name}, not a {self._name}")
         return message_factory.GetMessageClass(pool.FindMessageTypeByName(name))
+
+    def find_descriptor(self, payload: bytes) -> Any:
+        """Return the type of a message, given its start. Raises the errors of `build_class`."""
+        return self.build_class(_read_indexes(payload)[0] if self._framed else ()).DESCRIPTOR
 
     def read(self, payload: bytes) -> tuple[str | None, str | None]:
         """Return the message as JSON and None, or None and the reason why it is invalid."""

@@ -7,8 +7,9 @@ from typing import Any
 
 from lakelog.ingest.messages.events import ChangeEvent, TableName
 from lakelog.ingest.messages.format import MessageFormat
-from lakelog.ingest.messages.options import DecodeOptions
+from lakelog.ingest.messages.options import DecodeOptions, has_layout
 from lakelog.ingest.messages.parsing import MessageParser, SeveralValues, read_field
+from lakelog.ingest.messages.row_layout import RowLayout
 from lakelog.ingest.messages.tables import TableChoice
 from lakelog.ingest.messages.values import InvalidMessage
 from lakelog.model.changes import DELETE, SKIPPED, TOMBSTONE
@@ -42,6 +43,10 @@ class EventReader:
     ) -> None:
         settings = options.settings
         self.format = form(options, key_columns, columns, warn)
+        self._layout = None
+        if has_layout(settings):
+            self._layout = RowLayout(settings, key_columns, has_changes=form.has_changes)
+            raw_keys = "key" not in settings
         self._parser = MessageParser(
             raw_keys=raw_keys or not form.reads_keys,
             mixed_keys=form.has_mixed_keys,
@@ -74,6 +79,8 @@ class EventReader:
         else:
             events = self.format.read(parsed_key if self._reads_keys else None, parsed)
         for event in events:
+            if self._layout is not None and event.operation != SKIPPED:
+                self._layout.apply(event)
             if self._delete is not None:
                 if event.operation == TOMBSTONE and self._delete[0] == event.key:
                     event.table = self._delete[1]

@@ -8,7 +8,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.messages.events import NO_SCHEMA, ChangeEvent, Schema, TableName
 from lakelog.ingest.messages.format import MessageFormat
-from lakelog.ingest.messages.values import KEY_DIFFERS, InvalidMessage, MismatchedFields, UnavailableValue
+from lakelog.ingest.messages.options import has_layout
+from lakelog.ingest.messages.values import (
+    KEY_DIFFERS,
+    ColumnConverters,
+    InvalidMessage,
+    MismatchedFields,
+    UnavailableValue,
+)
 from lakelog.ingest.values.converter import Converter, index_fields
 from lakelog.model.changes import ABSENT_REMEDY, INSERTED, REKEYED
 from lakelog.model.records import UNUSED_FIELD
@@ -46,6 +53,7 @@ class RowConverter:
         self._key_columns = self._key_names
         self._converters: dict[str, tuple[Schema | None, Converter]] = {}
         self._uses_row_key = False
+        self._has_layout = has_layout(form.options.settings)
         self._schemas: dict[TableName | None, Schema] = {}
 
     def convert_change(self, event: ChangeEvent) -> tuple[Any, Any, Any, list[str] | None, str | None]:
@@ -64,6 +72,8 @@ class RowConverter:
         key = self._convert_key(event, event.key, row)
         if row is None:
             return key, None, None, None, None
+        if self._has_layout and type(event.key) is dict and type(row) is dict:
+            self._require_same_key(event, row, key)
         if event.is_insert:
             self._check_insert(absent or ())
         previous_key = None if event.previous is None else self._convert_previous_key(event, row, key)
@@ -82,6 +92,15 @@ class RowConverter:
                 f" previous key; {ABSENT_REMEDY}"
             )
         return key, previous_key, value, absent, absent[0] if event.partial else None
+
+    def _require_same_key(self, event: ChangeEvent, row: dict[str, Any], key: Any) -> None:
+        """Reject a row that repeats a field of the message's key with other content."""
+        for index, name in enumerate(self._key_names):
+            repeated = row.get(name)
+            if repeated is None or str(repeated) == str(event.key.get(name)):
+                continue
+            if self._find_converter("row key", event)({name: repeated})[index] != key[index]:
+                raise InvalidMessage(KEY_DIFFERS.format(name))
 
     def _check_insert(self, absent: Collection[str]) -> None:
         self._format.warn(INSERTED)
@@ -223,11 +242,22 @@ class RowConverter:
                 if path == "key" and self._key_columns != self._key_names:
                     schema = index_fields(schema).get(self._key_columns[0], NO_SCHEMA)
                 factory = self._format.create_converters("key" if side == "key" else "value", given or NO_SCHEMA)
+                if side == "key" and self._has_plain_key(event):
+                    factory = ColumnConverters(self._format.options, self._format.warn)
                 converter = factory.build(path, self._types[path], schema, self._key_columns)
             except (AttributeError, KeyError, TypeError, ValueError):
                 raise InvalidMessage(f"{path} has an invalid Kafka Connect schema") from None
         self._converters[side] = given, converter
         return converter
+
+    def _has_plain_key(self, event: ChangeEvent) -> bool:
+        """Return whether a key has none of Debezium's encodings, under which the text 1234 could be base64."""
+        form = self._format.options.settings.get("key", "")
+        return (
+            not event.key_schema
+            and not form.startswith("debezium")
+            and (self._has_layout or (not form and type(event.key) is str))
+        )
 
     def _respell_schema(self, schema: Schema) -> Schema:
         fields = index_fields(schema)

@@ -109,6 +109,7 @@ class SchemaRegistry:
             self._config[name.removeprefix(PREFIX)] = int(text) if name in INTEGER_OPTIONS else text
         self._ignores_rules = self._config.pop("rules", "fail") == "ignore"
         self._schemas: dict[tuple[str, str | None], RegisteredSchema] = {}
+        self._latest: dict[str, RegisteredSchema | None] = {}
 
     def fetch(self, uses: Iterable[tuple[str, str | None]], *, serialized: bool = False) -> dict[str, RegisteredSchema]:
         """Return schemas by decimal id or GUID. Ids that the registry does not know are left out.
@@ -150,6 +151,18 @@ class SchemaRegistry:
         # A missing reference may be registered before the next batch.
         self._schemas = {use: schema for use, schema in self._schemas.items() if schema.problem is None}
         return schemas
+
+    def fetch_latest(self, subject: str) -> RegisteredSchema | None:
+        """Return the latest schema of a subject, or None if the registry lacks or hides the subject.
+
+        Raises:
+            LakelogError: See `fetch`.
+        """
+        if subject not in self._latest:
+            with self._connect() as client:
+                schema_id = _find_latest_id(client, subject)
+                self._latest[subject] = None if schema_id is None else _fetch_schema(client, schema_id, subject, None)
+        return self._latest[subject]
 
     @contextlib.contextmanager
     def _connect(self) -> Iterator[Any]:
@@ -245,6 +258,17 @@ def _fetch_schema(client: Any, schema_id: str, subject: str | None, form: str | 
         rules=_list_read_rules(schema.rule_set),
         imports=tuple(name for name, _ in references),
     )
+
+
+def _find_latest_id(client: Any, subject: str) -> str | None:
+    from confluent_kafka.schema_registry.error import SchemaRegistryError
+
+    try:
+        return str(client.get_latest_version(subject).schema_id)
+    except SchemaRegistryError as error:
+        if error.http_status_code in (403, 404):
+            return None
+        raise
 
 
 def _find_by_id(client: Any, schema_id: int, subject: str | None, form: str | None = None) -> Any:

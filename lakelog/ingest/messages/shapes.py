@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any
 
@@ -51,31 +52,34 @@ ENCODED_TYPES = {
 }
 
 
-def convert_schema(schema: Schema, declared: Shape = None) -> Shape:
+def convert_schema(schema: Schema, declared: Shape = None, logical_types: Mapping[str, str] = LOGICAL_TYPES) -> Shape:
     """Return the type of a Connect schema. ``declared`` resolves what the schema leaves open."""
     name = schema.get("name")
     if name == VARIABLE_DECIMAL and str(declared).startswith("decimal"):
         return declared
-    if name in LOGICAL_TYPES:
-        return LOGICAL_TYPES[name]
+    if name in logical_types:
+        return logical_types[name]
     if name == DECIMAL:
         scale = read_scale(schema)
         precision = int(schema.get("parameters", {}).get("connect.decimal.precision", 38))
-        return _choose_decimal(max(precision - scale, 0), max(scale, 0))
+        return choose_decimal(max(precision - scale, 0), max(scale, 0))
     if schema["type"] == "struct":
         fields = declared if type(declared) is dict else {}
-        return {field["field"]: convert_schema(field, fields.get(field["field"])) for field in schema["fields"]}
+        return {
+            field["field"]: convert_schema(field, fields.get(field["field"]), logical_types)
+            for field in schema["fields"]
+        }
     if schema["type"] == "array":
-        return [convert_schema(schema["items"], declared[0] if type(declared) is list else None)]
+        return [convert_schema(schema["items"], declared[0] if type(declared) is list else None, logical_types)]
     if schema["type"] == "map":
-        return convert_schema(schema["keys"]), convert_schema(schema["values"])
+        return tuple(convert_schema(schema[part], None, logical_types) for part in ("keys", "values"))
     # The string and hex modes leave no trace of the column's type in the schema.
     if schema["type"] == "string" and str(declared).startswith(("decimal", "binary", "variant")):
         return declared
     return CONNECT_TYPES[schema["type"]]
 
 
-def _choose_decimal(integer_digits: int, scale: int) -> str:
+def choose_decimal(integer_digits: int, scale: int) -> str:
     """Return a decimal type, or text for more digits than Spark supports."""
     return f"decimal({integer_digits + scale},{scale})" if integer_digits + scale <= 38 else "string"
 
@@ -96,7 +100,7 @@ def merge_shapes(first: Shape, second: Shape) -> Shape:
         return "double" if "float" in (first, second) else max(first, second, key=NUMBERS.index)
     if first.startswith("decimal") and second.startswith("decimal"):
         sizes = [[int(number) for number in name[len("decimal(") : -1].split(",")] for name in (first, second)]
-        return _choose_decimal(max(digits - scale for digits, scale in sizes), max(scale for _, scale in sizes))
+        return choose_decimal(max(digits - scale for digits, scale in sizes), max(scale for _, scale in sizes))
     # A column may have been retyped. Text holds any value, a decimal a number, and a timestamp a date.
     is_wider = (
         second == "string"
@@ -117,7 +121,7 @@ def infer_number(number: int | Decimal) -> str:
     scale = max(-int(exact.as_tuple().exponent), 0)
     if integer_digits <= 20 and scale <= 18:
         return WIDE_DECIMAL
-    return _choose_decimal(integer_digits, scale) if integer_digits + scale <= 38 else "double"
+    return choose_decimal(integer_digits, scale) if integer_digits + scale <= 38 else "double"
 
 
 def convert_to_shape(data_type: Any) -> Shape:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from lakelog.ingest.messages.values import KEY_DIFFERS
+from lakelog.ingest.messages.values import ENCODED_KEY_PROBLEM, KEY_DIFFERS
 from lakelog.ingest.values.conversion import convert_column
 from lakelog.ingest.values.variant import convert_variant
 from lakelog.model.spark_functions import F
@@ -15,6 +15,10 @@ if TYPE_CHECKING:
 
 # The start of a JSON object, or of a message from a Schema Registry serializer.
 ENCODED_KEY = r"^(\s*\{|\x00|\x01)"
+OTHER_KEY_WARNING = (
+    "The message's key differs from the value's {0}, so its tombstone will miss the row. Set the decode option"
+    " key.identifies.row to true to reject such messages, or to false if the message's key is not the row's key."
+)
 
 
 def find_only_field(key_type: DataType) -> StructField | None:
@@ -34,7 +38,7 @@ def decode_text_key(field: StructField) -> tuple[Column, Column]:
     if field.dataType != BinaryType():
         value, mismatch = convert_column(text, StringType(), field.dataType, "key", text=True)
         problem = F.when(~F.is_valid_utf8(text), "key is not UTF-8 text").when(
-            text.rlike(ENCODED_KEY), "key is not plain text; set the decode option key to its format, such as json"
+            text.rlike(ENCODED_KEY), ENCODED_KEY_PROBLEM
         )
         problem = problem if mismatch is None else problem.otherwise(mismatch)
     return F.when(problem.isNull() & text.isNotNull(), F.struct(value.alias(field.name))), problem

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import re
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any
@@ -88,16 +88,18 @@ class TypeCollector:
         self.tables: dict[TableName | None, TableTypes] = {}
         self.skipped: set[TableName] = set()
 
-    def add(self, key: bytes | None, value: bytes | None) -> None:
-        """Include a message, or raise `InvalidMessage`."""
+    def add(self, key: bytes | None, value: bytes | None) -> Sequence[ChangeEvent]:
+        """Include a message and return its events, or raise `InvalidMessage`."""
         try:
-            for event in self._reader.read(key, value):
+            events = self._reader.read(key, value)
+            for event in events:
                 if event.operation in (CHANGE, SNAPSHOT, DELETE, TOMBSTONE):
                     self._add_event(event)
                 elif event.table is not None and event.subject is None:
                     self.skipped.add(event.table)
         except (AttributeError, KeyError, TypeError, ValueError, RecursionError):
             raise InvalidMessage("has an invalid Kafka Connect schema") from None
+        return events
 
     def _add_event(self, event: ChangeEvent) -> None:
         table = self.tables.get(event.table) or self.tables.setdefault(event.table, TableTypes())
@@ -120,7 +122,8 @@ class TypeCollector:
             return
         if schema:
             table.schemas[side] = schema
-            shape = convert_schema(schema, self._respell_declared(part["field"] for part in schema.get("fields", ())))
+            declared = self._respell_declared(part["field"] for part in schema.get("fields", ()))
+            shape = convert_schema(schema, declared, self._reader.format.logical_types)
             if type(shape) is dict:
                 shape = {name: part for name, part in shape.items() if name in payload or not name.startswith("__")}
         else:

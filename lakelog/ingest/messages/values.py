@@ -20,7 +20,11 @@ TOO_PRECISE = (
     f"it is more precise than a microsecond; set the decode option {NANOSECOND_OPTION} to truncate to drop the extra"
     " digits, or declare the column as STRING to keep them"
 )
-KEY_DIFFERS = "key differs from the value's {0}; to key the topic by the latter, select the value's columns by name"
+KEY_DIFFERS = (
+    "key differs from the value's {0}, so its tombstone would miss the row; if the message's key is not the row's key,"
+    " set the decode option key.identifies.row to false"
+)
+ENCODED_KEY_PROBLEM = "key is not plain text; set the decode option key to its format, such as json"
 # The digits of a second that follow the sixth, if any of them is not zero.
 NANOSECONDS = re.compile(r"(?<=:\d\d\.\d{6})0*[1-9]\d*")
 ZONE_NAME = re.compile(r".*:[\d.]+ ?[A-Za-z][\w/]+\s*")

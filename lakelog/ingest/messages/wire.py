@@ -1,23 +1,37 @@
-"""Turn Avro and Protobuf messages, and messages framed by a Schema Registry serializer, into JSON text.
+"""Turn binary messages, and messages framed by a Schema Registry serializer, into JSON text.
 
-A framed message identifies its writer schema with a zero byte and a 4-byte id, or with a one byte and a 16-byte GUID.
-The identifier is in the Kafka header ``__key_schema_id`` or ``__value_schema_id`` if there is one, and otherwise at the
-start of the payload. An Avro message is never read with a schema other than the one it identifies. Protobuf numbers its
+An Avro message is always decoded with the writer schema that it identifies (see `framing`). Protobuf numbers its
 fields, so a descriptor file reads messages of any id.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import contextlib
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest
+from lakelog.errors import InvalidConfig
 from lakelog.ingest.files.tasks import ship_modules
-from lakelog.ingest.messages import avro, avro_reader, protobuf, protobuf_reader, schema_registry
+from lakelog.ingest.messages import (
+    avro,
+    avro_reader,
+    avro_schemas,
+    json_schemas,
+    primitives,
+    protobuf,
+    protobuf_reader,
+    protobuf_schemas,
+    schema_registry,
+)
 from lakelog.ingest.messages.avro_reader import AvroReader
+from lakelog.ingest.messages.framing import Framed, SchemaUse, collect_uses, split_frame
+from lakelog.ingest.messages.options import USE_LATEST
+from lakelog.ingest.messages.primitives import PRIMITIVE_FORMATS, PrimitiveReader
 from lakelog.ingest.messages.protobuf_reader import ProtobufReader
 from lakelog.ingest.messages.schema_registry import RegisteredSchema, SchemaRegistry
+from lakelog.ingest.messages.shapes import VOID, Shape
+from lakelog.ingest.messages.stated import StatedSchema, combine_schemas
 from lakelog.ingest.messages.values import NANOSECOND_OPTION
 from lakelog.model.spark_functions import F
 
@@ -26,14 +40,11 @@ if TYPE_CHECKING:
 
 OPTIONS = schema_registry.OPTIONS
 # The formats that are not text.
-BINARY_FORMATS = ("avro", "protobuf")
-Reader = AvroReader | ProtobufReader
-ID_LENGTH = 5
-GUID_LENGTH = 17
+BINARY_FORMATS = ("avro", "protobuf", *PRIMITIVE_FORMATS)
+Reader = AvroReader | ProtobufReader | PrimitiveReader
 # Stands in for every schema id.
 ANY_ID = "*"
-# Bounds the requests to the registry when unframed binary data is mistaken for schema ids.
-MAX_SCHEMAS_PER_BATCH = 1000
+NO_SCHEMA_ID = "has no schema id (a zero byte and a 4-byte id) at its start or in a header"
 
 
 def is_option(name: str) -> bool:
@@ -68,7 +79,7 @@ def validate(decode: Mapping[str, str], where: str) -> None:
 
 
 def build_readers(decode: Mapping[str, str], where: str) -> dict[str, WireReader]:
-    """Return a reader for each side (``key``, ``value``) that has schema files or uses the registry.
+    """Return a reader for each side (``key``, ``value``) that is binary, has schema files or uses the registry.
 
     Raises:
         InvalidConfig: See `validate`; or a schema file or a reference to a secret cannot be read.
@@ -81,78 +92,180 @@ def build_readers(decode: Mapping[str, str], where: str) -> dict[str, WireReader
     readers = {}
     for side in ("key", "value"):
         form, _, files = decode.get(side, "").partition(":")
-        if files and form == "protobuf":
+        # A change event describes its row as it was then, so it is never resolved.
+        resolves = decode.get(USE_LATEST) == "true" and form != "debezium"
+        if form in PRIMITIVE_FORMATS:
+            readers[side] = WireReader(form, {avro.UNFRAMED: PrimitiveReader(form)})
+        elif files and form == "protobuf":
             plain, framed = (
                 protobuf.load_reader(files, f"{where}.{side}", framed=flag, truncates=truncates)
                 for flag in (False, True)
             )
             readers[side] = WireReader(form, {avro.UNFRAMED: plain, ANY_ID: framed})
         elif files:
-            readers[side] = WireReader(form, avro.load_readers(files, f"{where}.{side}", connect=form == "debezium"))
+            loaded = avro.load_readers(files, f"{where}.{side}", connect=form == "debezium")
+            readers[side] = WireReader(form, loaded, resolves=resolves)
         elif form and registry:
-            readers[side] = WireReader(form, registry=registry, truncates=truncates)
+            readers[side] = WireReader(form, registry=registry, truncates=truncates, resolves=resolves)
     return readers
+
+
+@dataclass
+class BatchSchemas:
+    """The schemas of a batch, by id.
+
+    Attributes:
+        readers: The readers of the binary schemas.
+        json_schemas: The text of each JSON Schema.
+        problems: The problem of each message that was written with an unusable schema.
+    """
+
+    readers: dict[str, Reader]
+    json_schemas: dict[str, str] = field(default_factory=dict)
+    problems: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
 class WireReader:
     """Converts one side of messages to JSON, with schemas from ``files`` (by id) or from a ``registry``.
 
-    With ``truncates``, a registered Protobuf schema's timestamps are cut to microseconds.
+    With ``truncates``, a registered Protobuf schema's timestamps are cut to microseconds. With ``resolves``, Avro
+    records get the fields of the latest schema. The methods' ``columns`` are the topic's; see `avro_schemas.resolve`.
     """
 
     form: str
     files: Mapping[str, Reader] = field(default_factory=dict)
     registry: SchemaRegistry | None = None
     truncates: bool = False
+    resolves: bool = False
 
-    def to_json(self, rows: DataFrame, side: str) -> Column:
+    def find_uses(self, rows: DataFrame, side: str) -> list[SchemaUse]:
+        """Find the schemas to fetch for a batch. With a registry, this takes one Spark job."""
+        return [] if self.registry is None else collect_uses(rows, side)
+
+    def to_json(
+        self, rows: DataFrame, side: str, uses: Sequence[SchemaUse] | None = None, columns: Shape = VOID
+    ) -> Column:
         """Return a STRUCT of ``json`` and ``problem``. One of them is set, or neither if the side is NULL.
 
         Raises:
-            InvalidRequest: The batch has more than `MAX_SCHEMAS_PER_BATCH` schema ids.
-            LakelogError: See `SchemaRegistry.fetch`.
+            LakelogError: See `collect_uses` and `SchemaRegistry.fetch`.
 
-        Cost: With a registry, one Spark job reads the messages to find their schema ids. Binary formats are decoded
-        by Python workers, Avro about a tenth as fast as Spark reads JSON.
+        Cost: `find_uses`, unless ``uses`` is its result. Binary formats are decoded by Python workers, Avro about a
+        tenth as fast as Spark reads JSON.
         """
+        schemas = self._load(self.find_uses(rows, side) if uses is None else uses, columns)
+        readers = schemas.readers
         data = F.col(side).cast("binary")
-        schema_id, payload = _split_frame(rows, side)
+        schema_id, payload = split_frame(rows, side)
         if ANY_ID in self.files:
             # Protobuf has no field 0, so no message starts with a magic byte.
             choice = F.when(schema_id.isNull(), avro.UNFRAMED).otherwise(ANY_ID)
             return _read_binary(choice, F.when(schema_id.isNull(), data).otherwise(payload), self.files)
         if avro.UNFRAMED in self.files:
-            return _read_binary(F.lit(avro.UNFRAMED), data, self.files)
+            return _read_binary(F.lit(avro.UNFRAMED), data, readers)
         result = F.when(data.isNull(), _build_result())
         if self.form in BINARY_FORMATS:
-            unframed = _build_result(
-                problem="has no schema id (a zero byte and a 4-byte id) at its start or in a header"
-            )
+            unframed = _build_result(problem=NO_SCHEMA_ID)
         else:
             # JSON never starts with a magic byte, so plain and framed messages can share a topic.
             unframed = _build_result(json=data)
         result = result.when(schema_id.isNull(), unframed)
-        readers = dict(self.files)
-        if self.registry is None:
-            unknown = f", which has no schema file (configured ids: {', '.join(sorted(readers, key=int))})"
-        else:
-            unknown = f", which is not in the Schema Registry at {self.registry.url}"
-            uses = _collect_schema_ids(rows.filter(data.isNotNull()), schema_id, side)
-            for identifier, schema in self.registry.fetch(uses, serialized=self.form == "protobuf").items():
-                if schema.schema_type == "JSON":
-                    result = result.when(schema_id == identifier, _build_result(json=payload))
-                    continue
-                try:
-                    readers[identifier] = self._build_reader(schema)
-                except ValueError as error:
-                    problem = f"was written with schema {identifier}, which cannot be used: {error}"
-                    result = result.when(schema_id == identifier, _build_result(problem=problem))
+        if schemas.json_schemas:
+            result = result.when(schema_id.isin(list(schemas.json_schemas)), _build_result(json=payload))
+        for identifier, problem in schemas.problems.items():
+            result = result.when(schema_id == identifier, _build_result(problem=problem))
         if readers:
             result = result.when(schema_id.isin(list(readers)), _read_binary(schema_id, payload, readers))
-        return result.otherwise(
-            _build_result(problem=F.concat(F.lit("was written with schema "), schema_id, F.lit(unknown)))
-        )
+        unknown = F.concat(F.lit("was written with schema "), schema_id, F.lit(self._explain_unknown_id()))
+        return result.otherwise(_build_result(problem=unknown))
+
+    def read_sample(self, sample: Sequence[Framed], uses: Sequence[SchemaUse]) -> list[tuple[bytes | None, str | None]]:
+        """Do what `to_json` does for keys or values that the driver holds."""
+        schemas = self._load(uses, VOID)
+        readers = schemas.readers
+
+        def read(item: Framed) -> tuple[bytes | None, str | None]:
+            if item.schema_id is not None and (reader := readers.get(item.schema_id) or readers.get(ANY_ID)):
+                text, problem = reader.read(item.payload)
+            elif avro.UNFRAMED in readers:
+                text, problem = readers[avro.UNFRAMED].read(item.data)
+            elif item.schema_id is None:
+                return (None, NO_SCHEMA_ID) if self.form in BINARY_FORMATS else (item.data, None)
+            elif item.schema_id in schemas.json_schemas:
+                return item.payload, None
+            else:
+                unknown = f"was written with schema {item.schema_id}{self._explain_unknown_id()}"
+                return None, schemas.problems.get(item.schema_id, unknown)
+            return None if text is None else text.encode(), problem
+
+        return list(map(read, sample))
+
+    def describe(self, uses: Sequence[SchemaUse], columns: Shape = VOID) -> StatedSchema:
+        """Return what the schemas of a batch state about its JSON."""
+        schemas = self._load(uses, columns)
+        stated = list(map(json_schemas.describe_schema, schemas.json_schemas.values()))
+        heads = {use.schema_id: use.heads for use in uses}
+        for schema_id, reader in schemas.readers.items():
+            if isinstance(reader, AvroReader):
+                stated.append(avro_schemas.describe_schema(reader))
+            elif isinstance(reader, ProtobufReader):
+                stated += [protobuf_schemas.describe_schema(reader, head) for head in heads.get(schema_id, [b""])]
+            else:
+                stated.append(StatedSchema(reader.form))
+        return combine_schemas(stated)
+
+    def _explain_unknown_id(self) -> str:
+        if self.registry is None:
+            return f", which has no schema file (configured ids: {', '.join(sorted(self.files, key=int))})"
+        return f", which is not in the Schema Registry at {self.registry.url}"
+
+    def _load(self, uses: Sequence[SchemaUse], columns: Shape) -> BatchSchemas:
+        schemas = BatchSchemas(dict(self.files))
+        if self.registry is not None:
+            fetched = self.registry.fetch([use[:2] for use in uses], serialized=self.form == "protobuf")
+            for schema_id in sorted(fetched, key=_rank_id):
+                if fetched[schema_id].schema_type == "JSON":
+                    schemas.json_schemas[schema_id] = fetched[schema_id].texts[-1]
+                    continue
+                try:
+                    schemas.readers[schema_id] = self._build_reader(fetched[schema_id])
+                except ValueError as error:
+                    schemas.problems[schema_id] = f"was written with schema {schema_id}, which cannot be used: {error}"
+        if self.resolves:
+            writers = {name: reader for name, reader in schemas.readers.items() if isinstance(reader, AvroReader)}
+            newest_first = [writers[name] for name in sorted(writers, key=_rank_id, reverse=True)]
+            subjects = {use.schema_id: use.subject for use in uses}
+            for schema_id, writer in writers.items():
+                schemas.readers[schema_id] = self._resolve(writer, subjects.get(schema_id), newest_first, columns)
+        return schemas
+
+    def _resolve(
+        self, writer: AvroReader, subject: str | None, known: Sequence[AvroReader], columns: Shape
+    ) -> AvroReader:
+        """Resolve a record to the latest version in its subject, or else to its first version among ``known``.
+
+        The order of ``known`` is only a guess from the ids, so a field that such a version lacks is not dropped.
+        """
+        record = avro_schemas.find_record(writer.schemas)
+        if record is None:
+            return writer
+        for candidates, is_guess in ((self._fetch_latest(subject, record["name"]), False), (iter(known), True)):
+            for candidate in candidates:
+                latest = avro_schemas.find_record(candidate.schemas)
+                if latest is not None and avro_schemas.is_same_record(record, latest):
+                    return avro_schemas.resolve(writer, candidate.schemas, columns, keeps_removed=is_guess)
+        return writer
+
+    def _fetch_latest(self, subject: str | None, record: str) -> Iterator[AvroReader]:
+        """Yield the latest Avro schema of the subject that each of Confluent's three naming strategies would use."""
+        if self.registry is None:
+            return
+        for name in [subject, f"{subject.rpartition('-')[0]}-{record}", record] if subject else [record]:
+            schema = self.registry.fetch_latest(name)
+            if schema is not None and schema.schema_type == "AVRO":
+                with contextlib.suppress(ValueError):
+                    yield avro.build_reader(schema.texts, framed=True, connect=False)
 
     def _build_reader(self, schema: RegisteredSchema) -> Reader:
         """Return the reader for a registered schema, or raise `ValueError`."""
@@ -167,44 +280,17 @@ class WireReader:
         return protobuf.build_registered_reader(schema.texts, schema.imports, truncates=self.truncates)
 
 
+def _rank_id(schema_id: str) -> tuple[int, str]:
+    """Return a key that sorts ids as numbers, and so from old to new."""
+    return len(schema_id), schema_id
+
+
 def _build_result(json: Column | None = None, problem: Column | str | None = None) -> Column:
     return F.struct(F.lit(json).cast("string").alias("json"), F.lit(problem).cast("string").alias("problem"))
 
 
-def _split_frame(rows: DataFrame, side: str) -> tuple[Column, Column]:
-    """Return the schema id or GUID as text (NULL for an unframed message), and the payload without it."""
-    data = F.col(side).cast("binary")
-    header = F.lit(None).cast("binary")
-    if "headers" in rows.columns:
-        matches = F.filter("headers", lambda entry: entry["key"] == f"__{side}_schema_id")
-        header = F.try_element_at(matches, F.lit(-1))["value"]
-    prefix = F.lower(F.hex(F.substring(F.coalesce(header, data), 1, GUID_LENGTH)))
-    # Ids are non-negative 32-bit integers.
-    has_id = prefix.rlike("^00[0-7].{7}")
-    guid = "^01(.{8})(.{4})(.{4})(.{4})(.{12})$"
-    schema_id = F.when(has_id, F.conv(F.substring(prefix, 3, 8), 16, 10))
-    schema_id = schema_id.when(prefix.rlike(guid), F.regexp_replace(prefix, guid, "$1-$2-$3-$4-$5"))
-    # In a header too, the id of a Protobuf schema is followed by the indexes of the message type.
-    framed = F.when(header.isNotNull(), F.concat(header, data)).otherwise(data)
-    return schema_id, F.substr(framed, F.when(has_id, ID_LENGTH).otherwise(GUID_LENGTH) + 1)
-
-
-def _collect_schema_ids(rows: DataFrame, schema_id: Column, side: str) -> list[tuple[str, str | None]]:
-    """Return the schema ids, each with the subject that Confluent's serializers derive from the Kafka topic."""
-    subject = F.concat("topic", F.lit(f"-{side}")) if "topic" in rows.columns else F.lit(None).cast("string")
-    uses = rows.select(schema_id.alias("id"), subject.alias("subject")).dropna(subset="id")
-    distinct = uses.distinct().limit(MAX_SCHEMAS_PER_BATCH + 1).collect()
-    if len(distinct) > MAX_SCHEMAS_PER_BATCH:
-        raise InvalidRequest(
-            f"The {side}s of this batch have more than {MAX_SCHEMAS_PER_BATCH:,} schema ids.",
-            effect=NOTHING_WRITTEN,
-            fix="Check that a Schema Registry serializer wrote them; if so, use smaller batches (max_offsets).",
-        )
-    return [(row["id"], row["subject"]) for row in distinct]
-
-
 def _read_binary(schema_id: Column, payload: Column, readers: Mapping[str, Reader]) -> Column:
-    ship_modules(avro_reader.__name__, protobuf_reader.__name__)
+    ship_modules(avro_reader.__name__, protobuf_reader.__name__, primitives.__name__)
     # Spark calls a Python UDF for every row, even inside a CASE branch that the row does not take.
     read = F.udf(
         lambda key, data: readers[key].read(data) if data is not None and key in readers else (None, None),

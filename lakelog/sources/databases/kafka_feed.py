@@ -30,7 +30,6 @@ from lakelog.sources.databases.index import StreamIndex
 from lakelog.sources.databases.readers import Lakes
 from lakelog.sources.kafka import compaction as kafka_compaction
 from lakelog.sources.kafka import reader as kafka_reader
-from lakelog.sources.kafka import secrets
 from lakelog.sources.kafka.source import KafkaSource
 
 if TYPE_CHECKING:
@@ -70,10 +69,7 @@ class KafkaFeed(Feed[KafkaDemand]):
         self._warn = warn
         self._accepts_loss = accepts_loss
         self._spark = lakes.start_spark().spark
-        resolved = secrets.resolve_options(source.options, str(source))
-        self._connection = kafka_reader.Connection(
-            source.bootstrap_servers, source.topic, resolved.options, resolved.secrets
-        )
+        self._connection = kafka_reader.Connection.of(source)
         self._decoding = Decoding.of(source.decode, f"{source}: decode")
         ends = kafka_reader.fetch_matching_end_offsets(self._spark, self._connection)
         if not ends:

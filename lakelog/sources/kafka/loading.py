@@ -32,8 +32,10 @@ from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.spark_functions import F
 from lakelog.sources.append import try_append
 from lakelog.sources.kafka import compaction as kafka_compaction
-from lakelog.sources.kafka import offsets, secrets
+from lakelog.sources.kafka import offsets
 from lakelog.sources.kafka import reader as kafka
+from lakelog.sources.kafka.client_options import describe_ineffective_options
+from lakelog.sources.kafka.new_columns import describe_new_columns
 from lakelog.sources.kafka.offsets import OffsetBatch
 from lakelog.sources.kafka.reader import Connection
 from lakelog.sources.kafka.resync import Resynced, resync
@@ -87,8 +89,7 @@ def find_position(topic: Topic, source: KafkaSettings) -> KafkaPosition:
     first call also reads one message per partition and commits the start offsets.
     """
     where = f"sources of {topic.name}: {source}"
-    resolved = secrets.resolve_options(source.options, where)
-    connection = Connection(source.bootstrap_servers, source.topic, resolved.options, resolved.secrets)
+    connection = Connection.of(source, where)
     decoding = Decoding.of(source.decode, f"{where}: decode")
     fetched_ms = kafka_compaction.read_clock()
     ends = source.fetch_end_offsets() or kafka.fetch_end_offsets(topic.spark, connection)
@@ -192,7 +193,10 @@ def ingest(topic: Topic, source: KafkaSettings, *, on_progress: ProgressCallback
     try:
         last = _require_same_topic(topic, source, position) if total else {}
         resynced = _check_tombstones(topic, source, position, last)
-        warnings = resynced.warnings
+        warnings = dict(resynced.warnings)
+        if not last and not (source.mirror and source.mapping.select):
+            # Only the first load warns, because a broker's ACLs may require the group id.
+            warnings |= dict.fromkeys(describe_ineffective_options(source.options), 0)
         if resynced.deletes is not None:
             notice = {f"Deleted the keys that {source} no longer has.": resynced.deletes.records}
             done.append(replace(build_batch(["missing keys"], resynced.deletes), warnings=notice))
@@ -210,6 +214,7 @@ def ingest(topic: Topic, source: KafkaSettings, *, on_progress: ProgressCallback
                 at = position.at
                 known = position.known
                 continue
+            warnings |= dict.fromkeys(offsets.describe_skipped(source, step), 0)
             done.append(build_batch(step.names(source.topic), replace(result, warnings=warnings | result.warnings)))
             warnings = {}
             at = known = step.ends
@@ -222,9 +227,12 @@ def ingest(topic: Topic, source: KafkaSettings, *, on_progress: ProgressCallback
 
 
 def _plan_step(topic: Topic, source: KafkaSettings, position: KafkaPosition, at: offsets.Offsets) -> OffsetBatch | None:
-    """Plan the next append. If offsets order the topic, it leaves no older message behind in another partition."""
+    """Plan the next append. It leaves no older message behind in another partition, unless timestamps order the topic.
+
+    Other versions are not enough, because a tombstone has none.
+    """
     step = offsets.plan_next_step(source, at, position.ends)
-    if step is None or source.mirror or topic.log.rule.versioned:
+    if step is None or source.mirror or topic.log.rule.strategy == "timestamp":
         return step
     spans = {(source.topic, index): span for index, span in step.read.items()}
     ends = {(source.topic, index): end for index, end in position.ends.items()}
@@ -292,17 +300,22 @@ def _append_step(
         caught_up_ms = position.fetched_ms if step.ends == position.ends else None
         token = SourceToken.of(source.identity, [offsets.build_ledger_entry(known, step, last, caught_up_ms)])
     span = step.read or {index: (end, end) for index, (_, end) in step.spans.items()}
+    earlier = topic.types
     try:
         with kafka.translate_errors(position.connection):
             frame = kafka.read_messages(topic.spark, position.connection, span)
             records = KafkaRecords(frame, position.decoding, mirrored=mirrored, single_partition=len(span) == 1)
-            return try_append(topic, records, token, position.epoch, **source.mapping.arguments())
+            result = try_append(topic, records, token, position.epoch, **source.mapping.arguments())
     except ExpectedOffsetMismatch:
         if mirrored is None:
             raise
         return None
     except kafka.DataLoss as error:
         raise _diagnose_data_loss(topic, source, position, step) from error
+    if result is None:
+        return None
+    had_rows = bool(position.last) or any(first for first, _ in result.offsets.values())
+    return replace(result, warnings=result.warnings | describe_new_columns(topic, records, earlier, had_rows=had_rows))
 
 
 def _diagnose_data_loss(

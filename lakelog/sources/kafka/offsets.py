@@ -97,12 +97,30 @@ def require_same_messages(topic: str, source: KafkaSettings, expected: LastMessa
 
 
 def _advise_reload(source: KafkaSettings) -> str:
+    # The offsets of the old Kafka topic mean nothing in the new one.
+    removal = " and remove its starting_offsets" if source.starting_offsets else ""
     if source.mirror:
-        return "Mirror it into a new topic."
+        return f"Mirror it into a new topic{removal}."
     resync = choose_hint("resync=True", "--resync")
     return (
-        f"Give the source another name to read it from the beginning. {resync} deletes the keys that it no longer has."
+        f"Give the source another name{removal} to read it from the beginning. {resync} deletes the keys that it no"
+        " longer has."
     )
+
+
+def describe_skipped(source: KafkaSettings, step: OffsetBatch) -> list[str]:
+    """Return a warning if ``starting_offsets`` makes a step pass over offsets."""
+    skipped = [
+        f"[{first}, {min(start, end)}) of partition {index}"
+        for index, (first, end) in sorted(step.spans.items())
+        if (start := source.starting_offsets.get(index, 0)) > first
+    ]
+    if not skipped:
+        return []
+    return [
+        f"starting_offsets skipped the offsets {', '.join(skipped)}. If that setting is from before {source} was"
+        f" recreated, messages are missing. {_advise_reload(source)}"
+    ]
 
 
 def validate_start_offsets(topic: str, source: KafkaSettings, starts: Offsets, ends: Offsets) -> None:

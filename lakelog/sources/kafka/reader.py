@@ -27,6 +27,9 @@ from lakelog.errors import (
 )
 from lakelog.model.spark_functions import F
 from lakelog.model.waiting import wait_in_steps
+from lakelog.sources.kafka.client_options import explain_failed_start, find_mistake
+from lakelog.sources.kafka.secrets import resolve_options
+from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.storage import filesystem, frames, scratch
 from lakelog.storage.errors import get_condition, is_unsupported
 from lakelog.storage.local_spark.startup import SHARES_CONSUMERS
@@ -42,6 +45,10 @@ EARLIEST = -2
 ISOLATION = "kafka.isolation.level"
 # A consumer asks for more messages than a range has, and then waits for the answer: by default, for half a second.
 RANGE_OPTIONS = {"kafka.fetch.max.wait.ms": "10"}
+# The first request finds out whether the broker answers. By default, Spark tries three times for a minute each.
+TIMEOUTS = ("kafka.default.api.timeout.ms", "kafka.request.timeout.ms")
+RUN_TIMEOUT_MS = 20_000
+INTERACTIVE_TIMEOUT_MS = 10_000
 # Errors about messages that the broker has deleted.
 DATA_LOSS = re.compile(
     r"KAFKA_DATA_LOSS|data may have been lost|OffsetOutOfRangeException|is greater than the end offset"
@@ -63,7 +70,7 @@ UNREACHABLE = re.compile(
     r"(TimeoutException|DisconnectException|NetworkException|Timed out waiting for a node assignment"
     r"|BrokerNotAvailable|NotLeaderOrFollower|LeaderNotAvailable)"
 )
-# The client gives no reason. The usual ones are an unknown host and conflicting options.
+# The client gives no reason. `explain_failed_start` looks for it.
 CLIENT_FAILED = re.compile(
     r"Failed to (create new KafkaAdminClient|construct kafka (consumer|admin client))", re.IGNORECASE
 )
@@ -80,6 +87,12 @@ class Connection:
     topic: str
     options: Mapping[str, str] = field(default_factory=dict, repr=False)
     secrets: tuple[str, ...] = field(default=(), repr=False)
+
+    @classmethod
+    def of(cls, source: KafkaSettings, where: str | None = None) -> Connection:
+        """Resolve a source's secrets, or raise `InvalidConfig`. ``where`` names the source in that error."""
+        resolved = resolve_options(source.options, where or str(source))
+        return cls(source.bootstrap_servers, source.topic, resolved.options, resolved.secrets)
 
     def __str__(self) -> str:
         return f"kafka://{self.servers}/{self.topic}"
@@ -100,8 +113,10 @@ class DataLoss(Conflict):
     """The broker has deleted offsets that were to be read. The caller finds out which, or retries."""
 
 
-def fetch_end_offsets(spark: SparkSession, connection: Connection) -> dict[int, int]:
+def fetch_end_offsets(spark: SparkSession, connection: Connection, *, is_interactive: bool = False) -> dict[int, int]:
     """Fetch each partition's end offset, including transaction markers. Under ``read_committed``, the stable offset.
+
+    With ``is_interactive``, someone is waiting for the answer, so the broker gets one short attempt.
 
     Raises:
         NotFound: The topic does not exist.
@@ -109,7 +124,9 @@ def fetch_end_offsets(spark: SparkSession, connection: Connection) -> dict[int, 
         NotReady: Spark has no Kafka source.
         InvalidConfig: The connection options are wrong, or the broker denies access.
     """
-    return _fetch_ends(spark, connection, {"subscribe": connection.topic})[connection.topic]
+    return _fetch_ends(spark, connection, {"subscribe": connection.topic}, is_interactive=is_interactive)[
+        connection.topic
+    ]
 
 
 def fetch_matching_end_offsets(spark: SparkSession, connection: Connection) -> dict[str, dict[int, int]]:
@@ -119,9 +136,16 @@ def fetch_matching_end_offsets(spark: SparkSession, connection: Connection) -> d
     return _fetch_ends(spark, connection, {"subscribePattern": f"(?!__){pattern}"})
 
 
-def _fetch_ends(spark: SparkSession, connection: Connection, topics: Mapping[str, str]) -> dict[str, dict[int, int]]:
+def _fetch_ends(
+    spark: SparkSession, connection: Connection, topics: Mapping[str, str], *, is_interactive: bool = False
+) -> dict[str, dict[int, int]]:
+    settings = connection.settings()
+    if settings.keys().isdisjoint(TIMEOUTS):
+        settings |= dict.fromkeys(TIMEOUTS, str(INTERACTIVE_TIMEOUT_MS if is_interactive else RUN_TIMEOUT_MS))
+    if is_interactive:
+        settings |= {"fetchOffset.numRetries": "1", "fetchOffset.retryIntervalMs": "0"}
     with translate_errors(connection):
-        stream = spark.readStream.format("kafka").options(**connection.settings(), **topics, startingOffsets="latest")
+        stream = spark.readStream.format("kafka").options(**settings, **topics, startingOffsets="latest")
         reported = _report_end_offsets(stream.load().select("partition"))
     if not reported:
         # A query whose pattern matches no Kafka topic reports nothing.
@@ -349,24 +373,29 @@ def translate_message(text: str, connection: Connection) -> LakelogError | None:
             fix="Correct the topic name or bootstrap_servers.",
             name="UNKNOWN_TOPIC_OR_PARTITION",
         )
+    mistake = find_mistake(connection.servers, connection.options)
     if match := ACCESS_DENIED.search(text):
         return InvalidConfig(
             f"{connection}: the broker denies access: {match[2] or match[1]}.",
             effect=NOTHING_WRITTEN,
-            fix="Correct the source's options.",
+            fix=f"{mistake} {mistake.fix}" if mistake else "Correct the source's options.",
         )
     if UNREACHABLE.search(text):
+        # A broker does not answer a client that speaks another protocol.
+        suspicion = f" {mistake} {mistake.fix}" if mistake else ""
         return Conflict(
             f"{connection}: the broker is unreachable.",
             effect=NOTHING_WRITTEN,
-            fix="Check bootstrap_servers, or retry later.",
+            fix=f"Check bootstrap_servers and kafka.security.protocol, or retry later.{suspicion}",
             name="NETWORK_EXCEPTION",
         )
     if CLIENT_FAILED.search(text):
+        mistake = explain_failed_start(connection.servers, connection.options)
         return InvalidConfig(
-            f"{connection}: the Kafka client could not start, because the host is unknown or an option is invalid.",
+            f"{connection}: the Kafka client could not start: {mistake}",
             effect=NOTHING_WRITTEN,
-            fix="Correct bootstrap_servers or the source's options.",
+            fix=mistake.fix,
+            setting=mistake.setting,
         )
     if match := INVALID_OPTION.search(text):
         return InvalidConfig(

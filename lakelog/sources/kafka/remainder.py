@@ -13,7 +13,7 @@ from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.log.source_positions import parse_kafka_ranges
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.spark_functions import F
-from lakelog.sources.kafka import reader, secrets
+from lakelog.sources.kafka import reader
 from lakelog.sources.kafka.resync import decode_messages
 from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.sources.kafka.watch import find_client
@@ -24,8 +24,7 @@ if TYPE_CHECKING:
 
 def read_remaining_records(topic: Topic, source: KafkaSettings) -> DataFrame:
     """Decode the messages that a first load would read. Messages that ``where`` excludes count as still there."""
-    resolved = secrets.resolve_options(source.options, str(source))
-    connection = reader.Connection(source.bootstrap_servers, source.topic, resolved.options, resolved.secrets)
+    connection = reader.Connection.of(source)
     decoding = Decoding.of(source.decode, f"{source}: decode")
     mapping = replace(source.mapping, where=None)
     ends = reader.fetch_end_offsets(topic.spark, connection)

@@ -20,16 +20,17 @@ PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule"
 JARS = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "lakelog-tests" / f"kafka-{VERSION}"
 
 
-def jars() -> Path:
-    """Return the folder with the broker's jars, downloading them once with Spark's copy of Ivy."""
-    if not JARS.is_dir():
+def jars(artifact: str | None = None) -> Path:
+    """Return the folder with the jars of the broker or another part of Kafka, downloaded once with Spark's Ivy."""
+    folder = JARS.with_name(f"{artifact}-{VERSION}") if artifact else JARS
+    if not folder.is_dir():
         ivy = next((Path(pyspark.__file__).parent / "jars").glob("ivy-*.jar"))
-        part = JARS.with_name(f"{JARS.name}.{os.getpid()}")
+        part = folder.with_name(f"{folder.name}.{os.getpid()}")
         pattern = f"{part}/[artifact]-[revision].[ext]"
         wanted = [
             "-dependency",
             "org.apache.kafka",
-            "kafka_2.13",
+            artifact or "kafka_2.13",
             VERSION,
             "-types",
             "jar",
@@ -41,8 +42,8 @@ def jars() -> Path:
         ]
         subprocess.run(["java", "-jar", str(ivy), *wanted], check=True, capture_output=True, timeout=600)
         with contextlib.suppress(OSError):
-            part.rename(JARS)
-    return JARS
+            part.rename(folder)
+    return folder
 
 
 def _free_port() -> int:

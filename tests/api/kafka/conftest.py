@@ -41,6 +41,7 @@ class RegistryHandler(BaseHTTPRequestHandler):
         schema |= {"id": number, "guid": str(uuid.UUID(int=number)), "subject": subject, "version": 1}
         for path in (f"/schemas/ids/{number}", f"/schemas/guids/{schema['guid']}", f"/subjects/{subject}/versions/1"):
             self.server.responses[path] = schema
+        self.server.responses[f"/subjects/{subject}/versions/latest"] = schema
         self.reply(200, schema)
 
     def reply(self, status, body):

@@ -50,6 +50,19 @@ def test_timestamps_order_the_partitions_and_offsets_order_each(lake, spark, map
     assert "compaction.strategy" in warning
 
 
+def test_tombstone_in_a_lower_partition_deletes_a_row_that_has_a_version(lake, spark):
+    # Partition, key, version, and milliseconds after noon. 2 is created again, and 3 needs no timestamps.
+    messages = [(0, 1, None, 9), (0, 2, 1, 9), (0, 3, 2, 0), (1, 1, 5, 0), (1, 2, 5, 0), (1, 2, None, 1), (1, 3, 1, 0)]
+    rows = [
+        ("orders", partition, offset, b"%d" % key, version and b'{"version": %d}' % (version + ms), NOON + ms)
+        for offset, (partition, key, version, ms) in enumerate(messages)
+    ]
+    topic = lake.create_topic("orders", key="id INT", value="version INT", order_by="version")
+    assert not topic.append(build_kafka_frame(spark, rows), decode={"value": "json"}).warnings
+    topic.merge()
+    assert dict(topic.latest().select("id", "version").collect()) == {2: 10, 3: 2}
+
+
 @pytest.mark.long
 def test_invalid_message_keeps_its_partition_and_offset(lake, spark):
     topic = lake.create_topic("orders", key="id INT", value="note STRING")

@@ -6,7 +6,7 @@ from typing import Any, ClassVar
 
 from lakelog.ingest.messages.events import ChangeEvent
 from lakelog.ingest.messages.format import MessageFormat
-from lakelog.ingest.messages.options import CHANGE_OPTIONS, Choices
+from lakelog.ingest.messages.options import CHANGE_OPTIONS, LAYOUT_OPTIONS, USE_LATEST, Choices
 from lakelog.ingest.messages.parsing import split_schema
 from lakelog.ingest.messages.values import NANOSECOND_OPTION
 from lakelog.model.changes import CHANGE
@@ -15,6 +15,11 @@ from lakelog.model.changes import CHANGE
 class PlainFormat(MessageFormat):
     """Each message replaces its key's value, as in a compacted topic. A null value deletes the key."""
 
+    own_options: ClassVar[Choices] = {
+        **LAYOUT_OPTIONS,
+        USE_LATEST: ("true", "false"),
+        NANOSECOND_OPTION: CHANGE_OPTIONS[NANOSECOND_OPTION],
+    }
     has_changes = False
     reads_keys = True
 
@@ -22,9 +27,3 @@ class PlainFormat(MessageFormat):
         """Return the message as one event."""
         key, key_schema = split_schema(key)
         return [ChangeEvent(CHANGE, row=value, key=key, key_schema=key_schema)]
-
-
-class ProtobufFormat(PlainFormat):
-    """Protobuf's timestamps have nanoseconds, which producers in Go and Java fill from their clocks."""
-
-    own_options: ClassVar[Choices] = {NANOSECOND_OPTION: CHANGE_OPTIONS[NANOSECOND_OPTION]}

@@ -1,0 +1,55 @@
+"""Pass sampled messages through the source that ``init`` is about to declare, with the code of a run."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_errors
+from lakelog.ingest.inputs.tabular import TabularInput
+from lakelog.ingest.messages.decoding import SIDES, Decoding
+from lakelog.ingest.messages.kafka import KafkaRecords
+from lakelog.model.hints import configure_hint, name_option
+from lakelog.model.problems import split_problem
+from lakelog.model.records import Types
+from lakelog.sources.kafka.settings import KafkaSettings
+from lakelog.storage import frames, tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+ON_FAILURE = "quality.on.failure"
+
+
+def rehearse(topic: str, source: KafkaSettings, messages: DataFrame, section: Mapping[str, Any]) -> list[str]:
+    """Decode and map messages for a topic's section, and return a warning if some are invalid. Writes nothing.
+
+    Raises:
+        InvalidRequest: The mapping does not fit, or most messages are invalid, so that an option is probably wrong.
+    """
+    types = Types(*(frames.parse_type(messages.sparkSession, section[side], what=side) for side in SIDES))
+    decoding = Decoding.of(source.decode, "decode")
+    # One task is enough for a sample, and needs only one Python worker.
+    records: KafkaRecords | TabularInput = KafkaRecords(messages.coalesce(1), decoding, partial=source.mapping.partial)
+    with translate_mapping_errors(source.mapping), tables.translate_input_errors():
+        if source.mapping.transforms:
+            records = apply_mapping(records, source.mapping, types, raw=False, ignore_unknown=True)
+        # The topic lacks the fields that have only been null, and gets them with their first value.
+        rows = records.request(types, ignore_unknown=True).rows.select("src", "line", "problem").collect()
+    invalid = [row for row in rows if row["problem"]]
+    if not invalid:
+        return []
+    first = invalid[0]
+    finding = (
+        f"{len(invalid):,} of {len(rows):,} sampled messages cannot be loaded. {first['src']}, offset {first['line']}:"
+        f" {split_problem(first['problem'])['reason']}."
+    )
+    quarantines = section["settings"].get(ON_FAILURE) == "quarantine"
+    if len(invalid) == len(rows) or (2 * len(invalid) > len(rows) and not quarantines):
+        options = f"{name_option('decode')}, {name_option('key_columns')} and {name_option('types')}"
+        raise InvalidRequest(f"{source}: {finding}", effect=NOTHING_WRITTEN, fix=f"Check {options}.")
+    if quarantines:
+        return [f"{finding} Such messages go to the quarantine."]
+    command = configure_hint(topic, ON_FAILURE, "quarantine")
+    return [f"{finding} The first run stops there, unless you quarantine such messages with {command}."]
