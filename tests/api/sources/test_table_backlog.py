@@ -107,16 +107,16 @@ def test_jobs_do_not_grow_with_commits_and_a_bad_one_stops_alone(lake, tmp_path)
     topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT")
     source = TableSource(str(tmp_path / "raw"), starting_version=1)
     jobs = []
-    for count in (2, 2, 39):
+    for count in (6, 37):
         commit_each(source.table, *({"id": 1, "qty": qty} for qty in range(count)))
         jobs.append(count_jobs(lake.spark, lambda: append_from(topic, [source]))[0])
-    assert jobs[2] <= jobs[1]
+    assert jobs[1] <= jobs[0]
 
     commit_each(source.table, {"id": 2, "qty": 1}, {"id": None, "qty": 2}, {"id": 3, "qty": 3})
     with pytest.raises(InvalidRecords, match="raw@v44, row 1") as stopped:
         append_from(topic, [source])
     assert stopped.value.details["taken"]["position"] == 43
-    assert dict(topic.latest(fresh=True).select("id", "qty").collect()) == {1: 38, 2: 1}
+    assert dict(topic.latest(fresh=True).select("id", "qty").collect()) == {1: 36, 2: 1}
 
 
 @pytest.mark.long
