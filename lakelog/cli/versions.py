@@ -40,7 +40,9 @@ def versions(
 
 
 def _format_version(version: TopicVersion) -> list[object]:
-    inputs = [name.rpartition("/")[2] for name in version.files] + version.positions
+    # The versions of a Delta source are both files and positions.
+    files = [name for name in version.files if not (version.positions and name.rpartition("@v")[2].isdecimal())]
+    inputs = [name.rpartition("/")[2] for name in files] + version.positions
     named = ", ".join(inputs[:MAX_NAMED])
     if len(inputs) > MAX_NAMED:
         named += f" and {len(inputs) - MAX_NAMED:,} more"
