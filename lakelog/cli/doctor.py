@@ -76,11 +76,12 @@ def run_checks(settings: Callable[[], Settings], *, spark: bool = False) -> list
     except LakelogError as error:
         checks.append(_to_failed_check("root", error))
     sources = [source for listed in loaded.sources.values() for source in listed if isinstance(source, KafkaSettings)]
-    loaded = loaded.with_sources(sources)
+    # The brokers come first, because a running session cannot get the Kafka connector.
+    start_spark = loaded.with_sources(sources).open_session if spark and not list_failed(checks) else None
+    checks += [check_source(source, start_spark) for source in sources]
     if spark:
         checks.append(_check_blocked("spark", checks) or check_spark(loaded))
-    start_spark = loaded.open_session if spark and not list_failed(checks) else None
-    return [*checks, *(check_source(source, start_spark) for source in sources)]
+    return checks
 
 
 def add_self_test(setup: Sequence[Check], call: CommandContext, files_dir: str | None) -> Iterator[Check]:

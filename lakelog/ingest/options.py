@@ -78,8 +78,8 @@ INPUT_OPTIONS = _by_name(
         "decode",
         str,
         "FORMAT",
-        "Decode messages as json, avro, protobuf, debezium, mongodb, maxwell, canal, ogg, dms or dynamodb, or per"
-        " side: key=json,value=avro:FILE. Add decoder options as ,NAME=VALUE.",
+        "Decode messages as json, avro, protobuf, connect, debezium, mongodb, maxwell, canal, ogg, dms or dynamodb, or"
+        " per side: key=json,value=avro:FILE. Add decoder options as ,NAME=VALUE.",
     ),
     InputOption("select", list, "SQL", "Columns to keep, rename or cast: 'order_id AS id, item'. Repeatable."),
     InputOption("where", str, "SQL", "Read only the rows that match."),

@@ -115,13 +115,20 @@ def check_order(sample: Sample, name: str) -> list[str]:
             if _is_placeholder(stray)
             else f"Correct that value. {as_text}",
         )
+    parsing = name_option("timestamp_format")
+    several = ", which takes several"
+    if sample.infer_schema is None:
+        # Only text files take formats.
+        column = quote_identifier(name)
+        parsing = spell_option("select", f"*, to_timestamp({column}, 'PATTERN') AS {column}")
+        several = ""
     if date:
         raise InvalidRequest(
             f"The ordering column {name} has values such as {date!r}, which would be compared as text, so older"
             " changes could win.",
             effect=NOTHING_WRITTEN,
-            fix=f"Correct any that are no dates, or give their pattern with {name_option('timestamp_format')}, which"
-            f" takes several. {as_text} To let the last row win, add {spell_option('order_by', 'none')}.",
+            fix=f"Correct any that are no dates, or give their pattern with {parsing}{several}."
+            f" {as_text} To let the last row win, add {spell_option('order_by', 'none')}.",
         )
     if all(re.fullmatch(r"\d+", text) for text in texts) and len(set(map(len, texts))) > 1:
         raise InvalidRequest(
@@ -137,7 +144,7 @@ def check_order(sample: Sample, name: str) -> list[str]:
         )
     return [
         f"{name} was not recognized as a time or a number, so it is ordered as text. If it is a time,"
-        f" {replace_hint()} and {name_option('timestamp_format')}."
+        f" {replace_hint()} and {parsing}."
     ]
 
 
