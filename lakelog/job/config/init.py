@@ -203,19 +203,18 @@ def build_section(
     if AUTO_VECTORS not in defaults and (in_catalog or is_enabled(defaults.get(SETTING, True))):
         settings[AUTO_VECTORS] = True
     order = list(chosen.order)
+    drift = {} if "unknown.columns" in defaults else {"unknown.columns": "add"}
     if isinstance(sample, DerivedTopic):
         types = {"key": sample.key, "value": sample.value}
         warnings = list(sample.warnings)
-        settings |= {} if order else sample.config
+        settings |= drift if order else {**sample.config, **drift}
     else:
         types, inferred, warnings = _derive_types(spark, sample, chosen.keys, order, chosen.source_table)
         if hazards.SETTING not in defaults:
             settings[hazards.SETTING] = "fail_except_missing" if sample.has_gaps else "fail"
         if ALLOWED_HAZARDS not in defaults and sample_checks.has_fixed_width_keys(sample, chosen.keys):
             settings[ALLOWED_HAZARDS] = PADDED_KEY
-        if "unknown.columns" not in defaults:
-            settings["unknown.columns"] = "add"
-        settings[INFERRED] = ",".join(inferred)
+        settings |= {**drift, INFERRED: ",".join(inferred)}
     additions = declare()
     content = {
         **types,
