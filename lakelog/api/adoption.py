@@ -241,7 +241,9 @@ def _create(
     key = existing.format_type(existing.keys)
     value = existing.format_value_type()
     try:
-        return lifecycle.create_topic(context, name, key=key, value=value, partitions=partitions, config=stored)
+        return lifecycle.create_topic(
+            context, name, key=key, value=value, partitions=partitions, config=stored, adopted=existing.table
+        )
     except InvalidRequest as error:
         # This also completes a topic whose creation was interrupted.
         if error.name != "TOPIC_ALREADY_EXISTS" or not context.is_lake():

@@ -45,11 +45,13 @@ def create_topic(
     key_columns: Sequence[str] = (),
     decode: str | Mapping[str, Any] | None = None,
     unregistered: dict[str, str] | None = None,
+    adopted: TableRef | None = None,
 ) -> Topic:
     """Create a topic with its log, latest table and views.
 
     With ``unregistered``, the topic's id is added there, for a caller that registers several topics in one commit. A
-    topic that was left in that state with the same definition is completed without an error.
+    topic that was left in that state with the same definition is completed without an error. For ``adopted``, see
+    `create.create_log`.
     """
     check_topic_name(name)
     validate_partitions(partitions)
@@ -99,6 +101,7 @@ def create_topic(
         settings=stored,
         comments={**inherited.comments, **comments},
         inherited=inherited.properties,
+        adopted=adopted,
     )
     created = create_log(now=context.clock())
     topic = context.open_topic(name)

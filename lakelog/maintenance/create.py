@@ -51,10 +51,12 @@ def create_log(
     now: int,
     comments: Mapping[str, str] | None = None,
     inherited: Mapping[str, str] | None = None,
+    adopted: TableRef | None = None,
 ) -> bool:
     """Create an empty log whose properties hold the types, partition count, settings and a new UUID.
 
-    ``inherited`` are further properties, from the topic that this one replaces.
+    ``inherited`` are further properties, from the topic that this one replaces. ``adopted`` is a table that the topic
+    will publish to later, and which may therefore have the name of its view.
 
     Returns:
         False if the log already exists or another process created it first.
@@ -66,7 +68,8 @@ def create_log(
     table = TableRef.of(root, name, "bronze")
     if IDENTITY in (table_properties.read(spark, table) or {}):
         return False
-    require_names_available(spark, root, name, target.resolve(spark, root, name, settings.get(target.SETTING, "")))
+    published = adopted or target.resolve(spark, root, name, settings.get(target.SETTING, ""))
+    require_names_available(spark, root, name, published)
     properties = {
         **(inherited or {}),
         **build_identity(str(uuid.uuid4()), partitions, evolution.serialize_types(types.key, types.value)),
