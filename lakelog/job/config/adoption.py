@@ -12,6 +12,7 @@ from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.job.config import kept_options
 from lakelog.job.config.init import NONE, split_names
+from lakelog.job.config.keywords import join_names
 from lakelog.job.config.python_init import require_same_choices
 from lakelog.job.config.replacement import has_topic
 from lakelog.job.config.settings import Settings
@@ -43,6 +44,8 @@ if TYPE_CHECKING:
 
 # The log's property with the table that the topic started from. While the topic publishes elsewhere, it is a trial.
 ADOPTED_TABLE = f"{table_properties.PREFIX}topic.adopted.table"
+# An adoption adds to these settings. Only the topic stores them, because applying a declaration would undo that.
+COLUMN_LISTS = (config.KEPT_COLUMNS, config.INSERT_ONLY_COLUMNS, config.UNPUBLISHED_COLUMNS)
 
 
 @dataclass(frozen=True)
@@ -162,11 +165,7 @@ class Adoption(Course):
         if source is None:
             choices = replace(request.choices, order_by=",".join(topic.rule.columns) or NONE)
             (source,) = self._sample(replace(request, choices=choices))["sources"]
-        settings = dict(request.settings)
-        insert_only = list(map(to_topic_name, split_names(self._options.insert_only)))
-        if not set(insert_only) <= set(topic.config.names(config.INSERT_ONLY_COLUMNS)):
-            settings[config.INSERT_ONLY_COLUMNS] = ",".join(insert_only)
-        return {"settings": settings, "sources": [source]}
+        return {"settings": dict(request.settings), "sources": [source]}
 
     def _add_to_existing(self, section: Section) -> Section:
         """Keep the settings and the other sources that lakelog.toml has for the topic."""
@@ -186,6 +185,9 @@ class Adoption(Course):
             sources = []
         declared = dict(flatten_table(existing.pop("settings", {})))
         settings = {**declared, **section.get("settings", {})}
+        self._column_lists = {
+            name: join_names(name, settings.pop(name) or "") or "" for name in COLUMN_LISTS if name in settings
+        }
         # The setting is left undeclared if possible, so that applying the trial's configuration cannot undo the switch.
         if target.SETTING in {**self.store.read_defaults(), **settings}:
             settings[target.SETTING] = self._options.trial or str(self._table)
@@ -228,6 +230,7 @@ class Adoption(Course):
     def _adopt(self, settings: Settings) -> Adopted:
         name = self._request.topic
         existing = self._existing
+        declared = {**settings.topics[name].settings, **self._column_lists}
         own = {target.SETTING, *add_order_by({}, existing.order_by)}
 
         def prepare(topic: Topic) -> Sequence[str]:
@@ -241,7 +244,7 @@ class Adoption(Course):
             key_columns=existing.keys,
             order_by=existing.order_by,
             partitions=self._options.partitions,
-            config={setting: value for setting, value in settings.topics[name].settings.items() if setting not in own},
+            config={setting: value for setting, value in declared.items() if setting not in own},
             dry_run=self._request.dry_run,
             insert_only=self._options.insert_only,
             source_types=existing.source_only,
@@ -264,6 +267,7 @@ class Adoption(Course):
     def _continue(self, topic: Topic, settings: Settings) -> Adopted:
         """Switch, unless the topic is where the user wants it already."""
         result = self._describe(topic)
+        self._extend_column_lists(topic)
         if self._options.trial:
             return result
         if self._is_switched():
@@ -286,6 +290,14 @@ class Adoption(Course):
             notes=list_notes(self._existing),
             **switched._asdict(),
         )
+
+    def _extend_column_lists(self, topic: Topic) -> None:
+        given = {setting: split_names(self._column_lists.get(setting)) for setting in COLUMN_LISTS}
+        given[config.INSERT_ONLY_COLUMNS] += map(to_topic_name, split_names(self._options.insert_only))
+        for setting, names in given.items():
+            stored = topic.config.names(setting)
+            if added := [name for name in dict.fromkeys(names) if name not in stored]:
+                topic.configure({setting: ",".join([*stored, *added])})
 
     def _load(self, topic: Topic, sources: Sequence[Source]) -> None:
         for taken in append_from(topic, sources):

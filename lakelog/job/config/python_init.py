@@ -151,7 +151,8 @@ class TopicStore(Store):
         settings = parse_mapping({"topics": {request.topic: section}}, self._lake.root)
         if not is_repeated:
             return settings
-        changes = {request.topic: TopicDeclaration(settings=request.settings)} if request.settings else {}
+        given = {name: value for name, value in request.settings.items() if name in section.get("settings", {})}
+        changes = {request.topic: TopicDeclaration(settings=given)} if given else {}
         if changes and request.dry_run:
             apply_declarations(self._lake, changes, dry_run=True)
         return replace(settings, topics=changes)
