@@ -142,15 +142,20 @@ def collect_evidence(log: TopicLog, events: DataFrame, current: DataFrame) -> di
 
 def build_baseline(log: TopicLog, applied: DataFrame, current: DataFrame) -> Baseline:
     """Derive the records that make late events lose as if the applied events were in the log. They change no row."""
+    from pyspark.sql import Window
+
     value_type: Any = log.types.value
     source_only = list_source_only_columns(log)
+    # A barrier lets its key start again at any version, so only the events after it count.
+    barrier_place = F.max(F.when(log.rule.is_barrier(F.col("version")), F.col("place"))).over(Window.partitionBy("key"))
     newest = (
         applied.filter("is_valid")
+        .withColumn("barrier_place", barrier_place)
+        .filter("barrier_place IS NULL OR place > barrier_place")
         .groupBy("key")
         .agg(
             F.max("version").alias("newest"),
             F.expr("max_by(tombstone, struct(version, place, tombstone))").alias("is_deleted"),
-            F.expr("any(tombstone AND version IS NULL)").alias("has_barrier"),
         )
     )
     rows = current.selectExpr("key", "value", "version AS row_version", "NOT tombstone AS is_live")
@@ -168,12 +173,10 @@ def build_baseline(log: TopicLog, applied: DataFrame, current: DataFrame) -> Bas
     version = log.rule.version()
     is_raised = version.isNotNull() & F.coalesce(version > F.col("row_version"), F.lit(True))
     is_outdated = F.col("is_live") & (F.col("is_deleted") | (F.col("newest") > version))
-    # A delete without a version lets its key start again at any version, so the earlier versions must not block it.
-    has_barrier = F.col("has_barrier") & F.lit(log.rule.barriers)
     flags = {
-        "is_needed": is_raised & ~has_barrier,
+        "is_needed": is_raised,
         "is_unversioned": F.col("is_live") & F.col("newest").isNull() & version.isNull() & F.lit(bool(source_only)),
-        "is_contradicted": ~has_barrier & (is_outdated | (is_absent & ~F.col("is_deleted"))),
+        "is_contradicted": is_outdated | (is_absent & ~F.col("is_deleted")),
     }
     keys = frames.checkpoint_lazily(keys.withColumns(flags).filter(" OR ".join(flags)))
     counts = keys.agg(*[F.count_if(name) for name in flags]).collect()[0]
