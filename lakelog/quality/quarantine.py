@@ -91,12 +91,17 @@ def add_removed(
         "load": F.col("load"),
         "file": F.col("file"),
     }
+    is_copied = "t.source = s.source"
+    clauses = "WHEN NOT MATCHED THEN INSERT *"
     if reason == REVERTED:
         # The records that followed it stay in the log, so a requeue must treat them as newer.
         metadata["log_end"] = F.col("offset") + 1
-    condition = " AND ".join(f"t.{name} = s.{name}" for name in ("source", "partition", "offset", "epoch"))
+        # An abandoned revert may have copied the records already. Take its rows over, so that a requeue finds one each.
+        is_copied += " OR (t.reason = s.reason AND t.load = s.load AND t.outcome IS NULL AND t.claim IS NULL)"
+        clauses = f"WHEN MATCHED AND t.source <> s.source THEN UPDATE SET * {clauses}"
+    same_place = " AND ".join(f"t.{name} = s.{name}" for name in ("partition", "offset", "epoch"))
     removed = loads.add_origins(log, stored, rows).select(*record, *_build_metadata_columns(metadata))
-    _merge(log, removed, on=condition, clauses="WHEN NOT MATCHED THEN INSERT *")
+    _merge(log, removed, on=f"{same_place} AND ({is_copied})", clauses=clauses)
 
 
 def replace_table(log: TopicLog, rows: DataFrame) -> None:

@@ -331,5 +331,6 @@ def test_an_interrupted_revert_does_not_block_the_repair_of_a_lost_latest_table(
     shutil.rmtree(topic.silver.path)
     topic.repair()
     assert read(topic) == {1: "bad"}
-    topic.revert(bad)
+    reverted = topic.revert(bad)
     assert (read(topic), topic.verify().problems) == ({1: "first"}, [])
+    assert topic.quarantined().select("source", "offset").collect() == [(reverted.source, 1)]
