@@ -25,7 +25,7 @@ from lakelog.snapshots import time_travel
 from lakelog.storage import own_session, session_conf
 from lakelog.storage.deltars.stores import require_native
 from lakelog.storage.operation_conf import RESULT_CONF
-from lakelog.storage.session_state import get_state, get_user_session
+from lakelog.storage.session_state import get_user_session
 from lakelog.storage.statement import ignore_retention
 from lakelog.storage.workarounds.variables import analyze_with_variables
 
@@ -62,8 +62,7 @@ def run_query(context: LakeContext, query: str, *, at: At, engine: str) -> DataF
 def _analyze(spark: SparkSession, statement: str, *, has_versions: bool) -> DataFrame:
     """Analyze the user's query under the user's settings, as a DataFrame of the user's session."""
     with session_conf.override_conf(spark, session_conf.read_users_values(spark, RESULT_CONF)):
-        # A new session in place of a clone lacks the temporary views that the query may read.
-        if has_versions and (get_state(spark).platform.can_clone or get_state(spark).is_shared):
+        if has_versions:
             # A snapshot stays readable beyond Delta's retention. `_define_views` has already validated the version.
             with ignore_retention(spark):
                 frame = own_session.hand_over(analyze_with_variables(spark, lambda: spark.sql(statement)))

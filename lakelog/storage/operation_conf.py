@@ -98,6 +98,7 @@ ENFORCE_RETENTION = "spark.databricks.delta.vacuum.enforceTimeTravelWithinDelete
 # Without this, a Spark Connect server cuts an error short and leaves out its causes.
 ENRICH_ERRORS = "spark.sql.connect.enrichError.enabled"
 # A session that cannot be cloned keeps these, because another thread's query could suffer from a change for good.
+# As a last resort, `statement.use_writer_conf` unsets the `COMMIT_SETTINGS` among them, with a warning.
 LASTING_SETTINGS = frozenset(
     {
         # A retry would write its rows twice.

@@ -13,6 +13,7 @@ import weakref
 from collections.abc import Callable, Collection, Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
+from lakelog.model.names import quote_identifier
 from lakelog.storage import session_conf
 from lakelog.storage.location import is_connect_session
 from lakelog.storage.operation_conf import COMMIT_SETTINGS, ENFORCE_RETENTION
@@ -21,7 +22,7 @@ from lakelog.storage.workarounds import classic_clone, conf_requests
 from lakelog.storage.workarounds.conf_requests import is_connection_error
 from lakelog.storage.workarounds.connect_clone import ClonePool
 from lakelog.storage.workarounds.error_causes import show_causes
-from lakelog.storage.workarounds.frame_transfer import keep_versions, move_result
+from lakelog.storage.workarounds.frame_transfer import VIEW_PREFIX, keep_versions, move_frame, move_result
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -155,12 +156,37 @@ def _clone(user: SparkSession, cleanup: contextlib.ExitStack) -> SparkSession:
 
 
 def _try_substitute(user: SparkSession, cleanup: contextlib.ExitStack) -> SparkSession | None:
-    """Return a new session if lakelog cannot commit in the user's. It lacks the temporary views and functions."""
+    """Return a new session if commits in the user's would have to unset its settings, and the user's SQL runs there."""
     platform = get_state(user).platform
     if platform.can_clone or not is_connect_session(user):
         return None
     settings = conf_requests.read(user, [name for name in COMMIT_SETTINGS if name not in platform.hidden])
-    return _try_new_session(user, cleanup) if any(settings.values()) else None
+    session = _try_new_session(user, cleanup) if any(settings.values()) else None
+    if session is None:
+        return None
+    # The pool replaces the session when the user defines a view or a function.
+    state = get_state(session)
+    if state.can_substitute is None:
+        state.can_substitute = _copy_temporary_objects(user, session)
+    return session if state.can_substitute else None
+
+
+def _copy_temporary_objects(user: SparkSession, session: SparkSession) -> bool:
+    """Give a new session the user's temporary views. Return False if it lacks a view, or a temporary function."""
+    from pyspark.errors import PySparkException
+
+    try:
+        # Spark has no way to copy a function.
+        if set(user.sql("SHOW USER FUNCTIONS").collect()) - set(session.sql("SHOW USER FUNCTIONS").collect()):
+            return False
+        for view in user.sql("SHOW VIEWS").collect():
+            if view["isTemporary"] and not view["viewName"].startswith(VIEW_PREFIX):
+                name = quote_identifier(view["viewName"])
+                move_frame(user.table(name), session).createOrReplaceTempView(name)
+    except PySparkException as error:
+        logging.getLogger("lakelog").debug("could not copy the session's temporary views: %s", error)
+        return False
+    return True
 
 
 def _try_new_session(user: SparkSession, cleanup: contextlib.ExitStack) -> SparkSession | None:

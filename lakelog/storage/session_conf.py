@@ -19,6 +19,7 @@ from lakelog.errors import InvalidConfig
 from lakelog.storage.location import is_connect_session
 from lakelog.storage.offered_session import offer_session
 from lakelog.storage.operation_conf import (
+    COMMIT_SETTINGS,
     ENFORCE_RETENTION,
     ENRICH_ERRORS,
     FILES_PER_PARTITION,
@@ -209,7 +210,9 @@ def _combine_layers(spark: SparkSession, state: SessionState) -> dict[str, str |
         if not (layer.is_narrow and state.foreign_queries):
             wanted |= layer.values
     if state.is_shared:
-        return {name: value for name, value in wanted.items() if name not in LASTING_SETTINGS}
+        # A commit needs these unset. They never get lakelog's own values, which another thread's commit could take.
+        unset = {name: None for name in COMMIT_SETTINGS if name in wanted}
+        return {name: value for name, value in wanted.items() if name not in LASTING_SETTINGS} | unset
     return wanted
 
 

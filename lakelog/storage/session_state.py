@@ -57,6 +57,8 @@ class SessionState:
         origin: For a clone, the user's session.
         pool: For a user's Spark Connect session, its `ClonePool`.
         is_shared: Whether operations have had to run in this session of the user's, for lack of a clone.
+        has_warned: Whether the user has been told that commits in this shared session unset its commit settings.
+        can_substitute: For a new session in place of a clone, whether it has the user's views and functions, if known.
         write_lock: Serializes commits, whose metadata and writer options are session-wide settings.
         layers: The overrides in effect, oldest first.
         operations: The layers of the operations in progress, one for each thread.
@@ -71,6 +73,8 @@ class SessionState:
     origin: weakref.ref[SparkSession] | None = None
     pool: Any = None
     is_shared: bool = False
+    has_warned: bool = False
+    can_substitute: bool | None = None
     lock: threading.RLock = field(default_factory=threading.RLock)
     write_lock: threading.RLock = field(default_factory=threading.RLock)
     layers: list[Layer] = field(default_factory=list)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.model.limits import INTERPRETED_MAX_ROWS
 from lakelog.model.names import TableRef
+from lakelog.model.warning import log_warning
 from lakelog.storage import commit_cache, session_conf
 from lakelog.storage.lock import table_lock
 from lakelog.storage.object_store import warn_if_single_writer
@@ -54,16 +55,32 @@ def use_writer_conf(spark: SparkSession) -> Iterator[None]:
     """Apply the operation's settings and unset `IDEMPOTENT_WRITE_SETTINGS`, as all Parquet writes must.
 
     Raises:
-        InvalidConfig: The session cannot be cloned, and has a setting for the user's own commits.
+        InvalidConfig: The session cannot be cloned, and does not let lakelog unset a setting for the user's commits.
     """
+    state = get_state(spark)
     with (
-        get_state(spark).write_lock,
+        state.write_lock,
         session_conf.operation(spark),
-        override_conf(spark, dict.fromkeys(IDEMPOTENT_WRITE_SETTINGS)),
+        override_conf(spark, dict.fromkeys(COMMIT_SETTINGS if state.is_shared else IDEMPOTENT_WRITE_SETTINGS)),
     ):
-        if get_state(spark).is_shared:
+        if state.is_shared:
             _require_no_commit_settings(spark)
+            _warn_of_unset_settings(spark)
         yield
+
+
+def _warn_of_unset_settings(spark: SparkSession) -> None:
+    """Tell the user, once for each session, that other threads can write without the session's commit settings."""
+    state = get_state(spark)
+    names = [name for name, value in session_conf.read_users_values(spark, COMMIT_SETTINGS).items() if value]
+    if names and not state.has_warned:
+        state.has_warned = True
+        log_warning(
+            "The Spark session cannot be cloned, so lakelog unsets %s during each of its own writes. A write by another"
+            " thread at that moment also runs without them. If other threads write, give their writers the options"
+            " txnAppId, txnVersion and userMetadata instead.",
+            " and ".join(names),
+        )
 
 
 def _require_no_commit_settings(spark: SparkSession) -> None:
@@ -72,7 +89,7 @@ def _require_no_commit_settings(spark: SparkSession) -> None:
     if names:
         raise InvalidConfig(
             f"The Spark session has {' and '.join(names)}, which would also apply to lakelog's commits, and it cannot"
-            " be cloned.",
+            " be cloned or changed.",
             effect=NOTHING_WRITTEN,
             fix="Unset that, and use the writer options txnAppId, txnVersion and userMetadata for your own writes.",
         )

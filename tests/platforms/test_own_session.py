@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import pytest
+from deltalake import DeltaTable
 from pyspark.errors import AnalysisException, PySparkException
 
 from lakelog import BatchAppender, InvalidConfig, Lake
@@ -19,6 +20,7 @@ from lakelog.storage import history, own_session, tables
 from lakelog.storage.errors import has_error_marker
 from lakelog.storage.location import is_connect_session
 from lakelog.storage.operation_conf import (
+    COMMIT_SETTINGS,
     ENRICH_ERRORS,
     IDEMPOTENT_WRITE_SETTINGS,
     LASTING_SETTINGS,
@@ -26,7 +28,7 @@ from lakelog.storage.operation_conf import (
     USER_METADATA,
 )
 from lakelog.storage.session_state import get_state
-from lakelog.storage.statement import lock_for_commit, override_conf, small_statement
+from lakelog.storage.statement import lock_for_commit, override_conf, small_statement, use_writer_conf
 from lakelog.storage.workarounds import connect_clone
 from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to
@@ -249,8 +251,8 @@ def test_without_a_clone_no_lasting_setting_changes(user, tmp_path, monkeypatch)
     topic = Lake(user, str(tmp_path / "lake")).create_topic("t", key="id BIGINT", value="n BIGINT")
     set_transaction(user)
     refusal = mock.patch.object(connect_clone, "_open_session", side_effect=NotImplementedError)
-    with refusal, pytest.raises(InvalidConfig, match="txnAppId"):
-        topic.append([{"id": 1, "n": 1}])
+    with refusal:
+        assert topic.append([{"id": 1, "n": 1}]).records == 1
     for name in IDEMPOTENT_WRITE_SETTINGS:
         user.conf.unset(name)
 
@@ -317,6 +319,37 @@ def test_a_session_without_clones_writes_with_and_without_commit_settings(user, 
         user.conf.set(SHUFFLE_PARTITIONS, "1")
         joined = Lake(user, topic.root).sql("SELECT * FROM t_fresh JOIN mine USING (id)")
         assert collect(joined) == {0: "shared", 1: "Asia/Tokyo", 2: schema}
+        with own_session.run_operation(user):
+            # A quality rule's query may read the view.
+            assert own_session.resolve(user) is not user
+            assert own_session.resolve(user).table("mine").count() == 3
+
+
+@over_connect
+def test_without_a_clone_a_mapping_calls_temporary_functions_under_commit_settings(user, tmp_path, monkeypatch, caplog):
+    monkeypatch.delattr(type(user), "cloneSession", raising=False)
+    set_transaction(user)
+    user.conf.set(USER_METADATA, "nightly")
+    user.conf.set(SHUFFLE_PARTITIONS, "1")
+    user.sql("CREATE TEMPORARY FUNCTION label(id BIGINT) RETURNS STRING RETURN concat('no. ', id)")
+
+    topic = create_topic(user, tmp_path)
+    topic.append(user.range(1), select=["id", "label(id) AS n"])
+    topic.merge()
+
+    assert collect(topic.latest()) == {0: "no. 0"}
+    assert [user.conf.get(name) for name in COMMIT_SETTINGS] == ["1", "1", "nightly"]
+    assert DeltaTable(topic.silver.path).transaction_version("1") is None
+    assert caplog.text.count("A write by another thread") == 1
+
+
+@over_connect
+def test_commit_settings_that_cannot_be_unset_stop_a_write(user):
+    set_transaction(user)
+    get_state(user).is_shared = True
+    get_state(user).platform.rejected.update(COMMIT_SETTINGS)
+    with pytest.raises(InvalidConfig, match="txnAppId"), use_writer_conf(user):
+        pytest.fail("Delta could skip this write")
 
 
 @pytest.mark.long
