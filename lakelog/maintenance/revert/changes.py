@@ -207,7 +207,7 @@ def _read_candidates(
 
 
 def _list_resolved(target: Target) -> set[str]:
-    """List the loads that leave no doubt about a key: the chosen ones, and the dumps for which records are kept."""
+    """List the loads that the revert accounts for exactly: the chosen loads, and the whole dumps that followed them."""
     return {*target.choice, *(dump.id for dump in target.later_dumps)}
 
 
