@@ -19,6 +19,9 @@ DMS = "dms"
 DMS_FULL_LOAD = r"(^|/)(LOAD|[^/]*_LOAD[0-9A-F]{8})[^/]*$"
 # The time in the name of a DMS change file.
 DMS_TIME = re.compile(r"(\d{8}-\d{9})[^/]*$")
+VOLATILE_FUNCTIONS = frozenset(
+    "curdate current_date current_timestamp localtimestamp now rand randn random uuid".split()
+)
 T = TypeVar("T")
 
 
@@ -96,6 +99,15 @@ class RowMapping:
     def computed(self) -> list[str]:
         """The select expressions that do more than keep or rename columns."""
         return [item for item in self.select if not item.startswith("*") and not parse_rename(item)]
+
+    @property
+    def volatile_columns(self) -> list[str]:
+        """The columns that ``select`` computes from the clock or at random, which differ in every evaluation."""
+        names: list[str] = []
+        for *tokens, alias in map(tokenize, self.computed):
+            if any(token.text.lower() in VOLATILE_FUNCTIONS for token in tokens):
+                names += alias.path[-1:]
+        return names
 
     @property
     def keeps_all_columns(self) -> bool:

@@ -6,6 +6,7 @@ from Kafka has no such parts, and its partitions have no common order, so there 
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -14,7 +15,7 @@ from lakelog.model.loads import find_origin
 
 
 class Sighting(NamedTuple):
-    """A record whose values the other table has, and which was the first of its key to have them."""
+    """A record that was the first of its key with the values, or the ordering value, that the other table has."""
 
     partition: int
     offset: int
@@ -27,11 +28,15 @@ class Applied(NamedTuple):
     Attributes:
         ends: For each partition, the offset below which it has passed every record.
         partial_ends: The offsets below which it has passed the records that are older than ``before_ms``.
+        starts: The end of the records that precede the input of the sources, such as the rows of an adopted table.
+        started_ms: When the first of those records was appended, or None if there are none.
     """
 
     ends: list[int]
     partial_ends: list[int]
     before_ms: int
+    starts: list[int]
+    started_ms: int | None
 
 
 def find_applied(appends: Appends, partitions: int, sightings: Sequence[Sighting]) -> Applied:
@@ -39,11 +44,18 @@ def find_applied(appends: Appends, partitions: int, sightings: Sequence[Sighting
     rows = appends.rows
     origins = {sighting: find_origin(rows, sighting.partition, sighting.offset) for sighting in sightings}
     seen = {batch for batch, _ in origins.values()}
-    ends = [0] * partitions
+    loads = appends.list_loads()
+    initial = list(itertools.takewhile(lambda load: load.source is None, reversed(loads))) if appends.entries else []
+    started_ms = appends.batches[initial[0].id][0].appended_ms if initial else None
+    starts = [
+        max((load.offsets[index][1] for load in initial if index in load.offsets), default=0)
+        for index in range(partitions)
+    ]
+    ends = list(starts)
     partial_ends = [0] * partitions
-    load = next((load for load in appends.list_loads() if load.id in seen), None)
-    if load is None:
-        return Applied(ends, partial_ends, 0)
+    load = next((load for load in loads if load.id in seen), None)
+    if load is None or load in initial:
+        return Applied(ends, partial_ends, 0, starts, started_ms)
 
     newest_first = list(appends.batches)
     for batch in newest_first[newest_first.index(load.id) + 1 :]:
@@ -59,4 +71,4 @@ def find_applied(appends: Appends, partitions: int, sightings: Sequence[Sighting
             ends[row.partition] = row.end
         else:
             partial_ends[row.partition] = row.end
-    return Applied(ends, partial_ends, max(sighting.timestamp_ms for sighting in files))
+    return Applied(ends, partial_ends, max(sighting.timestamp_ms for sighting in files), starts, started_ms)

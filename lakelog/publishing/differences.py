@@ -18,7 +18,8 @@ from lakelog.latest import erased_keys
 from lakelog.latest.fresh import TopicState, build_records_sql, plan_pinned_query, read_fresh_rows, read_topic_state
 from lakelog.latest.history import find_removed_ranges
 from lakelog.log.loads import Appends
-from lakelog.model.config import KEPT_COLUMNS
+from lakelog.metadata.commit_metadata import preserves_data
+from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
 from lakelog.model.databases import ERASED, MISTAKE, NOT_LOADED, PENDING, UNEXPLAINED
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import TableRef, quote_identifier, quote_literal
@@ -75,7 +76,7 @@ def classify_differences(
     """Compare the topic, including its unmerged records, with a version of a table. Nothing is written.
 
     Args:
-        ignored: Columns to leave out, besides those that only one side has and those in ``keep.columns``.
+        ignored: Columns to leave out, besides those that only one side has and the kept and insert-only columns.
         is_loaded: The topic's sources were loaded after ``version`` was committed, so the topic cannot be behind.
 
     Raises:
@@ -90,7 +91,7 @@ def classify_differences(
             f"{table} has no column {', '.join(absent)}, which is in the key of {log.name}.",
             fix=f"Name a table with the topic's columns. This one has {', '.join(definition.schema.names)}.",
         )
-    left_out = set(map(fold_name, [*ignored, *log.config.names(KEPT_COLUMNS)]))
+    left_out = set(map(fold_name, [*ignored, *select_columns(log, *CARRYING_SETTINGS)]))
     fields = [field for field in conversion.values if conversion.find(field) and fold_name(field.name) not in left_out]
     compared = {fold_name(field.name) for field in (*conversion.keys, *fields)}
     names = {fold_name(field.name): field.name for field in (*definition.schema, *conversion.values)}
@@ -104,7 +105,7 @@ def classify_differences(
     applied = find_applied(appends, log.partitions, sightings)
     return Differences(
         table,
-        rows=_add_causes(log, state, pairs.filter("difference IS NOT NULL"), applied, is_loaded=is_loaded),
+        rows=_add_causes(log, state, table, pairs.filter("difference IS NOT NULL"), applied, is_loaded=is_loaded),
         table_rows=sum(copies for _, _, copies in totals),
         skipped_columns=[name for folded, name in sorted(names.items()) if folded not in compared],
         appends=appends,
@@ -181,7 +182,9 @@ class _Join:
         has_values = f"theirs IS NOT NULL AND value IS NOT NULL AND size({self._build_unequal_sql('compared')}) = 0"
         records = records.join(theirs, "key", "left").withColumn("has_values", F.expr(has_values))
         is_input = f"array_contains(headers.key, '{SWITCH_HEADER}') IS NOT TRUE"
-        records = records.withColumn("is_sighting", F.expr(f"has_values AND {is_input}"))
+        records = records.withColumn(
+            "is_sighting", F.expr(f"(has_values OR (version = their_version AND NOT tombstone)) AND {is_input}")
+        )
         # A delete often repeats the values of the row before it, which explains them better.
         shown = "struct(NOT tombstone AS is_live, `offset`, `partition`, version)"
         return records.groupBy("key").agg(
@@ -217,10 +220,28 @@ def _is_passed(record: str, applied: Applied) -> Column:
     return (offset < build_lookup(applied.ends, partition)) | (is_in_last_load & is_older)
 
 
-def _add_causes(log: TopicLog, state: TopicState, rows: DataFrame, applied: Applied, *, is_loaded: bool) -> DataFrame:
+def _may_have_manual_deletes(log: TopicLog, table: TableRef, since_ms: int) -> bool:
+    """Return whether anything but a MERGE may have removed rows since a time, also in expired history."""
+    with tables.translate_errors(table):
+        history = log.spark.sql(f"DESCRIBE HISTORY {table.sql()}")
+        commits = history.selectExpr("version", "operation", "unix_millis(timestamp) AS ms").collect()
+    later = [commit for commit in commits if commit["version"] and commit["ms"] >= since_ms]
+    removals = [
+        commit for commit in later if commit["operation"] not in ("MERGE", "UPDATE") and not preserves_data(commit)
+    ]
+    return bool(removals) or len(later) == len(commits)
+
+
+def _add_causes(
+    log: TopicLog, state: TopicState, table: TableRef, rows: DataFrame, applied: Applied, *, is_loaded: bool
+) -> DataFrame:
     is_passed = _is_passed("ours", applied) | F.expr("coalesce(sighting.offset >= ours.offset, false)")
     is_new_key = F.col("theirs").isNull() & ~_is_passed("oldest", applied)
     is_explained = F.expr("shown IS NOT NULL AND ours IS NOT NULL") | is_new_key
+    if applied.started_ms is not None and not _may_have_manual_deletes(log, table, applied.started_ms):
+        # Nobody has removed the key, so the job has skipped its insert.
+        is_later = F.col("oldest.offset") >= build_lookup(applied.starts, F.coalesce("oldest.partition", F.lit(0)))
+        is_explained |= F.col("theirs").isNull() & is_later
     if find_removed_ranges(state):
         # Compaction has removed the record that the table shows, but its ordering value still tells that it lost.
         is_explained |= F.expr("their_version < ours.version AND has_their_version IS NOT TRUE")

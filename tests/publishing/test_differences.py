@@ -128,3 +128,15 @@ def test_messages_count_by_time_after_compaction_and_an_erasure(lake, clock, tmp
     (result,) = lake.compare({}, topic="t", with_table=tmp_path / "theirs")
     reason = "written at rev 2; the other table still has rev 1"
     assert (explain(result), result.erased) == ({1: ("pending", reason), 2: ("mistake", reason)}, 1)
+
+
+@pytest.mark.long
+def test_a_skipped_insert_is_a_mistake_and_the_clock_is_not_compared(lake, tmp_path):
+    topic = lake.create_topic("t", key="id BIGINT", value="rev BIGINT, day STRING", config=ORDERED)
+    topic.append([{"id": 1, "rev": 1}])
+    write(tmp_path / "bronze", "id rev", [(2, 1), (3, 1)])
+    write(tmp_path / "theirs", "id rev day", [(3, 1, "then")])
+    source = {"table": str(tmp_path / "bronze"), "select": "*, string(current_date()) AS day"}
+    (result,) = lake.compare({"topics": {"t": {"sources": [source]}}}, topic="t", with_table=tmp_path / "theirs")
+    assert {key: cause for key, (cause, _) in explain(result).items()} == {1: "unexplained", 2: "mistake"}
+    assert result.skipped_columns == ["day"]

@@ -108,10 +108,13 @@ class _Comparer:
             if not settings.sources.get(name) and ledger.list_sources(log):
                 is_loaded = False
                 self._warnings[name] = ["The configuration has none of its sources, so nothing new was loaded."]
+            ignored = [
+                column for source in settings.sources.get(name, ()) for column in source.mapping.volatile_columns
+            ]
             result = repeat_if_lost(
                 name,
                 lambda _: report_differences(
-                    log, classify_differences(log, table, version=version, is_loaded=is_loaded)
+                    log, classify_differences(log, table, version=version, ignored=ignored, is_loaded=is_loaded)
                 ),
             )
             self._outcomes.results.append(replace(result, warnings=[*self._warnings.get(name, []), *result.warnings]))
