@@ -509,6 +509,7 @@ def _open_parquet(spark: SparkSession, paths: Sequence[str], *, partial: bool) -
 def _open_frame(frame: DataFrame, *, repeatable: bool, held: bool = False) -> TabularInput:
     check_schema(frame.schema)
     arrow.require_unique_names(frame.columns)
-    rows = frame.withColumns({SRC: get_column(frame, SRC, "string"), BLOCK: F.lit(0).cast("bigint")})
+    block = F.col(BLOCK) if UNORDERED in frame.columns else F.lit(0)
+    rows = frame.withColumns({SRC: get_column(frame, SRC, "string"), BLOCK: block.cast("bigint")})
     request = Request(rows.drop(UNORDERED), repeatable, held, is_unordered=UNORDERED in frame.columns)
     return TabularInput(request, flat="key" not in frame.columns)

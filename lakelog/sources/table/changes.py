@@ -12,6 +12,7 @@ from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_error
 from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.ingest.inputs.tabular import EXTRA
 from lakelog.latest import erased_keys
+from lakelog.model.equality import build_comparable_sql
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import Types
@@ -63,6 +64,17 @@ def build_records(
     with translate_mapping_errors(mapping):
         check_tombstones(tombstones)
     return tombstones.unionByName(added, allowMissingColumns=True)
+
+
+def select_new_rows(changes: Changes) -> DataFrame:
+    """Return the added rows that are not among the removed ones. An overwrite of events repeats most of them."""
+    added = changes.added
+    content = F.expr(build_comparable_sql(ROW, added.schema))
+    before, after = (
+        rows.select(F.struct("*").alias(ROW)).withColumn(KEY, content)
+        for rows in (_align_columns(changes.removed, added), added)
+    )
+    return after.join(before.select(KEY), KEY, "left_anti").select(f"{ROW}.*")
 
 
 def has_repeated_keys(rows: DataFrame, types: Types, mapping: RowMapping) -> bool:

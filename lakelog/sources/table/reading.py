@@ -18,7 +18,7 @@ from lakelog.sources.table.appends import (
     list_file_names,
     read_appends,
 )
-from lakelog.sources.table.changes import build_records, drop_erased, has_repeated_keys
+from lakelog.sources.table.changes import build_records, drop_erased, has_repeated_keys, select_new_rows
 from lakelog.sources.table.commits import is_overwrite, is_removal
 from lakelog.sources.table.position import (
     RELOAD_ADVICE,
@@ -124,7 +124,7 @@ class VersionReader:
         """Turn the changes between two versions into records, as ``removed_rows`` says."""
         source = self.source
         if source.removed_rows == IGNORE:
-            return Records(changes.added, [after])
+            return Records(select_new_rows(changes), [after])
         warnings: list[str] = []
 
         def check(tombstones: DataFrame) -> None:

@@ -15,12 +15,13 @@ from typing import TYPE_CHECKING, NamedTuple
 from lakelog.errors import NotFound
 from lakelog.log.loads import Appends
 from lakelog.metadata.commit_metadata import is_restore
+from lakelog.metadata.takeover import Takeover
 from lakelog.model.hints import spell_command, spell_option
 from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.spark_functions import F
 from lakelog.sources.table.appends import list_file_names
 from lakelog.sources.table.commits import changes_rows, is_append, is_removal
-from lakelog.sources.table.position import NO_VERSION, TablePosition
+from lakelog.sources.table.position import NO_VERSION, TablePosition, find_consumed_version
 from lakelog.sources.table.removals import spell_revert
 from lakelog.sources.table.settings import IGNORE, TableSettings
 from lakelog.storage import history, tables
@@ -138,14 +139,23 @@ def explain_restore(topic: Topic, source: TableSettings, restore: Restore) -> li
     problem = (
         f"{source} was restored to version {restore.target}, but the topic still has the changes of later versions."
     )
-    if restore.undoes(_find_first_read(appends, source)):
+    first = _find_first_read(appends, source)
+    warnings = []
+    if Takeover.parse(topic._context.properties) is not None:
+        if restore.undoes(find_consumed_version(source, None) or first):
+            warnings.append(
+                f"{problem} The old job applied some before its table was adopted, so those cannot be reverted. Append"
+                " events that correct their rows."
+            )
+    elif restore.undoes(first):
         return [
             f"{problem} They came with the first read of the whole table, so they cannot be reverted alone. To load the"
             f" table again, repeat init with {spell_option('replace')}."
         ]
     if not undone:
-        return []
+        return warnings
     if not restore.is_nested:
         # Its tombstones carry the ordering values of the bad rows, which would outrank the corrected ones.
         undone += [item for item in loaded if item.version == restore.version]
-    return [f"{problem} To take them back, run `{spell_revert(topic.name, *(item.name for item in undone))}`."]
+    revert = spell_revert(topic.name, *(item.name for item in undone))
+    return [*warnings, f"{problem} To take them back, run `{revert}`."]

@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lakelog.ingest.files.file_order import RANK_FORMAT
-from lakelog.ingest.inputs.tabular import INTERNAL, SRC, UNORDERED
+from lakelog.ingest.inputs.tabular import BLOCK, INTERNAL, SRC, UNORDERED
 from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.model.names import quote_identifier
 from lakelog.model.segments import MAX_NAMED_FILES
 from lakelog.model.spark_functions import F
 from lakelog.sources.files.batches import BatchLimit
@@ -20,7 +21,7 @@ from lakelog.sources.table.position import NO_VERSION, TablePosition
 from lakelog.sources.table.settings import TableSettings
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame, SparkSession
+    from pyspark.sql import Column, DataFrame, SparkSession
 
 PLACE = f"{INTERNAL}place"
 
@@ -82,12 +83,37 @@ def group_versions(spark: SparkSession, position: TablePosition, versions: Seque
         yield group
 
 
-def name_versions(rows: DataFrame, source: TableSettings, versions: Sequence[int]) -> DataFrame:
-    """Give each row its version as its file. Rows of several versions must have the column `VERSION`."""
+def name_versions(
+    rows: DataFrame, source: TableSettings, versions: Sequence[int], ordering: Sequence[str]
+) -> DataFrame:
+    """Give each row its version as its file. Rows of several versions must have the column `VERSION`.
+
+    A delete often repeats the value that its row had in the ``ordering`` columns. To win that tie, it goes into the
+    second block of its version.
+    """
     name = F.lit(source.name_version(versions[0]))
     if len(versions) > 1:
-        # Staging orders the files, but needs the rows of each to be adjacent within a task.
-        rows = rows.withColumn(PLACE, F.monotonically_increasing_id()).sortWithinPartitions(VERSION, PLACE)
         rank = F.format_string(RANK_FORMAT, F.col(VERSION) - versions[0])
         name = F.concat(rank, F.lit(source.version_prefix), F.col(VERSION).cast("string"))
-    return rows.withColumns({SRC: name, UNORDERED: F.lit(True)}).drop(VERSION, PLACE)
+    is_last = _select_ordered_deletes(rows, source.mapping.delete_when, ordering)
+    block = F.lit(0) if is_last is None else F.when(is_last, 1).otherwise(0)
+    rows = rows.withColumns({SRC: name, BLOCK: block, UNORDERED: F.lit(True)})
+    if len(versions) > 1 or is_last is not None:
+        # Staging orders the blocks, but needs the rows of each to be adjacent within a task.
+        rows = rows.withColumn(PLACE, F.monotonically_increasing_id()).sortWithinPartitions(SRC, BLOCK, PLACE)
+    return rows.drop(VERSION, PLACE)
+
+
+def _select_ordered_deletes(rows: DataFrame, condition: str | None, ordering: Sequence[str]) -> Column | None:
+    """Test for a delete with an ordering value. Return None if the table's own columns do not tell that."""
+    from pyspark.errors import AnalysisException
+
+    if not condition or not ordering:
+        return None
+    try:
+        is_delete = F.expr(condition) & F.col(quote_identifier(ordering[0])).isNotNull()
+        # Force analysis, which is lazy over Spark Connect. The append reports an invalid condition.
+        rows.filter(is_delete).schema  # noqa: B018
+    except AnalysisException:
+        return None
+    return is_delete

@@ -11,7 +11,7 @@ from lakelog.model.mapping import RowMapping
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource
 from lakelog.sources.table.removals import choose_removed_rows
-from tests.api.sources.bronze import FEED, Bronze, list_warnings
+from tests.api.sources.bronze import FEED, ORDERED, Bronze, list_warnings
 
 FIRST = "(1, 10, 1, 'I', 1), (2, 20, 1, 'I', 11)"
 BAD = "(2, -1, 9, 'U', 12), (3, -1, 9, 'I', 12)"
@@ -74,8 +74,8 @@ def test_an_update_of_events_stops_or_loads_and_deletes_nothing(lake, tmp_path):
         bronze.run()
     bronze.source["reload_without_feed"] = True
     bronze.sql(f"ALTER TABLE {{}} SET TBLPROPERTIES ({FEED})")
-    bronze.sql("INSERT OVERWRITE {} VALUES (3, 30, 1, 'I', 12)")
-    bronze.run()
+    bronze.sql("INSERT OVERWRITE {} VALUES (2, 21, 1, 'I', 11), (3, 30, 1, 'I', 12)")
+    assert [batch["records"] for batch in bronze.run()] == [1, 1], "a repeated event is not loaded again"
     assert bronze.read_published() == {1: 10, 2: 21, 3: 30}
 
 
@@ -99,3 +99,13 @@ def test_different_rows_of_a_key_need_an_ordering_column(lake, tmp_path):
         append_from(topic, [source])
     eval(re.search(r"run (lake\..*)\.$", str(rejected.value))[1], {"lake": lake})
     assert append_from(lake.topic("t"), [source])[0].records == 4
+
+
+def test_a_delete_wins_a_tie_only_within_its_version(lake, tmp_path):
+    topic = lake.create_topic("t", key="id BIGINT", value="rev BIGINT", config=ORDERED)
+    source = TableSource(str(tmp_path / "raw"), starting_version=0, mapping=RowMapping(delete_when="op = 'D'"))
+    for keys, operations in (([1, 1], "DU"), ([2, 2, 3], "DUD"), ([3], "I")):
+        rows = pyarrow.table({"id": keys, "rev": [3] * len(keys), "op": list(operations)})
+        write_deltalake(source.table, rows, mode="append")
+    append_from(topic, [source])
+    assert [row["id"] for row in topic.latest(fresh=True).collect()] == [3]
