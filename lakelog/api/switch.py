@@ -157,7 +157,8 @@ def _keep_differences(topic: Topic, existing: ExistingTable, confirm: Callable[[
             log,
             read_current_rows(context, log, end),
             replace(existing, source_only={}).select_records(),
-            found.rows.filter(is_kept),
+            found.rows.withColumn("is_kept", is_kept),
+            log_version=end.version,
             own_columns=own_columns,
         )
     if reconciled.keys:

@@ -6,6 +6,7 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import Refused
+from lakelog.latest.fresh import build_records_sql, plan_pinned_query
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hints import configure_hint
 from lakelog.model.names import quote_identifier
@@ -29,7 +30,13 @@ class Reconciliation(NamedTuple):
 
 
 def reconcile(
-    log: TopicLog, current: DataFrame, table: DataFrame, kept: DataFrame, *, own_columns: Collection[str]
+    log: TopicLog,
+    current: DataFrame,
+    table: DataFrame,
+    differences: DataFrame,
+    *,
+    log_version: int,
+    own_columns: Collection[str],
 ) -> Reconciliation:
     """Build the records after which the topic agrees with the table on some keys, and on some columns of all keys.
 
@@ -39,8 +46,10 @@ def reconcile(
     Args:
         current: The latest record of each key, including tombstones.
         table: The table's rows as ``key`` and ``value``. The value lacks the columns that the topic does not publish.
-        kept: The keys whose row, or whose absence, stays as the table has it.
-        own_columns: The value columns in which the table is right for every key.
+        differences: The rows of `Differences`. With ``is_kept``, a key's row or absence stays as the table has it.
+        log_version: The version of the log that was compared.
+        own_columns: The value columns in which the table is right, unless a record has set another value than the
+            record that the table shows.
 
     Raises:
         Refused: A barrier is needed, and the topic's ordering rule has none.
@@ -51,18 +60,26 @@ def reconcile(
         "key", "value AS ours", "version", "`timestamp`", "headers", "NOT tombstone AND control IS NULL AS is_live"
     )
     theirs = table.select("key", widen_column(table["value"], stored, value_type).alias("theirs"))
-    rows = ours.join(theirs, "key", "full").join(kept.select("key", F.lit(True).alias("is_kept")), "key", "left")
+    places = differences.select("key", "is_kept", "shown.partition", "shown.offset")
+    logged = plan_pinned_query(log, build_records_sql(log, log_version)).selectExpr(
+        "`partition`", "`offset`", "value AS shown"
+    )
+    rows = ours.join(theirs, "key", "full").join(places.join(logged, ["partition", "offset"], "left"), "key", "left")
     is_stored = F.col("theirs").isNotNull()
 
-    def choose_field(name: str) -> Column:
-        takes_theirs = is_stored & F.lit(name in stored.names) & (F.lit(name in own_columns) | F.col("is_kept"))
-        return F.when(takes_theirs, F.col("theirs")[name]).otherwise(F.col("ours")[name]).alias(name)
-
-    def differs(name: str) -> str:
-        sides = (f"{side}.{quote_identifier(name)}" for side in ("ours", "theirs"))
+    def differs(name: str, other: str) -> str:
+        sides = (f"{side}.{quote_identifier(name)}" for side in ("ours", other))
         return "NOT ({} <=> {})".format(*(build_comparable_sql(side, value_type[name].dataType) for side in sides))
 
-    has_own_values = F.expr(" OR ".join(map(differs, own_columns)) or "false")
+    def has_own_value(name: str) -> str:
+        is_supplied = f"shown IS NOT NULL AND ours.{quote_identifier(name)} IS NOT NULL AND {differs(name, 'shown')}"
+        return f"({differs(name, 'theirs')} AND NOT ({is_supplied}))" if name in own_columns else "false"
+
+    def choose_field(name: str) -> Column:
+        takes_theirs = is_stored & F.lit(name in stored.names) & F.expr(f"is_kept OR {has_own_value(name)}")
+        return F.when(takes_theirs, F.col("theirs")[name]).otherwise(F.col("ours")[name]).alias(name)
+
+    has_own_values = F.expr(" OR ".join(map(has_own_value, own_columns)) or "false")
     rows = rows.filter(F.col("is_kept") | (F.col("is_live") & is_stored & has_own_values))
     rows = rows.withColumn("value", F.struct(*map(choose_field, value_type.names)))
     is_older = F.col("version").isNotNull() & F.coalesce(log.rule.version() < F.col("version"), F.lit(True))
