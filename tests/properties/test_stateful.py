@@ -67,3 +67,8 @@ def test_undos_among_restores_and_reverts(spark, tmp_path):
 def test_episode(spark, tmp_path, seed, worst):
     """The seeds cover the four ordering rules, with and without deletion vectors."""
     run_episode(spark, tmp_path, seed, steps=125, keys=24, cheap=5, worst=worst)
+
+
+@pytest.mark.long
+def test_topic_goes_on_after_a_switch(spark, tmp_path):
+    play(Episode(spark, tmp_path, 1, keys=12), "append_natively merge switch_and_go_back append_natively merge publish")

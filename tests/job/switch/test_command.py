@@ -125,6 +125,28 @@ def test_table_without_the_ordering_column_needs_the_position(spark, cli, table)
     assert read_rows(spark, table) == {1: (10,), 2: (22,), 3: (33,), 4: (40,)}
 
 
+@pytest.mark.long
+def test_trial_of_change_messages_keeps_edits_under_their_positions(spark, cli, table):
+    def send(number, *rows):
+        source = {"connector": "postgresql", "db": "shop", "schema": "public", "table": "orders", "lsn": number}
+        values = [{"op": "u", "before": None, "after": {"id": key, "qty": qty}, "source": source} for key, qty in rows]
+        lines = [json.dumps({"key": {"id": value["after"]["id"]}, "value": value}) for value in values]
+        Path(f"cdc/{number}.json").write_text("\n".join(lines) + "\n")
+
+    Path("cdc").mkdir()
+    send(1, (1, 10), (2, 20), (3, 30))
+    spark.sql(f"CREATE TABLE {table} USING delta AS SELECT id, id * 10 AS qty, 'a' AS own FROM range(1, 4)")
+    command = "adopt orders ./orders --from cdc --decode debezium --key-columns id --starting-after 1.json"
+    command += " --set keep.columns=qty"
+    run(cli, f"{command} --trial")
+    send(2, (1, 11), (2, 21), (3, 31))
+    spark.sql(f"INSERT OVERWRITE {table} VALUES (1, 11, 'b'), (2, 99, 'a')")
+    run(cli, command)
+    send(3, (1, 12))
+    run(cli, "run --all")
+    assert read_rows(spark, table) == {1: (12, "b"), 2: (99, "a")}
+
+
 @pytest.mark.parametrize("option", ["--trial", "--no-correct", "--delete-when x", "--starting-version 0"])
 def test_options_of_a_source_need_from(cli, option):
     result = cli(f"adopt orders ./orders --key-columns id {option}")

@@ -4,8 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from lakelog import Damaged
+from lakelog.api.switch import switch
 from lakelog.model.names import TableRef
+from lakelog.publishing.adoption import examine
+from lakelog.storage import own_session
 from tests import tables
 from tests.administrator import list_data_files, take_away, vacuum_everything
 from tests.properties.stateful.episode import Episode
@@ -86,3 +91,21 @@ def _draw_file(episode, table):
     file = episode.random.choice(files)
     episode.note(str(file.relative_to(episode.lake.root)))
     return file
+
+
+@operation(0.5, when=lambda episode: episode.model.merged)
+def switch_and_go_back(episode):
+    """Switch to a table that another job has kept correct, which must append and correct nothing."""
+    episode.topic.merge()
+    episode.model.merge()
+    publish(episode)
+    spark = episode.lake.spark
+    table = TableRef(path=str(episode.directory / episode.create_name("production") / "shop" / "orders"))
+    spark.read.format("delta").load(episode.topic.status().published.table).write.format("delta").save(table.path)
+    with own_session.run_operation(spark):
+        existing = examine(episode.topic.spark, table, ["id"], [])
+        switched = switch(episode.topic, existing, load=lambda: None, confirm=pytest.fail)
+    assert (switched.corrected, switched.kept, switched.applied) == (0, 0, 0)
+    publish(episode)
+    episode.topic.configure({"publish.table": True})
+    publish(episode)
