@@ -17,6 +17,7 @@ from lakelog.api.lake_context import LakeContext
 from lakelog.api.topic import Topic
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, Refused
 from lakelog.latest import adopted_keys
+from lakelog.log.loads import Appends
 from lakelog.metadata.takeover import Takeover
 from lakelog.model import config as settings
 from lakelog.model.arguments import validate_settings
@@ -100,8 +101,11 @@ def adopt(
         and (published.cursor or not published.foreign)
         and ownership.is_owned(topic.log, destination, published)
     )
-    if not is_done and result.rows:
-        _load_rows(topic, existing)
+    if not is_done:
+        if prepare is not None and _is_outdated(topic, existing, stored):
+            lifecycle.delete_topic(context, name, dry_run=False)
+            topic = _create(context, name, existing, destination, partitions, stored)
+        _load_rows(topic, existing, is_empty=not result.rows)
     if prepare is not None:
         result = replace(result, notes=[*result.notes, *prepare(topic)])
     if is_done:
@@ -126,16 +130,40 @@ def _choose_settings(existing: ExistingTable, given: Mapping[str, str], insert_o
     return chosen
 
 
-def _load_rows(topic: Topic, existing: ExistingTable) -> None:
-    """Append and merge the table's rows, and mark the topic as adopted. Do nothing if it has that mark."""
-    if Takeover.parse(topic._context.properties) is not None:
-        return
-    if not any(topic.ends().values()):
-        # The token keeps two adoptions at the same time from loading the rows twice.
-        topic.append(existing.select_records(), token=f"adopt-{topic.uuid}")
+def _is_outdated(topic: Topic, existing: ExistingTable, stored: Mapping[str, str]) -> bool:
+    """Return whether an earlier attempt has only loaded the rows, and the table or the settings have changed since.
+
+    A source's position is that of the table as it is now. Together with older rows, it would skip events.
+    """
+    earlier = Takeover.parse(topic._context.properties)
+    if earlier is None:
+        return False
+    # A takeover adds to the kept columns.
+    has_settings = all(
+        set(text.split(",")) <= set(topic._context.settings.get(name, "").split(",")) for name, text in stored.items()
+    )
+    if earlier.table_version == existing.version and has_settings:
+        return False
+    return all(load.token == _name_token(topic) for load in Appends(topic.log).list_loads())
+
+
+def _name_token(topic: Topic) -> str:
+    """Return the token that keeps two adoptions at the same time from loading the rows twice."""
+    return f"adopt-{topic.uuid}"
+
+
+def _load_rows(topic: Topic, existing: ExistingTable, *, is_empty: bool) -> None:
+    """Mark the topic as adopted, and append and merge the table's rows."""
+    takeover = Takeover.parse(topic._context.properties)
+    if takeover is None:
+        required = [to_topic_name(name) for name in existing.values if not existing.definition.schema[name].nullable]
+        takeover = Takeover(existing.version, required)
+        takeover.store(topic.log)
+    if not is_empty and not any(topic.ends().values()):
+        topic.append(existing.select_records(), token=_name_token(topic))
     merge.merge_all(topic._context)
-    adopted_keys.record_newest_version(topic.log)
-    Takeover().store(topic.log)
+    if not takeover.sources and adopted_keys.NEWEST_ADOPTED not in topic._context.properties:
+        adopted_keys.record_newest_version(topic.log)
     topic.refresh()
 
 

@@ -53,12 +53,14 @@ class Baseline(NamedTuple):
         size: The number of those records.
         unversioned: The number of rows that need a version from the source, and have no event.
         contradicted: The number of keys for which the table does not reflect the newest applied event.
+        example: One of those keys, as JSON.
     """
 
     records: DataFrame
     size: int
     unversioned: int
     contradicted: int
+    example: str | None
 
 
 def list_source_only_columns(log: TopicLog) -> list[str]:
@@ -107,12 +109,19 @@ def collect_evidence(log: TopicLog, events: DataFrame, current: DataFrame) -> di
     of_key = {
         "matched": f"min(if({is_match}, struct(place, lane), NULL))",
         "deleted_version": f"max(if({is_delete}, version, NULL))",
+    }
+    # A key can move to another Kafka partition, and the places of two lanes cannot be compared.
+    of_key_and_lane = {
         "deleted_place": f"max(if({is_delete}, place, NULL))",
         "barrier_place": f"max(if({is_delete} AND version IS NULL, place, NULL))",
     }
     by_key = Window.partitionBy("key")
     paired = events.join(rows, "key", "left").withColumns(
         {name: F.expr(aggregate).over(by_key) for name, aggregate in of_key.items()}
+        | {
+            name: F.expr(aggregate).over(Window.partitionBy("key", "lane"))
+            for name, aggregate in of_key_and_lane.items()
+        }
     )
     is_newer = "version IS NOT NULL AND coalesce(version > row_version, true)"
     is_deleted = (
@@ -122,7 +131,9 @@ def collect_evidence(log: TopicLog, events: DataFrame, current: DataFrame) -> di
     updates = f"{is_upsert} AND is_live AND {is_newer} AND coalesce(place > barrier_place, true)"
     inserts = f"{is_upsert} AND is_live IS NOT TRUE AND ({is_deleted}) IS NOT TRUE"
     # A delete without a newer version is outdated if the row was inserted again after it.
-    follows_row = "(version IS NULL OR version = row_version) AND coalesce(place >= matched.place, true)"
+    follows_row = (
+        "(version IS NULL OR version = row_version) AND coalesce(lane != matched.lane OR place >= matched.place, true)"
+    )
     deletes = f"{is_delete} AND is_live AND (({is_newer}) OR ({follows_row}))"
     is_first_match = f"{is_match} AND struct(place, lane) = matched"
 
@@ -179,5 +190,6 @@ def build_baseline(log: TopicLog, applied: DataFrame, current: DataFrame) -> Bas
         "is_contradicted": is_outdated | (is_absent & ~F.col("is_deleted")),
     }
     keys = frames.checkpoint_lazily(keys.withColumns(flags).filter(" OR ".join(flags)))
-    counts = keys.agg(*[F.count_if(name) for name in flags]).collect()[0]
+    example = F.expr("min(if(is_contradicted, to_json(struct(key)), NULL))")
+    counts = keys.agg(*[F.count_if(name) for name in flags], example).collect()[0]
     return Baseline(keys.filter("is_needed").selectExpr("key", "value", "is_live IS NOT TRUE AS tombstone"), *counts)

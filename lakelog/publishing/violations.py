@@ -10,6 +10,7 @@ from lakelog.errors import LakelogError, Refused
 from lakelog.latest import erased
 from lakelog.log.loads import Appends
 from lakelog.model.hints import spell_command
+from lakelog.model.loads import find_origin
 from lakelog.model.names import format_json_key, quote_identifier
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
@@ -96,11 +97,10 @@ def _find_rejected_rows(attempt: Attempt) -> tuple[int, Any]:
 def _find_load(log: TopicLog, partition: int, offset: int) -> tuple[str | None, str]:
     """Return the name under which `revert` finds a record's input, and the words that say where the record is from."""
     appends = Appends(log)
-    loads = {load.id: load for load in appends.list_loads()}
-    for row in appends.rows:
-        if row.partition == partition and row.first <= offset < row.end and (load := loads.get(row.batch)):
-            file = next((part.file for part in row.file_ranges if part.first <= offset < part.end), None)
-            source = file or ", ".join(filter(None, (load.source, load.position)))
-            name = file if file and len(load.files) > 1 else load.id
-            return name, f", from the load {load.id}" + (f" ({source})" if source else "")
-    return None, ""
+    batch, file = find_origin(appends.rows, partition, offset)
+    load = next((load for load in appends.list_loads() if load.id == batch), None)
+    if load is None:
+        return None, ""
+    source = file or ", ".join(filter(None, (load.source, load.position)))
+    name = file if file and len(load.files) > 1 else load.id
+    return name, f", from the load {load.id}" + (f" ({source})" if source else "")

@@ -61,6 +61,12 @@ def test_undos_among_restores_and_reverts(spark, tmp_path):
     play(episode, script)
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [1, 3])
+def test_partial_updates_after_an_adoption(spark, tmp_path, seed):
+    play(Episode(spark, tmp_path, seed, keys=24), "append_natively merge adopt update_partially merge")
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("worst", [False, True], ids=["default settings", "worst settings"])
 @pytest.mark.parametrize("seed", range(8))

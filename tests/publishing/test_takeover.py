@@ -1,11 +1,11 @@
 """What the old job has applied changes no adopted row, and what it has not applied is not skipped."""
 
+import ast
 import json
 import re
 import uuid
 
 import pytest
-import tomlkit
 
 from lakelog import InvalidConfig, InvalidRequest, Lake, LakelogError
 from tests.api.kafka import topics as kafka
@@ -48,7 +48,7 @@ class Folder:
 
 
 class Kafka:
-    position = {"starting_offsets": {"0": 4, "1": 5}}
+    position = {"starting_offsets": {0: 4, 1: 5}}
 
     def __init__(self, broker):
         self.broker, self.name = broker, uuid.uuid4().hex
@@ -94,7 +94,8 @@ class Shop:
         with pytest.raises(LakelogError, match=reason) as caught:
             self.run(**settings)
         assert (caught.value.name, self.read()) == ("POSITION_UNKNOWN", before)
-        return [tomlkit.parse(text).unwrap() for text in re.findall(r"`(starting_[^`]*)`", str(caught.value))]
+        proposals = re.findall(r"`(starting_\w+) ?= ?([^`]*)`", str(caught.value))
+        return [{name: ast.literal_eval(text)} for name, text in proposals]
 
     def read(self):
         return {row.id: (row.qty, row.created) for row in self.lake.spark.table(self.sql_name).collect()}
@@ -178,6 +179,23 @@ def test_versions_rewrite_no_file_and_return_after_a_restore(shop):
     shop.run(**shop.source.position)
     assert shop.read() == EXPECTED
     assert not topic.verify().problems
+
+
+@with_sources("folder")
+def test_a_repeated_adoption_reads_the_rows_that_the_old_job_has_written_meanwhile(shop):
+    spark = shop.lake.spark
+    spark.sql(f"CREATE TABLE {shop.sql_name} (id INT, qty INT, created STRING NOT NULL) USING delta")
+    spark.sql(f"INSERT INTO {shop.sql_name} VALUES (1, 10, 'old'), (2, 20, 'old')")
+    options = {"source": shop.source.path, "key_columns": "id", "order_by": "rev", "delete_when": "op = 'D'"}
+    with pytest.raises(InvalidRequest, match="lacks created, which is NOT NULL"):
+        shop.lake.adopt("orders", shop.table, **options)
+    rows = ", ".join(str((key, qty, "old")) for key, qty, _ in ROWS)
+    spark.sql(f"INSERT OVERWRITE {shop.sql_name} VALUES {rows}")
+    options |= {"select": "*, 'new' AS created", "insert_only": "created", **shop.source.position}
+    adopted = shop.lake.adopt("orders", shop.table, **options)
+    shop.source.send(PENDING)
+    shop.lake.run(adopted.configuration)
+    assert shop.read() == {**EXPECTED, 7: (70, "new")}
 
 
 @with_sources("folder")

@@ -40,7 +40,7 @@ def find_position(source: SourceEvents, current: DataFrame) -> Position:
     log = source.context.log
     replay = source.replay
     position = replay.end
-    if source.read(position) is None:
+    if current.isEmpty() or source.read(position) is None:
         return replay.start
     if not log.rule.columns:
         raise UnknownPosition("the topic has no ordering column")

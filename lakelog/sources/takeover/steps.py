@@ -8,6 +8,7 @@ applied events, and record the position in the ledger. After an interruption, al
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.api.append import append_prepared, read_current_rows
@@ -20,6 +21,7 @@ from lakelog.metadata.tail import read_log_end
 from lakelog.metadata.takeover import Takeover
 from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS
 from lakelog.model.hints import locate_source_option, name_invocation, name_option, spell_option, spell_source_option
+from lakelog.model.names import format_json_key
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.protocol import Source
@@ -69,13 +71,13 @@ def take_over(topic: Topic, sources: Sequence[Source], *, as_options: bool = Fal
             with translate_mapping_errors(source.mapping), tables.translate_errors(topic.name):
                 with tables.translate_input_errors():
                     lacking = steps.find_lacking_columns() if source.identity in unsampled else []
-                steps.keep_columns(lacking or [])
+                steps.keep_columns(lacking or [], required=state.required)
                 if state.epoch != epoch and replay.has_events and not replay.is_started:
                     steps.skip_applied_events()
             if lacking is not None:
                 unsampled.discard(source.identity)
             notes += steps.notes
-        if (after := Takeover(epoch, identities, sorted(unsampled))) != state:
+        if (after := replace(state, epoch=epoch, sources=identities, unsampled=sorted(unsampled))) != state:
             after.store(topic.log)
             topic.refresh()
         if kept := topic.config.names(KEPT_COLUMNS):
@@ -87,7 +89,14 @@ def take_over(topic: Topic, sources: Sequence[Source], *, as_options: bool = Fal
 def _describe_kept_columns(names: Sequence[str]) -> str:
     return (
         f"The source lacks {', '.join(names)}, so existing rows keep their values ({KEPT_COLUMNS}), and new rows get"
-        f" NULL. To fill such a column once, compute it in the source's select, and list it in {INSERT_ONLY_COLUMNS}."
+        f" NULL. {_advise_filling(names[0])} A kept time of the last update no longer shows which rows change."
+    )
+
+
+def _advise_filling(name: str) -> str:
+    return (
+        f"To fill such a column, compute it in the source's select, as in '*, current_timestamp() AS {name}'. If only"
+        f" an insert is to set it, also list it in {INSERT_ONLY_COLUMNS}."
     )
 
 
@@ -110,8 +119,16 @@ class _Steps:
         """See `SourceEvents.find_lacking_columns`."""
         return self.events.find_lacking_columns(self._read_rows())
 
-    def keep_columns(self, names: Sequence[str]) -> None:
-        """Add columns to ``keep.columns``."""
+    def keep_columns(self, names: Sequence[str], *, required: Sequence[str]) -> None:
+        """Add columns to ``keep.columns``. Raise `InvalidRequest` if the table would then reject every new key."""
+        if missing := [name for name in names if name in required]:
+            raise InvalidRequest(
+                f"{self.topic.name}: {self.source} lacks {', '.join(missing)}, which is NOT NULL in the adopted table,"
+                " so no new key could be published.",
+                effect=NOTHING_LOADED,
+                fix=f"{_advise_filling(missing[0])} If no key is ever new, list it in {KEPT_COLUMNS}.",
+                columns=missing,
+            )
         if names:
             self.topic.configure({KEPT_COLUMNS: ",".join([*self.topic.config.names(KEPT_COLUMNS), *names])})
 
@@ -163,9 +180,11 @@ class _Steps:
             adopted_keys.forget_revision_counter(log, events=keys)
         self._note_unversioned(baseline.unversioned)
         if baseline.contradicted:
+            # A run stores its warnings, where a key would outlast its erasure.
+            example = f" One of them is {format_json_key(baseline.example or '')}." if self.as_options else ""
             self.notes.append(
                 f"For {format_count(baseline.contradicted, 'key')}, the table does not reflect the newest event that"
-                f" the old job has read from {self.source}. Such a key stays as it is until its next change."
+                f" the old job has read from {self.source}. Such a key stays as it is until its next change." + example
             )
 
     def _note_unversioned(self, count: int) -> None:

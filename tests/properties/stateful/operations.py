@@ -674,8 +674,7 @@ def adopt(episode):
     for key in keys:
         model.append(Message(key, old.fill(live[key].value)), episode.clock())
     model.merge()
-    if live:
-        _take_over_folder(episode, live)
+    _take_over_folder(episode, live)
 
 
 def _take_over_folder(episode, live):
