@@ -42,7 +42,7 @@ def infer_input(source: RecordSource, mapping: RowMapping, types: Types) -> Type
 
 def _mark_mapped(source: RecordSource, mapping: RowMapping) -> RecordSource:
     if isinstance(source, KafkaRecords):
-        return replace(source, mapped=True)
+        return replace(source, mapped=True, referenced=find_references(*mapping.expressions))
     if not isinstance(source, JsonLines):
         return source
     # The fields of ``data.*`` that the topic does not have yet need types that later batches fit too.

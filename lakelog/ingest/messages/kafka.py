@@ -59,6 +59,7 @@ class KafkaRecords(RecordSource):
         files: The file input whose lines are the values of ``frame``. Set by `from_lines`.
         partial: The messages are partial updates, so the fields that each one lacks have to be listed.
         mapped: A mapping reads the fields, so a key without a format is the column ``key``.
+        referenced: The paths of the fields that the mapping reads.
         choose_tables: Given the tables of the messages and all their columns, returns those that decide the types.
         schema_uses: The schema ids of each side, once they are known. Copies share them, which saves Spark jobs.
     """
@@ -70,6 +71,7 @@ class KafkaRecords(RecordSource):
     files: Request | None = None
     partial: bool = False
     mapped: bool = False
+    referenced: Sequence[Sequence[str]] = ()
     choose_tables: Callable[[Collection[TableName], Collection[str]], Collection[TableName]] | None = None
     single_partition: bool = False
     schema_uses: dict[str, list[SchemaUse]] = field(default_factory=dict, compare=False)
@@ -169,9 +171,19 @@ class KafkaRecords(RecordSource):
         """Return what the values' schemas state, if the topic's columns follow them (``use.latest.version``)."""
         if not self._follows_schemas():
             return StatedSchema()
-        stated = self.decoding.readers["value"].describe(self._find_uses("value"), _list_topic_columns(types))
+        stated = self.decoding.readers["value"].describe(self._find_uses("value"), self._list_used_fields(types))
         column = self.decoding.settings.get(VALUE_COLUMN)
         return StatedSchema({column: stated.shape}) if column else stated
+
+    def _list_used_fields(self, types: Types | None) -> Shape:
+        """Return the fields that the topic stores or the mapping reads, which a newer schema must not take away."""
+        shapes = [_list_fields(convert_to_shape(getattr(types, side))) for side in SIDES] if types else []
+        for path in self.referenced:
+            nested: Shape = VOID
+            for name in reversed(path):
+                nested = {name: nested}
+            shapes.append(nested)
+        return functools.reduce(merge_shapes, shapes, VOID)
 
     def _follows_schemas(self) -> bool:
         return self.decoding.settings.get(USE_LATEST) == "true" and "value" in self.decoding.readers
@@ -187,7 +199,7 @@ class KafkaRecords(RecordSource):
             text = F.col(side).cast("string")
             problem = F.lit(None).cast("string")
             if reader := self.decoding.readers.get(side):
-                read = reader.to_json(rows, side, self._find_uses(side), _list_topic_columns(types))
+                read = reader.to_json(rows, side, self._find_uses(side), self._list_used_fields(types))
                 rows = rows.withColumn(f"{side}_wire", read)
                 text = F.col(f"{side}_wire.json")
                 problem = F.concat(F.lit(f"{side} "), f"{side}_wire.problem")
@@ -392,12 +404,6 @@ def describe_table(table: TableTypes, decoding: Decoding, key: Sequence[str] = (
 
 def _list_fields(shape: Shape) -> dict[str, Shape]:
     return shape if type(shape) is dict else {}
-
-
-def _list_topic_columns(types: Types | None) -> dict[str, Shape]:
-    if types is None:
-        return {}
-    return _list_fields(convert_to_shape(types.key)) | _list_fields(convert_to_shape(types.value))
 
 
 def _require_json(decoding: Decoding) -> None:

@@ -19,8 +19,9 @@ from lakelog.ingest.messages.values import ENCODED_KEY_PROBLEM, InvalidMessage
 STRUCT_TEXT = re.compile(r"Struct\{(\w+=.*)\}", re.DOTALL)
 STRUCT_SEPARATOR = re.compile(r",(?=\w+=)")
 UNKEYED_TOMBSTONE = (
-    f"is a tombstone, but the message's key does not say which row to delete ({KEY_IDENTIFIES_ROW} is false); send"
-    " deletes as rows, and mark them with delete_when"
+    f"is a tombstone, but the message's key does not say which row to delete ({KEY_IDENTIFIES_ROW} is false); if it"
+    " does, set the topic up again with the message's key as its key; otherwise quarantine tombstones, or send deletes"
+    " as rows for delete_when"
 )
 CONNECT_TYPES = {bool: "boolean", int: "int64"}
 

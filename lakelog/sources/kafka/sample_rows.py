@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import difflib
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -100,6 +101,8 @@ class _Examination:
         self._readable: list[tuple[bytes | None, bytes | None]] = []
         self._events = self._read_events()
         self._keyed = [event for event in self._events if event.key is not None]
+        if 2 * len(self._keyed) < len(self._events):
+            self._keyed = []
 
     def _read_events(self) -> list[ChangeEvent]:
         """Return the events that have a row, and note the readable messages."""
@@ -150,17 +153,21 @@ class _Examination:
     def _find_repeating_column(self) -> str | None:
         """Return the field of the value that usually equals a key of one value. The user's key is preferred."""
         counts = Counter[str]()
+        distinct = {str(event.key) for event in self._keyed}
         for event in self._keyed:
             key = next(iter(event.key.values()), None) if is_object(event.key) else event.key
             if is_object(event.row):
-                counts.update(name for name, value in event.row.items() if str(value) == str(key))
+                counts.update(name for name, value in event.row.items() if _spells(key, value))
         wanted = set(map(fold_name, self._user_keys))
         usual = [name for name in counts if 2 * counts[name] >= len(self._keyed)]
         # A quantity can equal a small id by chance.
+        is_chance = len(distinct) < 3 and all(len(key) < 3 for key in distinct)
         likely = [
             name
             for name in usual
-            if fold_name(name) in wanted or is_key_name(name) or counts[name] >= 0.9 * len(self._keyed)
+            if fold_name(name) in wanted
+            or is_key_name(name)
+            or (counts[name] >= 0.9 * len(self._keyed) and not is_chance)
         ]
         return max(likely, key=lambda name: (fold_name(name) in wanted, counts[name], is_key_name(name)), default=None)
 
@@ -235,7 +242,9 @@ class _Examination:
             if fields and (fold_name(fields[0]) in spellings or [repeating] != self._user_keys):
                 return fields
             names = [*(self._user_keys or ["id"]), "message_key"]
-            unused = next((name for name in names if fold_name(name) not in spellings), "kafka_message_key")
+            # A misspelled field must not become the name of the message's key.
+            new = (name for name in names if not difflib.get_close_matches(fold_name(name), spellings, cutoff=0.9))
+            unused = next(new, "kafka_message_key")
             self._decode[KEY_COLUMN] = repeating or unused
         return [self._decode[KEY_COLUMN]]
 
@@ -269,6 +278,12 @@ class _Examination:
             and self._decode.get(side) in LAYOUTS
             and fold_name(self._decode[f"{side}.column"]) not in spellings
         )
+
+
+def _spells(key: Any, value: Any) -> bool:
+    """Return whether a key is a spelling of a value. Producers pad numbers so that their keys sort."""
+    text = str(key)
+    return text == (str(value).zfill(len(text)) if type(value) is int else str(value))
 
 
 def _cut_times(value: Any) -> Any:

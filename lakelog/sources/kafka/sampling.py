@@ -96,6 +96,7 @@ class KafkaSampler(Sampler[KafkaSettings]):
                     f"The messages have the key {','.join(sample.key_columns)}, which does not say which"
                     f" {','.join(chosen.keys)} to delete, so a tombstone is an invalid record."
                 )
+                warnings += _offer_message_key(sample, chosen.keys)
             times = [column.name for column in sample.schema if "timestamp" in column.dataType.simpleString()]
             precise = [name for name in sorted(sample.precise) if name in times or name not in sample.schema.names]
             if times and precise and NANOSECOND_OPTION not in decode:
@@ -115,12 +116,12 @@ class KafkaSampler(Sampler[KafkaSettings]):
     def _doubt_key(self, sample: MessageSample) -> list[str]:
         """Warn if the messages' key seems to group several rows, as when orders are keyed by their customer."""
         types = {column.name: column.dataType.simpleString() for column in sample.schema}
-        keys = {str([row.get(name) for name in sample.key_columns]) for row in sample.rows}
+        keys = _count_distinct(sample, sample.key_columns)
         return [
             f"The table keeps one row for each {','.join(sample.key_columns)}, the key of the messages. To keep"
             f" one for each {name}, {replace_hint()} and {spell_option('key_columns', name)}."
             for name in propose_key(self.topic, types, sample.rows)
-            if len({row[name] for row in sample.rows}) > len(keys)
+            if _count_distinct(sample, [name]) > keys
         ]
 
     def rehearse(self, sample: Sample | DerivedTopic, section: Mapping[str, Any]) -> Sequence[str]:
@@ -129,6 +130,21 @@ class KafkaSampler(Sampler[KafkaSettings]):
         connection = Connection.of(self.source)
         with kafka_reader.translate_errors(connection):
             return rehearse(self.topic, self.source, self._read_spans(connection, sample.spans), section)
+
+
+def _offer_message_key(sample: MessageSample, keys: Sequence[str]) -> list[str]:
+    """Warn if the messages' key seems to be the row's key in another spelling, such as order-7 for 7."""
+    own = sample.key_columns
+    if not 1 < _count_distinct(sample, own) == _count_distinct(sample, keys) == _count_distinct(sample, [*own, *keys]):
+        return []
+    return [
+        f"Each sampled message key belongs to exactly one {','.join(keys)}. If that always holds, {replace_hint()} and"
+        f" {spell_option('key_columns', ','.join(own))}, so that tombstones delete their rows."
+    ]
+
+
+def _count_distinct(sample: Sample, names: Sequence[str]) -> int:
+    return len({str([row.get(name) for name in names]) for row in sample.rows})
 
 
 def _split(row: Row, side: str) -> Framed | None:

@@ -147,6 +147,27 @@ def test_key_field_has_another_name_in_the_value(name, keys):
     assert rows == [{"order_id": 7, "total": 1}, {"order_id": 7}]
 
 
+@pytest.mark.parametrize(
+    ("pairs", "keys", "expected"),
+    [
+        ([(b"00007", {"id": 7})], ["id"], ("id",)),
+        ([(b"1", {"qty": 1})], ["id"], ("id",)),
+        ([(b"ann", {"order_id": 1})], ["orderid"], ("message_key",)),
+        ([(b"x", {"id": 1}), (None, {"id": 2}), (None, {"id": 3})], [], ()),
+    ],
+    ids=["padded", "equal by chance", "misspelled", "mostly null"],
+)
+def test_column_of_a_text_key(pairs, keys, expected):
+    assert examine(build_sample(pairs), {}, keys).key_columns == expected
+
+
+def test_key_in_another_spelling_is_offered():
+    pairs = [(b"order-7", {"id": 7}), (b"order-8", {"id": 8}), (b"order-7", None)]
+    (warning,) = Setup(pairs, keys=["id"]).added.warnings
+    assert "message_key" in warning
+    assert Setup(pairs, keys=["message_key"]).rows[2] == {"message_key": "order-7"}
+
+
 def test_time_in_a_key_keeps_its_nanoseconds():
     time = "2026-05-06T10:00:00.123456789Z"
     setup = Setup([({"at": time}, {"seen": {"at": time}})])

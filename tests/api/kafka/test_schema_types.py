@@ -1,4 +1,4 @@
-"""The types that schemas state, and the resolution of old Avro messages, without Spark."""
+"""The types that schemas state, and the resolution of old Avro messages."""
 
 import io
 import json
@@ -125,6 +125,20 @@ def test_latest_schema_is_found_under_each_naming_strategy(registry, subject):
         assert read([old, new], **{"use.latest.version": True}) == {"a": 1, "b": 2}
     else:
         assert read([old], **{"use.latest.version": True}) == {"b": 2}
+
+
+@pytest.mark.long
+def test_field_that_only_the_mapping_reads_outlives_its_removal(spark, lake, registry):
+    writer = Serializers(registry, "orders")
+    old = writer.write_avro(build_record([field("total", "int"), field("gone", "boolean")]), {"total": 1, "gone": True})
+    new = writer.write_avro(build_record([field("total", "int")]), {"total": 2})
+    frame = spark.createDataFrame(
+        [("orders", b"a", old), ("orders", b"b", new)], "topic STRING, key BINARY, value BINARY"
+    )
+    topic = lake.create_topic("orders", key="id STRING", value="total INT")
+    decode = {"value": "avro", "use.latest.version": True, "key.identifies.row": True, **registry.options}
+    topic.append(frame.coalesce(1), decode=decode, delete_when="gone")
+    assert dict(topic.read().select("key.id", "tombstone").collect()) == {"a": True, "b": False}
 
 
 def test_json_schema_types():
