@@ -7,7 +7,7 @@ the table's history shows whether the commit was made, so a repeated call resume
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -18,6 +18,7 @@ from lakelog.api.topic import Topic
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.log.append import AppendOptions
+from lakelog.metadata.takeover import Takeover
 from lakelog.model.column_settings import select_columns
 from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS, TopicConfig
 from lakelog.model.databases import ComparedWithTable
@@ -35,12 +36,14 @@ from lakelog.publishing.difference_report import report_differences
 from lakelog.publishing.differences import ERASED, MISTAKE, UNEXPLAINED, classify_differences
 from lakelog.publishing.reconciliation import reconcile
 from lakelog.publishing.switch import publish_over, require_unchanged
-from lakelog.storage import filesystem, frames, tables
+from lakelog.storage import filesystem, frames, table_properties, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
 
 UNCHANGED = "The table is unchanged, and the trial goes on."
+# The log's property with the columns that the table has gained during the trial, until the switch is complete.
+GAINED_COLUMNS = f"{table_properties.PREFIX}topic.gained.columns"
 
 
 class Switched(NamedTuple):
@@ -50,17 +53,23 @@ class Switched(NamedTuple):
     kept: int = 0
     applied: int = 0
     compared: ComparedWithTable | None = None
+    notes: Sequence[str] = ()
 
 
-def preview(topic: Topic, existing: ExistingTable) -> ComparedWithTable:
+def preview(topic: Topic, existing: ExistingTable, volatile: Collection[str]) -> ComparedWithTable:
     """Compare the table with what the trial has loaded so far. Writes nothing."""
-    ignored = _list_own_columns(topic.log)
+    ignored = _list_own_columns(topic.log, volatile)
     found = classify_differences(topic.log, existing.table, version=existing.version, ignored=ignored, is_loaded=False)
     return report_differences(topic.log, found)
 
 
 def switch(
-    topic: Topic, existing: ExistingTable, *, load: Callable[[], object], confirm: Callable[[ComparedWithTable], bool]
+    topic: Topic,
+    existing: ExistingTable,
+    *,
+    load: Callable[[], object],
+    confirm: Callable[[ComparedWithTable], bool],
+    volatile: Collection[str] = (),
 ) -> Switched:
     """Publish a topic to the table that its trial started from.
 
@@ -68,6 +77,7 @@ def switch(
         existing: The table as it is now. Its keys are unique.
         load: Appends what is new in the sources.
         confirm: Returns whether to correct the mistakes in a report. It is called only if there are any.
+        volatile: The columns that the sources compute from the clock or at random.
 
     Raises:
         Refused: The old job is still writing to the table (SOURCE_CHANGED), or the table rejects the rows.
@@ -81,9 +91,10 @@ def switch(
         _follow_columns(topic, existing)
         publish.require_publishable(_plan_log(topic, table), table)
         load()
-        result = _keep_differences(topic, existing, confirm)
+        result = _keep_differences(topic, existing, confirm, volatile)
         merge.merge_all(topic._context)
         publish_over(_plan_log(topic, table), table, read=existing.version, version=require_audit(topic._context))
+    _release_gained_columns(topic)
     topic.configure({target.SETTING: str(table)})
     drop_trial_table(topic, table)
     if is_committed:
@@ -115,11 +126,11 @@ def _plan_log(topic: Topic, table: TableRef) -> TopicLog:
     return replace(topic.log, config=TopicConfig(settings, topic.lake_defaults()))
 
 
-def _list_own_columns(log: TopicLog) -> list[str]:
+def _list_own_columns(log: TopicLog, volatile: Collection[str]) -> list[str]:
     """List the published columns that the old job has filled by its own rules, such as the time of an insert."""
-    published = columns.build_schema(columns.select_types(log)).names
-    listed = [*select_columns(log, KEPT_COLUMNS), *select_columns(log, INSERT_ONLY_COLUMNS)]
-    return [name for name in published if name in listed]
+    published = [name for name, side, _ in columns.list_columns(columns.select_types(log)) if side == "value"]
+    listed = [*select_columns(log, KEPT_COLUMNS), *select_columns(log, INSERT_ONLY_COLUMNS), *volatile]
+    return [name for name in published if name.lower() in map(str.lower, listed)]
 
 
 def _follow_columns(topic: Topic, existing: ExistingTable) -> None:
@@ -136,23 +147,50 @@ def _follow_columns(topic: Topic, existing: ExistingTable) -> None:
     value = order_fields(add_fields(stored, before), before)
     if plan_type_changes(before, value):
         added = [name for name in stored.names if name not in before.names]
-        kept = ",".join([*topic.config.names(KEPT_COLUMNS), *added])
-        topic.configure({KEPT_COLUMNS: kept} if added else {}, value=format_ddl(value))
+        if added:
+            gained = ",".join([*_list_gained_columns(topic), *added])
+            table_properties.change(topic.spark, topic.bronze, {GAINED_COLUMNS: gained})
+        topic.configure(value=format_ddl(value))
+    kept = topic.config.names(KEPT_COLUMNS)
+    if unkept := [name for name in _list_gained_columns(topic) if name not in kept]:
+        topic.configure({KEPT_COLUMNS: ",".join([*kept, *unkept])})
 
 
-def _keep_differences(topic: Topic, existing: ExistingTable, confirm: Callable[[ComparedWithTable], bool]) -> Switched:
+def _list_gained_columns(topic: Topic) -> list[str]:
+    return list(dict.fromkeys(filter(None, topic._context.properties.get(GAINED_COLUMNS, "").split(","))))
+
+
+def _release_gained_columns(topic: Topic) -> None:
+    """Take the gained columns out of ``keep.columns``. The next load first puts back any that the sources lack."""
+    gained = _list_gained_columns(topic)
+    takeover = Takeover.parse(topic._context.properties)
+    if gained and takeover is not None:
+        replace(takeover, unsampled=takeover.sources).store(topic.log)
+        kept = ",".join(name for name in topic.config.names(KEPT_COLUMNS) if name not in gained)
+        changes = {table_properties.PREFIX + KEPT_COLUMNS: kept or None, GAINED_COLUMNS: None}
+        table_properties.change(topic.spark, topic.bronze, changes)
+
+
+def _keep_differences(
+    topic: Topic, existing: ExistingTable, confirm: Callable[[ComparedWithTable], bool], volatile: Collection[str]
+) -> Switched:
     """Append the table's own columns, and the rows that the switch must not change."""
     context = topic._context
     end = context.prepare_write()
     log = context.log
-    own_columns = _list_own_columns(log)
+    own_columns = _list_own_columns(log, volatile)
     found = classify_differences(log, existing.table, version=existing.version, ignored=own_columns)
     compared = report_differences(log, found)
     corrects = bool(compared.mistakes) and confirm(compared)
     is_kept = _select_kept(corrects=corrects)
     with tables.translate_errors(log.name):
-        counts = [F.count("*"), F.count_if(is_kept), F.count_if(F.col("cause") == ERASED)]
-        total, kept, erased = found.rows.agg(*counts).collect()[0]
+        counts = [
+            F.count("*"),
+            F.count_if(is_kept),
+            F.count_if(F.col("cause") == ERASED),
+            F.count_if(is_kept & F.col("theirs").isNull()),
+        ]
+        total, kept, erased, absent = found.rows.agg(*counts).collect()[0]
         reconciled = reconcile(
             log,
             read_current_rows(context, log, end),
@@ -166,20 +204,30 @@ def _keep_differences(topic: Topic, existing: ExistingTable, confirm: Callable[[
         # The rows are the table's own, so they pass no quality rule and need no completion.
         options = AppendOptions(as_of=end)
         append_prepared(context, reconciled.records, FileOptions(), options, rewrite=lambda _, rows, *__: rows)
-    if erased:
-        warn(
-            f"The switch deletes {format_count(erased, 'erased key')} from {existing.table}, but not from its older"
-            " versions. Repeat the erasure to cover that table.",
-            subject=log.name,
-        )
-    if replaced := compared.unexplained + (0 if corrects else compared.mistakes) - kept:
-        warn(
-            f"For {format_count(replaced, 'key')} with an unexplained difference, the switch applies a newer change"
-            f" that the old job has not read. Version {existing.version} of {existing.table} has the earlier rows.",
-            subject=log.name,
-        )
+        # The trial's snapshots lack what the table keeps, so none of them may be the newest.
+        topic.snapshot(note=f"switch to {existing.table}")
     corrected = compared.mistakes if corrects else 0
-    return Switched(corrected, kept, total - kept - corrected, compared)
+    notes = []
+    if absent:
+        notes.append(f"The table stays without {format_count(absent, 'key')} that the trial had a row for.")
+    if erased:
+        notes.append(
+            f"The switch deleted {format_count(erased, 'erased key')} from the table, but not from its older versions."
+            " Repeat the erasure to cover them."
+        )
+    if replaced := compared.unexplained + compared.mistakes - corrected - kept:
+        notes.append(
+            f"For {format_count(replaced, 'key')} with an unexplained difference, the switch applied a newer change"
+            f" that the old job had not read. Version {existing.version} of the table has the earlier rows."
+        )
+    if (gained := _list_gained_columns(topic)) and (changed := total - kept - erased):
+        notes.append(
+            f"The trial's runs left out {', '.join(gained)}, so that may be outdated in up to"
+            f" {format_count(changed, 'changed row')}."
+        )
+    if reconciled.keys:
+        notes.append("A restore to a state of the trial would take back what the switch has kept of the table.")
+    return Switched(corrected, kept, total - kept - corrected, compared, notes)
 
 
 def _select_kept(*, corrects: bool) -> Column:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api import adoption, switch
-from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.job.config import kept_options
@@ -202,7 +203,9 @@ class Adoption(Course):
         if self._topic is not None and self.is_repeated:
             result = self._describe(self._topic)
             if not (self._options.trial or self._is_switched()):
-                result = replace(result, compared=switch.preview(self._topic, self._existing))
+                result = replace(
+                    result, compared=switch.preview(self._topic, self._existing, self._list_volatile(settings))
+                )
         elif self._topic is not None and self._request.start_over:
             result = replace(self._describe(self._topic), notes=["This topic would be deleted and created again."])
         else:
@@ -234,7 +237,14 @@ class Adoption(Course):
         own = {target.SETTING, *add_order_by({}, existing.order_by)}
 
         def prepare(topic: Topic) -> Sequence[str]:
-            self._notes += take_over(topic, settings.sources[name], as_options=True)
+            try:
+                self._notes += take_over(topic, settings.sources[name], as_options=True)
+            except (InvalidRequest, Refused):
+                # The next attempt may have another ordering column, or be a trial, and must find the name free.
+                if self._topic is None or self._request.start_over:
+                    with contextlib.suppress(InvalidRequest):
+                        self._lake.delete_topic(name)
+                raise
             return ()
 
         return adoption.adopt(
@@ -278,7 +288,11 @@ class Adoption(Course):
         if given := {name: value for name, value in declared.items() if name != target.SETTING}:
             topic.configure(given)
         switched = switch.switch(
-            topic, self._existing, load=lambda: self._load(topic, settings.sources[topic.name]), confirm=self._confirm
+            topic,
+            self._existing,
+            load=lambda: self._load(topic, settings.sources[topic.name]),
+            confirm=self._confirm,
+            volatile=self._list_volatile(settings),
         )
         filled = topic.config.names(config.INSERT_ONLY_COLUMNS)
         if kept := [name for name in topic.config.names(config.KEPT_COLUMNS) if name not in filled]:
@@ -287,8 +301,7 @@ class Adoption(Course):
             result,
             version=tables.read_latest_version(topic.spark, self._table),
             value=topic.types.value.simpleString(),
-            notes=list_notes(self._existing),
-            **switched._asdict(),
+            **switched._replace(notes=[*switched.notes, *list_notes(self._existing)])._asdict(),
         )
 
     def _extend_column_lists(self, topic: Topic) -> None:
@@ -298,6 +311,9 @@ class Adoption(Course):
             stored = topic.config.names(setting)
             if added := [name for name in dict.fromkeys(names) if name not in stored]:
                 topic.configure({setting: ",".join([*stored, *added])})
+
+    def _list_volatile(self, settings: Settings) -> list[str]:
+        return [name for source in settings.sources[self._request.topic] for name in source.mapping.volatile_columns]
 
     def _load(self, topic: Topic, sources: Sequence[Source]) -> None:
         for taken in append_from(topic, sources):
@@ -353,9 +369,15 @@ class Adoption(Course):
         )
 
     def _describe_way_back(self) -> str:
+        declared = {**self.store.read_defaults(), **dict(flatten_table(self.store.existing.get("settings", {})))}
+        edit = (
+            " Change that setting in lakelog.toml too."
+            if target.SETTING in declared and not self.store.has_session
+            else ""
+        )
         return (
             f"To go back, run {configure_hint(self._request.topic, target.SETTING, 'true')}, which makes the topic a"
-            " trial, and start the old job again. That job reads again what has arrived since it stopped."
+            f" trial.{edit} Then start the old job, which reads again what has arrived since it stopped."
         )
 
 

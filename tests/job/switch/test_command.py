@@ -98,14 +98,17 @@ def test_interrupted_switch_resumes_and_a_running_job_stops_it(spark, cli, table
     run(cli, "verify orders")
     assert "publishes to" in cli(f"{ADOPT} --trial").err
 
-    # The old job takes over again, and gains a column, before a second switch.
+    # The old job takes over again, and gains two columns, before a second switch.
     run_printed(cli, switched.out, "topic configure")
-    spark.sql(f"ALTER TABLE {table} ADD COLUMN agent STRING")
-    spark.sql(f"UPDATE {table} SET agent = 'old'")
+    spark.sql(f"ALTER TABLE {table} ADD COLUMNS (agent STRING, memo STRING)")
+    spark.sql(f"UPDATE {table} SET agent = 'old', memo = 'm'")
     deliver(4, "5,57,7,U")
     run(cli, ADOPT)
     rows = read_rows(spark, table)
-    assert (rows[1], rows[5]) == ((15, 5, "a", "old"), (57, 7, "b", "web"))
+    assert (rows[1], rows[5]) == ((15, 5, "a", "old", "m"), (57, 7, "b", "web", "m"))
+    Path("in/5.csv").write_text("id,qty,rev,op,agent\n5,58,8,U,\n")
+    run(cli, "run --all")
+    assert read_rows(spark, table)[5] == (58, 8, "b", None, "m")
 
 
 @pytest.mark.long
@@ -114,7 +117,7 @@ def test_table_without_the_ordering_column_needs_the_position(spark, cli, table)
     run(cli, f"{ADOPT} --dry-run")
     assert not Path("lake").exists()
     position = re.search("`(--starting-after [^`]+)`", cli(ADOPT).err)[1]
-    assert not Path("lakelog.toml").exists()
+    assert not Path("lakelog.toml").exists() and not Path("lake/orders").exists()
     run(cli, f"{ADOPT} {position}")
     assert read_version(spark, table) == 1
 
