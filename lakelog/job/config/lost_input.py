@@ -110,6 +110,8 @@ class LostInput:
                 f"Only the newest delivery of {_format_names(overwritten)} can be loaded again. To load the earlier"
                 " deliveries too, put them into the source before the next run."
             )
+        if missing and self._has_only_dumps:
+            yield "The table will have only the rows of the newest dump that the source has at the next run."
         if self._has_only_dumps or self._topic.log.rule.versioned:
             return
         lost = {entry.name for entry in self._missing}
@@ -136,6 +138,13 @@ class LostInput:
             else:
                 advice = f"To keep them in the table, run `{requeue}` after the replacement and before the next run."
             yield f"{problem} The replacement moves these records to the new topic's quarantine. {advice}"
+        direct = [load for load in self._appends.list_loads() if not (load.source or load.files or load.reverted)]
+        if direct and not self._is_mirror:
+            records = format_count(sum(load.records for load in direct), "record")
+            yield (
+                f"No source has what was appended directly or requeued: {records}. Where a source has the same key, its"
+                " row wins unless it has a lower version."
+            )
         if self._inherited:
             yield (
                 f"The quarantine keeps {format_count(self._inherited, 'record')} from an earlier replacement, which"
