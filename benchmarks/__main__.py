@@ -11,6 +11,7 @@ from benchmarks import (
     autocdc,
     backlog,
     continuous,
+    erasure,
     many_tables,
     merge,
     nested,
@@ -41,6 +42,7 @@ def main() -> None:
             "backlog",
             "wide",
             "nested",
+            "erasure",
             "continuous",
             "year",
             "replicate",
@@ -152,6 +154,9 @@ def main() -> None:
     if options.what in ("nested", "all"):
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(nested.main, options.repeats or 3).result()
+    if options.what in ("erasure", "all"):
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            pool.submit(erasure.main, options.rows, options.repeats or 3).result()
     if options.what in ("merge", "all"):
         sizes = [int(float(keys) * 1_000_000) for keys in options.keys.split(",")]
         merge.main(sizes, options.batches, contenders or list(merge.PARTS), options.work)

@@ -187,13 +187,21 @@ class _Append:
                 raise
         return self._parse_and_commit(now, fit=True)
 
+    def _rewrite_unerased(self, wider: TopicLog, request: Request, end: LogEnd, now: int) -> Request:
+        """Return the records that must be valid before columns are added. Old records of erased keys need not be."""
+        if self.options.dump is None:
+            # The stored rows do not have the new types yet.
+            rule = ErasureRule.read(self.context.log, end, self.context.properties)
+            request = rule.apply(request, self.options.token)
+        return self.rewrite(wider, request, end, now)
+
     def _parse_and_commit(self, now: int, *, fit: bool) -> Appended:
         context = self.context
         mapping = self.mapping
         options = self.options
         with translate_mapping_errors(mapping):
             parsed, captured = parse_and_evolve(
-                context, self.opened, mapping, options, self.captured, now, self.rewrite, fit=fit
+                context, self.opened, mapping, options, self.captured, now, self._rewrite_unerased, fit=fit
             )
             erasures = ErasureRule.read(context.log, captured.end, context.properties)
             if options.dump is None:

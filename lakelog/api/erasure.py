@@ -22,11 +22,14 @@ from lakelog.maintenance.erasure.receipt import RESTRICTED_REMEDY
 from lakelog.maintenance.erasure.targets import NOTHING_ERASED, KeyDigests
 from lakelog.maintenance.transfer import export_registry
 from lakelog.metadata.tail import LogEnd, read_log_end
+from lakelog.metadata.takeover import TAKEOVER
 from lakelog.model.hints import name_option, spell_command
+from lakelog.model.names import TableRef
 from lakelog.model.results import Erased
 from lakelog.model.retry import Attempts
 from lakelog.model.text import format_count
 from lakelog.model.warning import log_warning
+from lakelog.publishing.target import DEFAULT_NAME, is_same, locate
 from lakelog.snapshots import retention
 
 LOGGER = logging.getLogger("lakelog")
@@ -42,6 +45,7 @@ def erase_keys(context: TopicContext, key: Any, *, keys: Any, where: str | None,
     end = context.prepare_operation(dry_run=dry_run)
     matches = _choose_keys(context, [key] if key is not None else keys, where)
     result = _erase_listed(context, matches.keys, end, dry_run=dry_run)
+    _warn_of_trial(context)
     sources = filter(None, [*ledger.list_sources(context.log), end.tails[0].state.mirror])
     return replace(
         result,
@@ -49,6 +53,13 @@ def erase_keys(context: TopicContext, key: Any, *, keys: Any, where: str | None,
         spared=matches.spared,
         unread_input=[f"anything new in {source}" for source in sources],
     )
+
+
+def _warn_of_trial(context: TopicContext) -> None:
+    trial = TableRef.of(context.root, context.name, DEFAULT_NAME)
+    if TAKEOVER in context.properties and is_same(trial, locate(context.log)):
+        message = "%s publishes to %s. The erasure does not cover the table that it adopted: delete the rows there too."
+        log_warning(message, context.name, trial)
 
 
 def _choose_keys(context: TopicContext, keys: Any, where: str | None) -> Matches:

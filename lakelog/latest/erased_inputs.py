@@ -1,8 +1,8 @@
 """What a topic had consumed when a key was erased, so that the same input cannot bring the key back.
 
 Each input is a *name* with the position up to which it was read: a Kafka partition has an offset, a Delta table has a
-version, and a file is read whole. A file has several names, so that it is recognized after it was renamed, compressed,
-corrected or extended. Names are stored as short digests. Positions only grow, so each erasure stores only the
+version, and a file is read whole. A file is known by its content, even if it was renamed or compressed, and by its
+path, even if it was edited. Names are stored as short digests. Positions only grow, so each erasure stores only the
 positions that have advanced since the erasure before it.
 """
 
@@ -29,22 +29,23 @@ from lakelog.model.topic_log import TopicLog
 Positions = dict[str, int]
 # The end of a record's ``src`` in an append of several versions of a Delta table.
 TABLE_VERSION = re.compile(r"@v(\d+)$")
+# The name of the ledger entry for a read of a whole Delta table.
+WHOLE_TABLE = "-1"
 
 
 def _name(*parts: object) -> str:
     return hashlib.sha256("\n".join(map(str, parts)).encode()).hexdigest()[:16]
 
 
-def _name_file(source: str, entry: LedgerEntry) -> list[str]:
-    contents = [entry.content, *([entry.unpacked.digest] if entry.unpacked else [])]
-    return [_name(source, entry.key), *map(_name, contents)]
+def _name_content(entry: LedgerEntry) -> list[str]:
+    return [_name(entry.content), *([_name(entry.unpacked.digest)] if entry.unpacked else [])]
 
 
 def list_positions(source: str, entry: LedgerEntry) -> Positions:
     """Return what a ledger entry has consumed. A database or a streaming query has no position that it reads twice."""
     state = entry.more
     if not state:
-        return dict.fromkeys(_name_file(source, entry), 1)
+        return dict.fromkeys([_name(source, entry.name), *_name_content(entry)], 1)
     if "offsets" in state:  # a table in a database's change stream
         return {_name(source, f"{topic}-{partition}"): end for topic, partition, end in state["offsets"]}
     if isinstance(state.get("to"), int):  # a Delta table, by its id
@@ -145,7 +146,11 @@ class SourceInput:
         entries = self.token.entries if self.token else ()
         state = (entries[0].more or {}) if entries else {}
         if self.token is not None and not state:
-            return LONG_MAX if consumed.find_position(erasure, self._name_files(self.token, src)) else 0
+            files = self._find_files(self.token, src)
+            names = [name for file in files for name in _name_content(file)]
+            if self.token.compared == ledger.CORRECTION and not self.token.repeats_file:
+                names += [_name(self.source, file.name) for file in files]
+            return LONG_MAX if consumed.find_position(erasure, names) else 0
         if isinstance(state.get("to"), int):
             named = TABLE_VERSION.search(src)
             version = int(named[1]) if named else state["to"]
@@ -153,13 +158,23 @@ class SourceInput:
         partition = src if "offsets" in state else src.rpartition("-")[2]
         return consumed.find_position(erasure, [_name(self.source, partition)])
 
-    def _name_files(self, token: SourceToken, src: str) -> list[str]:
-        entries = token.entries
+    def may_repeat(self, src: str, consumed: Consumed, erasure: str) -> bool:
+        """Return whether a ``src`` may mix rows from before an erasure with new rows, in unknown places.
+
+        That holds for a whole table, for a file that has grown, and for a known path whose ledger entry was removed
+        by a restore or a replacement. The next file under a reused name is simply new.
+        """
+        token = self.token
+        if token is None or not token.entries:
+            return False
+        if token.entries[0].more:
+            return token.entries[0].name == WHOLE_TABLE
+        files = [file for file in self._find_files(token, src) if token.repeats_file or not file.revision]
+        return bool(consumed.find_position(erasure, [_name(self.source, file.name) for file in files]))
+
+    def _find_files(self, token: SourceToken, src: str) -> Sequence[LedgerEntry]:
+        """Return the file of a ``src``, or all parts of a dump."""
         path = self._files.find(src)
-        if path is not None and len(token.paths) == len(entries):
-            entries = (entries[token.paths.index(path)],)
-        names = [name for entry in entries for name in _name_file(self.source, entry)]
-        if token.repeats_file:
-            earlier = [replace(entry, revision=revision) for entry in entries for revision in range(entry.revision)]
-            names += [_name(self.source, entry.key) for entry in earlier]
-        return names
+        if path is None or len(token.paths) != len(token.entries):
+            return token.entries
+        return [token.entries[token.paths.index(path)]]

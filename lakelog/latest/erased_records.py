@@ -5,6 +5,8 @@ A source's record of an erased key is *old*, and stays out of the log and the qu
 - It comes from input that was consumed before the erasure (`erased_inputs`), however that input has returned.
 - Its version is not newer than the erased version (`erased_versions`).
 
+Some input mixes consumed and new rows, such as a whole table. There, only a newer version shows that a record is new.
+
 Any other record, and any direct append, brings the key back with a warning. A source's later delete of the key is
 stored without the deleted row, which such a delete often carries.
 """
@@ -14,7 +16,7 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import NOTHING_WRITTEN, Conflict
 from lakelog.ingest.request import Request
@@ -28,7 +30,8 @@ from lakelog.latest.known_keys import read_known_keys
 from lakelog.log.append_conditions import LOG_MOVED
 from lakelog.log.ledger import SourceToken
 from lakelog.metadata.tail import LogEnd
-from lakelog.model.results.erasure import BROUGHT_BACK, OLD_RECORDS
+from lakelog.model.config import LONG_MAX
+from lakelog.model.results.erasure import BROUGHT_BACK, DELETED_AGAIN, OLD_RECORDS
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import commit_cache, frames, tables
@@ -36,8 +39,24 @@ from lakelog.storage import commit_cache, frames, tables
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
 
-# For each erased key in each file or partition: where new input starts, the erased versions, and whether it is live.
-LIMIT_COLUMNS = "e_key STRING, e_src STRING, e_first_new BIGINT, e_versions STRING, e_is_live BOOLEAN"
+LIMIT_COLUMNS = "e_key STRING, e_src STRING, e_is_live BOOLEAN, e_first_new BIGINT, e_versions STRING, e_mixed BOOLEAN"
+
+
+class _Limit(NamedTuple):
+    """What decides on the records of one erased key in one file or partition. The fields are `LIMIT_COLUMNS`.
+
+    Attributes:
+        first_new: The first ``line`` that had not been consumed.
+        versions: The JSON list of the versions that a record must exceed.
+        is_mixed: A record without a version is old.
+    """
+
+    digest: str
+    src: str
+    is_live: bool
+    first_new: int = 0
+    versions: str = "[]"
+    is_mixed: bool = False
 
 
 @dataclass(frozen=True)
@@ -86,9 +105,18 @@ class ErasureRule:
             same = F.expr(f"e_key = {self._digest_sql} AND e_src = coalesce(src, '')")
             rows = frames.checkpoint_lazily(request.rows).join(F.broadcast(limits), same, "left")
             is_old = self._select_is_old()
-            is_back = ~is_old & F.expr("NOT e_is_live AND problem IS NULL") & ~_select_is_delete()
-            counts = frames.sum_columns(rows, old=is_old.cast("int"), back=is_back.cast("int"))
-        warnings = {OLD_RECORDS: counts["old"], BROUGHT_BACK: counts["back"]}
+            is_stored = ~is_old & F.expr("NOT e_is_live AND problem IS NULL")
+            counts = frames.sum_columns(
+                rows,
+                old=is_old.cast("int"),
+                back=(is_stored & ~_select_is_delete()).cast("int"),
+                deletes=(is_stored & _select_is_delete()).cast("int"),
+            )
+        warnings = {
+            OLD_RECORDS: counts["old"],
+            BROUGHT_BACK: counts["back"],
+            DELETED_AGAIN: counts["deletes"] if source else 0,
+        }
         request = replace(
             request, warnings={**request.warnings, **{text: count for text, count in warnings.items() if count}}
         )
@@ -120,16 +148,20 @@ class ErasureRule:
         live = known.filter("NOT tombstone").selectExpr(f"{self._digest_sql} AS digest")
         return {row["digest"] for row in self._filter_digests(live, digests).collect()}
 
-    def _list_limits(self, found: Sequence[Row], source: SourceInput | None, is_dump: bool) -> list[tuple[Any, ...]]:
-        """Return the `LIMIT_COLUMNS` for the result of `_find_erased_keys`."""
+    def _list_limits(self, found: Sequence[Row], source: SourceInput | None, is_dump: bool) -> list[_Limit]:
+        """Return the limits for the result of `_find_erased_keys`."""
         log = self.log
         live = self._find_live({row["own"] for row in found})
         if source is None:
-            return [(row["own"], row["src"], 0, "[]", row["own"] in live) for row in found]
+            return [_Limit(row["own"], row["src"], row["own"] in live) for row in found]
         notes = erased.read_notes(log, erased.LIMITS, erased_keys.list_lineage(log, self.properties))
         consumed = Consumed([*notes, *reconstruct_limits(log, self.end, notes)])
         # Versions under another ordering rule do not compare.
-        versions = {note.id: note.content["versions"] for note in notes if note.content.get("rule") == str(log.rule)}
+        comparable = {note.id: note.content for note in notes if note.content.get("rule") == str(log.rule)}
+
+        def get_version(erasure: Erasure, kind: str) -> Any:
+            return comparable.get(erasure.id, {}).get(kind, {}).get(erasure.digest)
+
         by_digest: dict[str, list[Erasure]] = {}
         for erasure in self.erasures:
             by_digest.setdefault(erasure.digest, []).append(erasure)
@@ -137,16 +169,27 @@ class ErasureRule:
         for own, src, digests in found:
             # A copy from before an ancestor's erasure still has the key, and must go on following its source.
             erasures = [item for digest in digests if digest == own or own not in live for item in by_digest[digest]]
-            if erasures:
-                first_new = max(source.find_first_new_line(src, consumed, item.id) for item in erasures)
-                last = [] if is_dump else [versions.get(item.id, {}).get(item.digest) for item in erasures]
-                limits.append((own, src, first_new, json.dumps(list(filter(None, last))), own in live))
+            if not erasures:
+                continue
+            first_new = max(source.find_first_new_line(src, consumed, item.id) for item in erasures)
+            compared = [] if is_dump else erasures
+            last = [get_version(item, "versions") for item in compared]
+            seen = [
+                get_version(item, "seen") or get_version(item, "versions")
+                for item in compared
+                if source.may_repeat(src, consumed, item.id)
+            ]
+            if not all(seen):
+                first_new = LONG_MAX
+            versions = json.dumps(list(filter(None, [*last, *seen])))
+            limits.append(_Limit(own, src, own in live, first_new, versions, is_mixed=bool(seen)))
         return limits
 
     def _select_is_old(self) -> Column:
         version = self.log.rule.version()
         erased_versions = F.from_json("e_versions", "array<array<string>>")
         is_not_newer = F.exists(erased_versions, lambda texts: version <= parse_version(self.log, texts))
+        is_not_newer |= F.col("e_mixed") & version.isNull()
         # A key that was appended again with a low version can still be deleted.
         is_not_newer &= ~(F.col("e_is_live") & _select_is_delete())
         is_old = F.expr("coalesce(line, 0) < e_first_new") | is_not_newer
@@ -162,7 +205,7 @@ class ErasureRule:
             (value[field.name] if field.name in log.rule.columns else F.lit(None).cast(field.dataType)).alias(
                 field.name
             )
-            for field in getattr(log.types.value, "fields", ())
+            for field in getattr(rows.schema["value"].dataType, "fields", ())
         ]
         emptied = F.struct(*fields) if log.rule.columns else F.lit(None)
         is_emptied = F.expr("NOT e_is_live AND tombstone AND value IS NOT NULL")

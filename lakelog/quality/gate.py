@@ -116,7 +116,7 @@ class AppendGate:
         if self.requeue:
             self._skip(input_values.list_rules_on_written_times(self.suite, self.log.types))
             return source
-        self._hides_input = masking.hides_input(mapping)
+        self._hides_input = masking.hides_input(self.log, mapping)
         written = self.suite if self._input is None else self._input.suite
         self._input = input_values.tap_input(self.log, written, source, mapping)
         return self._input.source

@@ -25,11 +25,13 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
 # The end of a problem's reason, which quotes the input.
-QUOTED_INPUT = r"(?s),? (but is|got) .*"
+QUOTED_INPUT = r"(?s)(,? but is|,? got|(?<=cannot be read):) .*"
 
 
-def hides_input(mapping: RowMapping) -> bool:
-    """Return whether a mapping may keep some of the input from the topic. Renaming columns hides nothing."""
+def hides_input(log: TopicLog, mapping: RowMapping) -> bool:
+    """Return whether a topic may leave out or transform some of its input. Renaming columns hides nothing."""
+    if log.config.text("unknown.columns") == "ignore" and log.config.text(QUARANTINE_RAW) == "mapped":
+        return True
     return not mapping.keeps_all_columns or bool(mapping.excluded or mapping.computed)
 
 

@@ -161,6 +161,9 @@ def test_redaction_keeps_counts_and_retryable_errors() -> None:
     assert left["steps"][0]["report"]["findings"] == [{**finding, "observed": "", "keys": ["bob"]}, counted]
     assert left["error"] == {**error, "message": redaction.REMOVED, "keys": []}
     assert left["counts"] == reported["counts"]
+    warned = {"warnings": ["'ann '"], "batches": [{"warnings": {"'ann '": 1, "rule": 2}, "failed_rules": ["rule"]}]}
+    quiet = redaction.redact_report(json.dumps(warned), lambda text: False)
+    assert "ann" not in quiet and '"rule": 2' in quiet and redaction.redact_report(quiet, lambda text: False) is None
     conflict = {"error": {"error": "CONFLICT", "message": "people: commit conflict.", "retry": True}}
     assert redaction.redact_report(json.dumps(conflict), lambda text: True) is None
     assert redaction.redact_report(json.dumps(left), lambda text: text == "ann") is None, "redaction is idempotent"

@@ -1,10 +1,12 @@
 """An erased key returns only by an append, even if a source still has it."""
 
+import contextlib
+
 import pytest
 
 from lakelog import Lake, LakelogWarning
 from lakelog.latest.erased_keys import LEFT_OUT
-from lakelog.model.results.erasure import BROUGHT_BACK
+from lakelog.model.results.erasure import BROUGHT_BACK, OLD_RECORDS
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource
 from tests.job import catalogs
@@ -56,9 +58,10 @@ def test_full_reads_of_a_delta_table_leave_the_key_out(lake, tmp_path, feed):
     for email in ("first", "reloaded"):
         rows = lake.spark.createDataFrame([(1, email), (2, email)], "id INT, email STRING")
         rows.write.format("delta").option("delta.enableChangeDataFeed", feed).mode("overwrite").save(path)
-        with pytest.warns(LakelogWarning, match="members lacks 1 erased key"):
+        is_first = email == "first"
+        with contextlib.nullcontext() if is_first else pytest.warns(LakelogWarning, match="members lacks 1 erased key"):
             (taken,) = append_from(topic, [TableSource(path, reload_without_feed=True)])
-        assert taken.records == 1
+        assert (taken.records, OLD_RECORDS in taken.batches[0].warnings) == (1, is_first)
         assert read_rows(topic) == [(2, email)]
 
 

@@ -115,12 +115,9 @@ def test_an_earlier_release_and_a_copy_keep_table_versions_out(lake, clock, tmp_
     clock.tick(1)
     topic.restore(version)
     commit((2, "new"))
-    for target in (topic, None):
-        target = target or lake.copy_topic("people", "copy")
-        append_from(target, [source])
-        assert sorted(row["value"]["email"] for row in target.read().collect()) == ["new", "one", "three"]
-        if target is topic:
-            topic.restore(version)
+    copy = lake.copy_topic("people", "copy")
+    append_from(copy, [source])
+    assert sorted(row["value"]["email"] for row in copy.read().collect()) == ["new", "one", "three"]
 
 
 @pytest.mark.long
@@ -148,21 +145,20 @@ SHARE = LedgerEntry("range 1", 0, "", more={"offsets": [["db", 1, 5]]})
 
 
 @pytest.mark.parametrize(
-    ("entry", "src", "repeats_file", "first_new"),
+    ("entry", "src", "compared", "first_new"),
     [
-        (LedgerEntry("renamed.csv", 1, "content"), "", False, LONG_MAX),
-        (LedgerEntry("d1.csv.gz", 1, "zipped", unpacked=Unpacked(1, "content")), "", False, LONG_MAX),
-        (LedgerEntry("d1.csv", 1, "corrected"), "", False, LONG_MAX),
-        (LedgerEntry("d1.csv", 2, "grown", revision=1), "", True, LONG_MAX),
-        (LedgerEntry("d1.csv", 1, "overwritten", revision=1), "", False, 0),
-        (RANGE, "my-topic-0", False, 7),
-        (RANGE, "my-topic-1", False, 0),
-        (VERSIONS, "", False, LONG_MAX),
-        (VERSIONS, "events@v4", False, 0),
-        (SHARE, "db-1", False, 5),
+        (LedgerEntry("renamed.csv", 1, "content"), "", "", LONG_MAX),
+        (LedgerEntry("d1.csv.gz", 1, "zipped", unpacked=Unpacked(1, "content")), "", "", LONG_MAX),
+        (LedgerEntry("d1.csv", 1, "corrected", revision=1), "", "correction", LONG_MAX),
+        (LedgerEntry("d1.csv", 1, "overwritten", revision=1), "", "", 0),
+        (RANGE, "my-topic-0", "", 7),
+        (RANGE, "my-topic-1", "", 0),
+        (VERSIONS, "", "", LONG_MAX),
+        (VERSIONS, "events@v4", "", 0),
+        (SHARE, "db-1", "", 5),
     ],
 )
-def test_input_is_recognized_by_later_erasures_only(entry, src, repeats_file, first_new):
+def test_input_is_recognized_by_later_erasures_only(entry, src, compared, first_new):
     positions = {
         name: end for item in (FILE, RANGE, VERSIONS, SHARE) for name, end in list_positions("s", item).items()
     }
@@ -171,8 +167,39 @@ def test_input_is_recognized_by_later_erasures_only(entry, src, repeats_file, fi
         Note("u", erased.LIMITS, name, {"number": number, "positions": stored[name]}, 0)
         for number, name in enumerate(stored)
     )
-    source = SourceInput("s", SourceToken("t", "s", (entry,), repeats_file=repeats_file))
+    source = SourceInput("s", SourceToken("t", "s", (entry,), compared=compared))
     assert [source.find_first_new_line(src, consumed, name) for name in stored] == [0, first_new, first_new]
+
+
+@pytest.mark.parametrize(
+    ("entry", "has_grown", "is_mixed"),
+    [
+        (LedgerEntry("d1.csv", 2, "grown", revision=1), True, True),
+        (LedgerEntry("d1.csv", 1, "edited before a replacement"), False, True),
+        (LedgerEntry("d1.csv", 1, "next under this name", revision=1), False, False),
+        (LedgerEntry("d2.csv", 1, "new"), False, False),
+        (VERSIONS, False, False),
+    ],
+)
+def test_input_that_mixes_old_and_new_rows(entry, has_grown, is_mixed):
+    consumed = Consumed([Note("u", erased.LIMITS, "id", {"number": 0, "positions": list_positions("s", FILE)}, 0)])
+    source = SourceInput("s", SourceToken("t", "s", (entry,), repeats_file=has_grown))
+    assert source.may_repeat("", consumed, "id") == is_mixed
+
+
+@pytest.mark.long
+def test_versions_decide_in_a_whole_table_that_adds_a_column(lake, tmp_path):
+    value = "email STRING, rev INT"
+    topic = lake.create_topic("people", key="id INT", value=value, order_by="rev", config={"unknown.columns": "add"})
+    topic.append([{"id": 2, "email": "secret", "rev": 1}])
+    topic.revert(topic.append([{"id": 2, "email": "secret", "rev": 2}]))
+    topic.erase(2)
+    events = [(2, "secret", 1), (2, "secret", 2), (2, "secret", None), (2, "new", 3)]
+    rows = lake.spark.createDataFrame(events, f"id INT, {value}").selectExpr("*", "1 AS extra")
+    rows.write.format("delta").save(str(tmp_path / "events"))
+    (taken,) = append_from(topic, [TableSource(str(tmp_path / "events"))])
+    assert taken.batches[0].warnings[OLD_RECORDS] == 3
+    assert [tuple(row["value"]) for row in topic.read().collect()] == [("new", 3, 1)]
 
 
 def test_the_native_writer_computes_the_same_digests(spark):

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import reduce
 
 from lakelog.latest import erased
-from lakelog.maintenance.erasure import erase, published, receipt
+from lakelog.maintenance.erasure import erase, published, receipt, redaction
 from lakelog.maintenance.erasure.occurrences import list_data_tables
 from lakelog.maintenance.erasure.progress import Unfinished, read_unfinished, record_check
 from lakelog.maintenance.erasure.targets import KeyDigests
@@ -55,6 +55,9 @@ def _search(log: TopicLog, erasures: Sequence[Unfinished], *, is_purged: bool, n
         erased.record_purge(owner, purged, "", now=now)
     digests = frozenset(digest for erasure in erasures for digest in erasure.digests)
     quoted = frozenset(text for note in requests for text in KeyDigests.load(owner, note.content).quoted)
+    if len(requests) < len(erasures) and any(erasure.checked_at is None for erasure in erasures):
+        # Earlier releases left the warnings in run reports.
+        redaction.redact(log, quoted)
     # The new rows of a key that has come back would match forever, and another topic's digests never match.
     absent = digests - _find_present(log, KeyDigests(digests)) if owner.uuid == log.uuid else frozenset()
     at = max(erasure.at for erasure in erasures)

@@ -14,9 +14,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.latest.erased import hash_key_text
+from lakelog.latest.erased_keys import LEFT_OUT
 from lakelog.metadata import verdicts
 from lakelog.model.names import TableRef
 from lakelog.model.records import as_datetime
+from lakelog.model.results.erasure import BROUGHT_BACK, DELETED_AGAIN, OLD_RECORDS
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
@@ -36,6 +38,8 @@ COUNTS_ONLY = re.compile(
     r"|[\d,]+ duplicate groups?|the query returns [\d,]+ rows?"
 )
 METRIC_CHECK = "expect_figure_to_be_between"
+# The warnings that an erasure itself causes. Any other may quote a record.
+KEPT_WARNINGS = (OLD_RECORDS, BROUGHT_BACK, DELETED_AGAIN, LEFT_OUT)
 # Error fields that describe individual records.
 RECORD_FIELDS = ("problems", "key")
 
@@ -178,6 +182,12 @@ def _redact_node(node: Any, is_quoted: Callable[[str], bool]) -> Any:
         redacted["keys"] = [key for key in redacted["keys"] if not (isinstance(key, str) and is_quoted(key))]
     if isinstance(redacted.get("observed"), str) and may_contain_records(redacted["observed"], redacted.get("type")):
         redacted["observed"] = ""
+    warnings = redacted.get("warnings")
+    if isinstance(warnings, dict):
+        kept = {*KEPT_WARNINGS, *redacted.get("failed_rules", ())}
+        redacted["warnings"] = {text if text in kept else REMOVED: count for text, count in warnings.items()}
+    elif isinstance(warnings, list) and warnings:
+        redacted["warnings"] = [REMOVED]
     # Retryable errors mention only writers and tables.
     if "error" in redacted and isinstance(redacted.get("message"), str) and not redacted.get("retry"):
         redacted |= {"message": REMOVED, **{name: None for name in RECORD_FIELDS if name in redacted}}

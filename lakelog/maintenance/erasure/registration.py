@@ -44,6 +44,7 @@ def register(log: TopicLog, target: KeyDigests, end: LogEnd, intent: Intent) -> 
             "is_reloading": intent.arguments.get("is_reloading", False),
             "rule": str(log.rule),
             "versions": {key["digest"]: key["version"] for key in keys if key["version"] is not None},
+            "seen": {key["digest"]: key["seen"] for key in keys if key["seen"] != key["version"]},
         },
     }
     erasures = [Erasure(log.uuid, intent.id, digest, end.epoch, end.ends(), at) for digest in sorted(target.digests)]
@@ -52,24 +53,30 @@ def register(log: TopicLog, target: KeyDigests, end: LogEnd, intent: Intent) -> 
 
 
 def _summarize_keys(log: TopicLog, target: KeyDigests, end: LogEnd) -> list[Row]:
-    """Return each key's ``digest``, its highest ``version``, and the ``places`` that its records have or had."""
+    """Return each key's ``digest``, its highest ``version``, and the ``places`` that its records have or had.
+
+    ``seen`` is the highest version including the reverted and rejected records, whose version may be what was wrong.
+    """
     version = log.rule.version_sql()
     records = history.read_pinned(log.spark, log.table, end.version).filter(IS_KEYED_RECORD)
     rows = records.selectExpr("key", f"{version} AS version", "batch", "`partition`", "`offset`")
     if not read_progress(log).empty:
         stored = fresh.plan_pinned_query(log, fresh.build_stored_sql(log, None))
         rows = rows.unionAll(stored.selectExpr("key", "version", "string(NULL)", "`partition`", "`offset`"))
+    rows = rows.selectExpr("*", "version AS seen")
     if quarantine.exists(log):
-        # An undo returns these records to their offsets. The version of a reverted record may be what was wrong.
-        removed = quarantine.read_rows(log).filter("`offset` IS NOT NULL")
+        # An undo returns the records of a restore or revert to their offsets.
+        removed = quarantine.read_rows(log)
         trusted = f"if(reason = '{quarantine.RESTORED}', {version}, NULL)"
-        rows = rows.unionAll(removed.selectExpr("key", trusted, "`load`", "`partition`", "`offset`"))
+        rows = rows.unionAll(removed.selectExpr("key", trusted, "`load`", "`partition`", "`offset`", version))
     digest = F.expr(erased.build_key_digest_sql(log.uuid, log.types.key)).alias("digest")
-    place = F.when(F.col("batch").isNotNull(), F.struct("batch", "partition", "offset"))
+    place = F.when(F.expr("batch IS NOT NULL AND `offset` IS NOT NULL"), F.struct("batch", "partition", "offset"))
     keys = rows.filter(target.build_match_sql(log)).groupBy(digest)
     with tables.translate_errors(log.name):
         return keys.agg(
-            format_version(log, F.max("version")).alias("version"), F.collect_set(place).alias("places")
+            format_version(log, F.max("version")).alias("version"),
+            format_version(log, F.max("seen")).alias("seen"),
+            F.collect_set(place).alias("places"),
         ).collect()
 
 

@@ -18,6 +18,7 @@ from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.staging.numbering import SLICE, GroupCount, Slices
 from lakelog.ingest.staging.spark import assign_partition
 from lakelog.latest import adopted_keys, evolution, fresh
+from lakelog.latest.erased_inputs import save_reconstructed_limits
 from lakelog.latest.erased_keys import build_ancestry
 from lakelog.latest.fresh import TopicState
 from lakelog.latest.history import find_removed_ranges
@@ -118,6 +119,7 @@ def copy_log(
     renames = {
         before: after for before, after in reshaping.trace_renames(old).items() if before in keys and before != after
     }
+    save_reconstructed_limits(old, state.end)
     identity |= build_ancestry(old.uuid, table_properties.read(old.spark, old.table) or {}, renames)
     bronze.create(
         new.spark,

@@ -14,6 +14,7 @@ from lakelog.model.text import format_count
 UNKNOWN_KEY = "UNKNOWN_KEY"
 # Keys of an append's ``warnings``.
 OLD_RECORDS = "Records of erased keys were left out, because they are not newer than the erasure."
+DELETED_AGAIN = "New deletes store erased keys again. If the keys themselves are personal data, erase them again."
 BROUGHT_BACK = (
     "New records bring erased keys back. If that is not intended, remove the keys from the source and erase again."
 )

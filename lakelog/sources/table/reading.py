@@ -68,7 +68,7 @@ class VersionReader:
         with contextlib.ExitStack() as settings:
             try:
                 if self.position.is_whole_read(first):
-                    records = Records(self._drop_erased(self._read_table(first)), versions)
+                    records = Records(self._read_table(first), versions)
                 elif self.position.is_plain_append(first):
                     rows = read_appends(self.topic.spark, self.source.ref, self.position, versions, settings)
                     records = Records(rows, versions)
