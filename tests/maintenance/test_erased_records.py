@@ -129,8 +129,8 @@ def test_an_erasure_during_a_load_applies_to_it(lake, tmp_path, monkeypatch):
         order_by="rev,email",
         config={"quality.on.failure": "quarantine"},
     )
-    topic.append([{"id": 2, "email": "secret", "rev": "2026-05-06T10:00:00.000002Z", "op": 1}])
-    late = "2026-05-06T10:00:00.000001Z"
+    topic.append([{"id": 2, "email": "secret", "rev": "2020-05-06T10:00:00.000002Z", "op": 1}])
+    late = "2020-05-06T10:00:00.000001Z"
     deliver(tmp_path / "in", "d1.csv", f"2,secret,{late},1", f"2,secret,{late},invalid", f"1,one,{late},1")
     run_before_first_call(monkeypatch, log_append, "admit_and_commit", lambda: lake.topic("people").erase(2))
     (taken,) = append_from(topic, [DirectorySource(str(tmp_path / "in"))])
