@@ -54,7 +54,7 @@ ENCODED_TYPES = {
 
 def convert_schema(schema: Schema, declared: Shape = None, logical_types: Mapping[str, str] = LOGICAL_TYPES) -> Shape:
     """Return the type of a Connect schema. ``declared`` resolves what the schema leaves open."""
-    name = schema.get("name")
+    name = schema.get("name", "")
     if name == VARIABLE_DECIMAL and str(declared).startswith("decimal"):
         return declared
     if name in logical_types:
