@@ -34,7 +34,7 @@ from lakelog.storage.error_conditions import has_condition
 from lakelog.storage.errors import summarize_error
 
 if TYPE_CHECKING:
-    from pyspark.sql import Column, DataFrame
+    from pyspark.sql import Column, DataFrame, Row
     from pyspark.sql.types import StructField
 
 __all__ = ["ERASED", "MISTAKE", "NOT_LOADED", "PENDING", "UNEXPLAINED", "Differences", "classify_differences"]
@@ -221,15 +221,20 @@ def _is_passed(record: str, applied: Applied) -> Column:
 
 
 def _may_have_manual_deletes(log: TopicLog, table: TableRef, since_ms: int) -> bool:
-    """Return whether anything but a MERGE may have removed rows since a time, also in expired history."""
+    """Return whether anything but an upsert may have removed rows since a time, also in expired history."""
     with tables.translate_errors(table):
         history = log.spark.sql(f"DESCRIBE HISTORY {table.sql()}")
-        commits = history.selectExpr("version", "operation", "unix_millis(timestamp) AS ms").collect()
+        commits = history.selectExpr("*", "unix_millis(timestamp) AS ms").collect()
     later = [commit for commit in commits if commit["version"] and commit["ms"] >= since_ms]
-    removals = [
-        commit for commit in later if commit["operation"] not in ("MERGE", "UPDATE") and not preserves_data(commit)
-    ]
-    return bool(removals) or len(later) == len(commits)
+    return any(map(_may_be_manual_delete, later)) or len(later) == len(commits)
+
+
+def _may_be_manual_delete(commit: Row) -> bool:
+    parameters = commit["operationParameters"] or {}
+    if commit["operation"] == "MERGE":
+        # A list of deletion requests is often applied with a MERGE that has no insert clause.
+        return bool(parameters.get("notMatchedPredicates", "[]") == "[]")
+    return not (commit["operation"] == "UPDATE" or parameters.get("mode") == "Append" or preserves_data(commit))
 
 
 def _add_causes(

@@ -18,7 +18,7 @@ from lakelog.sources.files.listing import File
 from lakelog.sources.table.appends import VERSION
 from lakelog.sources.table.commits import get_metric
 from lakelog.sources.table.position import NO_VERSION, TablePosition
-from lakelog.sources.table.settings import TableSettings
+from lakelog.sources.table.settings import IGNORE, TableSettings
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession
@@ -88,14 +88,16 @@ def name_versions(
 ) -> DataFrame:
     """Give each row its version as its file. Rows of several versions must have the column `VERSION`.
 
-    A delete often repeats the value that its row had in the ``ordering`` columns. To win that tie, it goes into the
-    second block of its version.
+    In a table of events, a delete often repeats its row's value in the ``ordering`` columns. To win that tie, it goes
+    into the second block of its version.
     """
     name = F.lit(source.name_version(versions[0]))
     if len(versions) > 1:
         rank = F.format_string(RANK_FORMAT, F.col(VERSION) - versions[0])
         name = F.concat(rank, F.lit(source.version_prefix), F.col(VERSION).cast("string"))
-    is_last = _select_ordered_deletes(rows, source.mapping.delete_when, ordering)
+    is_last = None
+    if source.removed_rows == IGNORE:
+        is_last = _select_ordered_deletes(rows, source.mapping.delete_when, ordering)
     block = F.lit(0) if is_last is None else F.when(is_last, 1).otherwise(0)
     rows = rows.withColumns({SRC: name, BLOCK: block, UNORDERED: F.lit(True)})
     if len(versions) > 1 or is_last is not None:

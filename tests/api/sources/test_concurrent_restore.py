@@ -52,6 +52,8 @@ def test_table_versions_are_reread_after_restore(
 ) -> None:
     topic, raw = lake.create_topic("orders", key="STRING", value="STRING"), str(tmp_path / "raw")
     other, source = Lake(spark, lake.root, clock=lake.clock).topic("orders"), TableSource(raw)
+    # The restore has to come between two appends of one call.
+    monkeypatch.setattr("lakelog.sources.table.sharing.MAX_NAMED_FILES", 1)
     add(spark, raw, "v0")
     append_from(topic, [source])
     topic.merge()

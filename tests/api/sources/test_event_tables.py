@@ -103,7 +103,9 @@ def test_different_rows_of_a_key_need_an_ordering_column(lake, tmp_path):
 
 def test_a_delete_wins_a_tie_only_within_its_version(lake, tmp_path):
     topic = lake.create_topic("t", key="id BIGINT", value="rev BIGINT", config=ORDERED)
-    source = TableSource(str(tmp_path / "raw"), starting_version=0, mapping=RowMapping(delete_when="op = 'D'"))
+    source = TableSource(
+        str(tmp_path / "raw"), starting_version=0, removed_rows="ignore", mapping=RowMapping(delete_when="op = 'D'")
+    )
     for keys, operations in (([1, 1], "DU"), ([2, 2, 3], "DUD"), ([3], "I")):
         rows = pyarrow.table({"id": keys, "rev": [3] * len(keys), "op": list(operations)})
         write_deltalake(source.table, rows, mode="append")
