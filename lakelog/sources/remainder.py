@@ -18,11 +18,13 @@ class Remainder(NamedTuple):
         has_all_rows: A first load gives the whole current table, so the source's earlier loads are not needed.
         files: Each `File` that a first load would read, or None if the source has no files.
         reverted_files: The ledger entries of the reverted files among ``files``.
-        read_records: Returns the records of a first load, with ``key``, ``value`` and ``tombstone`` in the topic's
+        read_records: Returns the records of a first load, as the rows of a `Request` in the topic's
             types. It raises a `LakelogError` if the source cannot be read in these types.
+        warnings: What else the user should know before starting over.
     """
 
     has_all_rows: bool = False
     files: Sequence[Any] | None = None
     reverted_files: Sequence[LedgerEntry] = ()
     read_records: Callable[[], DataFrame] | None = None
+    warnings: Sequence[str] = ()

@@ -53,6 +53,7 @@ class LostInput:
         self._inherited = replaced_rows.count_inherited(topic.log)
         self._rows: LostRows | None = None
         self.warnings = [*self._describe_files(), *self._describe_reverts()]
+        self.warnings += [warning for _, remainder in self._remainders for warning in remainder.warnings]
         try:
             self._rows = self._find_rows()
         except LakelogError as error:
@@ -147,8 +148,8 @@ class LostInput:
             )
         if self._inherited:
             yield (
-                f"The quarantine keeps {format_count(self._inherited, 'record')} from an earlier replacement, which"
-                f" `{requeue}` appends."
+                f"The quarantine keeps {format_count(self._inherited, 'record')} from an earlier replacement."
+                f" `{requeue}` appends those that fit the topic's types."
             )
 
     def _describe_reverts(self) -> Iterator[str]:

@@ -123,13 +123,15 @@ def find_lost_rows(log: TopicLog, gaps: Sequence[Gap], remainders: Sequence[tupl
 
 
 def _exclude_delivered(log: TopicLog, rows: DataFrame, records: DataFrame) -> DataFrame:
-    """Leave out the rows whose key has a record. With ordering columns, a late record does not count."""
+    """Leave out the rows whose key has a valid record. With ordering columns, a late record does not count."""
     columns = [F.col("key").alias("source_key")]
     condition = "key = source_key"
     if log.rule.columns:
         columns.append(log.rule.version().alias("source_version"))
-        condition += " AND coalesce(source_version >= version, true)"
-    return rows.join(records.select(*columns), F.expr(condition), "left_anti")
+        is_delete = F.coalesce("tombstone", F.lit(False)) | F.col("value").isNull()
+        columns.append((is_delete & log.rule.version().isNull() & F.lit(log.rule.barriers)).alias("is_barrier"))
+        condition += " AND (is_barrier OR version IS NULL OR source_version >= version)"
+    return rows.join(records.filter("problem IS NULL").select(*columns), F.expr(condition), "left_anti")
 
 
 def _count(log: TopicLog, rows: DataFrame, *, is_exact: bool) -> LostRows:

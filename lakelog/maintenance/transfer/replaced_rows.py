@@ -45,8 +45,8 @@ def spell_requeue(topic: str) -> str:
 
 def count_inherited(log: TopicLog) -> int:
     """Count the rows and deletes from an earlier replacement that were neither requeued nor dropped."""
-    query = "SELECT count(*) AS records FROM t WHERE source = :source AND reason = :reason AND outcome IS NULL"
-    rows = select_if_exists(log.spark, log.quarantine, query, source=INHERITED, reason=REPLACED)
+    query = "SELECT count(*) AS records FROM t WHERE source = :source AND outcome IS NULL"
+    rows = select_if_exists(log.spark, log.quarantine, query, source=INHERITED)
     return sum(row["records"] for row in rows)
 
 
@@ -64,12 +64,18 @@ def take_over(log: TopicLog) -> None:
     """Make the replaced topic's quarantine table the quarantine of ``log``, unless that has happened."""
     if table_properties.read(log.spark, log.quarantine) is None or quarantine.exists(log):
         return
-    stored = tables.read(log.spark, log.quarantine).filter(f"reason = '{REPLACED}' AND outcome IS NULL")
+    stored = tables.read(log.spark, log.quarantine).filter(
+        f"source IN ('{OUTGOING}', '{INHERITED}') AND outcome IS NULL"
+    )
     old = replace(log, types=Types(stored.schema["key"].dataType, stored.schema["value"].dataType))
     original = F.col(reshape.ORIGINAL)
     is_unfit = F.col("problem").isNotNull()
+    # A row that did not fit after an earlier replacement has only its raw text, and still waits for a correction.
+    earlier_problem = F.when(original["raw"].isNotNull(), original["reason"])
+    text = F.to_json(F.struct(original["key"].alias("key"), original["value"].alias("value")))
+    rows = _convert(old, log, stored).withColumn("problem", F.coalesce(earlier_problem, "problem"))
     # A delete that does not fit the new key or order protects nothing.
-    rows = _convert(old, log, stored).filter(~(is_unfit & original["tombstone"]))
+    rows = rows.filter(~(is_unfit & original["tombstone"]))
     keeps_partition = F.lit(old.types.key == log.types.key) & (original["partition"] < log.partitions)
     columns = {
         "partition": F.when(keeps_partition, original["partition"]).otherwise(assign_partition(log, F.col("key"))),
@@ -84,7 +90,7 @@ def take_over(log: TopicLog) -> None:
         "source": F.lit(INHERITED),
         "reason": F.when(is_unfit, F.regexp_replace("problem", "\t", ": ")).otherwise(REPLACED),
         "rules": F.when(is_unfit, F.array(F.lit(INVALID))),
-        "raw": F.when(is_unfit, F.to_json(F.struct(original["key"].alias("key"), original["value"].alias("value")))),
+        "raw": F.when(is_unfit, F.coalesce(original["raw"], text)),
     }
     with tables.translate_errors(log.quarantine):
         converted = frames.checkpoint_lazily(rows.select(*(column.alias(name) for name, column in columns.items())))
@@ -93,7 +99,7 @@ def take_over(log: TopicLog) -> None:
     if unfit:
         listing = spell_command("quarantine list", log.name, source=INHERITED, rule=INVALID)
         warn(
-            f"{log.name}: the new types do not fit {format_count(unfit, 'row')} of the replaced topic. Such a row stays"
+            f"{log.name}: {format_count(unfit, 'row')} of a replaced topic did not fit the new types. Such a row stays"
             f" in the quarantine until you requeue it with a correction. See `{listing}`."
         )
 

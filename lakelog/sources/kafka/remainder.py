@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.api.topic import Topic
@@ -23,10 +22,10 @@ if TYPE_CHECKING:
 
 
 def read_remaining_records(topic: Topic, source: KafkaSettings) -> DataFrame:
-    """Decode the messages that a first load would read. Messages that ``where`` excludes count as still there."""
+    """Decode the messages that a first load would read."""
     connection = reader.Connection.of(source)
     decoding = Decoding.of(source.decode, f"{source}: decode")
-    mapping = replace(source.mapping, where=None)
+    mapping = source.mapping
     ends = reader.fetch_end_offsets(topic.spark, connection)
     spans = {(source.topic, index): (reader.EARLIEST, end) for index, end in ends.items()}
     with reader.translate_errors(connection), translate_mapping_errors(mapping):

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.errors import NotFound
 from lakelog.ingest.inputs.mapping import apply_mapping
 from lakelog.ingest.inputs.opening import FileOptions, open_input
+from lakelog.log.loads import Appends
 from lakelog.log.stored_rows import LedgerRow
+from lakelog.model.hints import locate_source_option
 from lakelog.snapshots.removed_inputs import Directories
+from lakelog.sources.remainder import Remainder
 from lakelog.sources.table.added_files import list_added_files
 from lakelog.sources.table.commits import changes_rows, is_append, needs_load
 from lakelog.sources.table.position import EXTRA_HISTORY
@@ -24,9 +26,34 @@ if TYPE_CHECKING:
     from lakelog.api.topic import Topic
 
 
-def read_remaining_records(topic: Topic, source: TableSettings) -> DataFrame:
-    """Return the table's rows as records. Rows that ``where`` excludes count as still there."""
-    mapping = replace(source.mapping, where=None)
+def find_table_remainder(topic: Topic, source: TableSettings) -> Remainder:
+    """Offer the table's rows. Only a table of events can lose a row without deleting its key."""
+    warnings = []
+    if source.starting_version is not None:
+        if _can_repeat_from(topic, source, source.starting_version):
+            return Remainder(has_all_rows=True)
+        warnings.append(
+            f"{source} may no longer have all versions from {source.starting_version} on, which would stop the next"
+            f" run. To load its current rows instead, remove {locate_source_option('starting_version')}."
+        )
+    return Remainder(
+        has_all_rows=source.removed_rows != IGNORE, read_records=lambda: _read_records(topic, source), warnings=warnings
+    )
+
+
+def _can_repeat_from(topic: Topic, source: TableSettings, first: int) -> bool:
+    """Return whether the versions from ``first`` to the topic's position are known to be readable."""
+    entries = [entry for entry in Appends(topic.log).entries if entry.source in source.identities]
+    if not entries:
+        return True
+    # Maintenance trims old entries, so the newest one is stretched over all versions.
+    whole = max(entries, key=lambda entry: entry.position["to"]).with_fields(name=str(first - 1))
+    return select_expired_versions(topic.spark, source, [whole]) == []
+
+
+def _read_records(topic: Topic, source: TableSettings) -> DataFrame:
+    """Return the table's rows as records."""
+    mapping = source.mapping
     rows = open_input(topic.spark, tables.read(topic.spark, source.ref), FileOptions(), topic.types)
     if mapping.transforms:
         rows = apply_mapping(rows, mapping, topic.types, raw=False, ignore_unknown=True)

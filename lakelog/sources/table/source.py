@@ -88,13 +88,10 @@ class TableSource(TableSettings):
         return Backlog(pending, None, report_versions(topic.name, self, [], get_version(last)))
 
     def find_remainder(self, topic: Topic) -> Remainder:
-        """Offer the table's rows. Only a table of events can lose a row without deleting its key."""
-        from lakelog.sources.table.remainder import read_remaining_records
+        """Find what a first load would read."""
+        from lakelog.sources.table.remainder import find_table_remainder
 
-        if self.starting_version is not None:
-            # A first load repeats the same versions, or stops because they have expired.
-            return Remainder(has_all_rows=True)
-        return Remainder(self.removed_rows != IGNORE, read_records=lambda: read_remaining_records(topic, self))
+        return find_table_remainder(topic, self)
 
     def select_expired(self, log: TopicLog, entries: Sequence[LedgerRow]) -> list[LedgerRow] | None:
         """Select the loads with versions that can no longer be read."""
