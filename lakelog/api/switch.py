@@ -179,6 +179,8 @@ def _keep_differences(
     end = context.prepare_write()
     log = context.log
     own_columns = _list_own_columns(log, volatile)
+    updated = set(map(str.lower, volatile)) - set(map(str.lower, select_columns(log, INSERT_ONLY_COLUMNS)))
+    stamped = [name for name in own_columns if name.lower() in updated]
     found = classify_differences(log, existing.table, version=existing.version, ignored=own_columns)
     compared = report_differences(log, found)
     corrects = bool(compared.mistakes) and confirm(compared)
@@ -198,6 +200,7 @@ def _keep_differences(
             found.rows.withColumn("is_kept", is_kept),
             log_version=end.version,
             own_columns=own_columns,
+            stamped=stamped,
         )
     if reconciled.keys:
         require_unchanged(log, existing.table, existing.version)
@@ -219,6 +222,11 @@ def _keep_differences(
         notes.append(
             f"For {format_count(replaced, 'key')} with an unexplained difference, the switch applied a newer change"
             f" that the old job had not read. Version {existing.version} of the table has the earlier rows."
+        )
+    if stamped and total > kept:
+        notes.append(
+            f"The changed rows have the {', '.join(stamped)} of their load, so a reader that follows such a column may"
+            " miss them."
         )
     if (gained := _list_gained_columns(topic)) and (changed := total - kept - erased):
         notes.append(

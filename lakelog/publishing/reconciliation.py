@@ -37,6 +37,7 @@ def reconcile(
     *,
     log_version: int,
     own_columns: Collection[str],
+    stamped: Collection[str],
 ) -> Reconciliation:
     """Build the records after which the topic agrees with the table on some keys, and on some columns of all keys.
 
@@ -50,6 +51,7 @@ def reconcile(
         log_version: The version of the log that was compared.
         own_columns: The value columns in which the table is right, unless a record has set another value than the
             record that the table shows.
+        stamped: The own columns that every change sets, such as its time. A changing row has the topic's value.
 
     Raises:
         Refused: A barrier is needed, and the topic's ordering rule has none.
@@ -73,6 +75,8 @@ def reconcile(
 
     def has_own_value(name: str) -> str:
         is_supplied = f"shown IS NOT NULL AND ours.{quote_identifier(name)} IS NOT NULL AND {differs(name, 'shown')}"
+        if name in stamped:
+            is_supplied = "is_kept IS FALSE"
         return f"({differs(name, 'theirs')} AND NOT ({is_supplied}))" if name in own_columns else "false"
 
     def choose_field(name: str) -> Column:

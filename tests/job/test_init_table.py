@@ -79,6 +79,7 @@ def test_current_rows_under_a_path_are_followed_and_replaced(spark, cli, tmp_pat
         f"CREATE TABLE {table} (`Order ID` INT COMMENT 'a, <b', rev STRING) USING delta"
         " TBLPROPERTIES (delta.enableChangeDataFeed = true, delta.columnMapping.mode = 'name')"
     )
+    assert "has no rows yet" in cli("init orders rows --dry-run").err
     spark.sql(f"INSERT INTO {table} VALUES (1, '9'), (2, '10')")
     assert "--select '*, CAST(`rev` AS BIGINT) AS `rev`'" in cli("init orders rows --yes").err
     command = "init orders rows --yes --json --select '*, CAST(`rev` AS BIGINT) AS `rev`'"

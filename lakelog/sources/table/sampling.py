@@ -15,9 +15,10 @@ from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.model.comments import walk_fields
-from lakelog.model.hints import locate_source_option, spell_source_option
+from lakelog.model.hints import locate_source_option, name_option, replace_hint, spell_option, spell_source_option
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import Types, make_nullable
+from lakelog.model.text import choose_hint
 from lakelog.model.widening import build_struct
 from lakelog.publishing.state import read_table_state
 from lakelog.sources.sample import Additions, Chosen, Sample, Sampler
@@ -90,6 +91,20 @@ class TableSampler(Sampler[TableSettings]):
             if self.source.mapping.transforms:
                 opened = apply_mapping(opened, self.source.mapping, types, raw=False, ignore_unknown=True)
             parse_with_drift(opened, types, "ignore", raw=False)
+        if isinstance(sample, Sample) and not (
+            sample.rows
+            or self.source.mapping.delete_when
+            or self.source.mapping.preset
+            or self.source.removed_rows == IGNORE
+        ):
+            option = choose_hint(
+                spell_option("removed_rows", IGNORE), spell_option("source_option", "removed_rows=ignore")
+            )
+            return [
+                f"{self.source} has no rows yet, so it does not show whether it holds events or how it marks deletes."
+                f" For events, {replace_hint()}, {name_option('delete_when')} and"
+                f" {option}."
+            ]
         return ()
 
     def _require_table(self) -> None:

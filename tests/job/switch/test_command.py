@@ -113,19 +113,22 @@ def test_interrupted_switch_resumes_and_a_running_job_stops_it(spark, cli, table
 
 @pytest.mark.long
 def test_table_without_the_ordering_column_needs_the_position(spark, cli, table):
-    spark.sql(f"CREATE TABLE {table} USING delta AS SELECT id, id * 10 AS qty FROM range(1, 5)")
-    run(cli, f"{ADOPT} --dry-run")
+    command = f"{ADOPT} --select '*, string(current_timestamp()) AS stamp'"
+    spark.sql(f"CREATE TABLE {table} USING delta AS SELECT id, id * 10 AS qty, 'old' AS stamp FROM range(1, 5)")
+    run(cli, f"{command} --dry-run")
     assert not Path("lake").exists()
-    position = re.search("`(--starting-after [^`]+)`", cli(ADOPT).err)[1]
+    position = re.search("`(--starting-after [^`]+)`", cli(command).err)[1]
     assert not Path("lakelog.toml").exists() and not Path("lake/orders").exists()
-    run(cli, f"{ADOPT} {position}")
+    run(cli, f"{command} {position}")
     assert read_version(spark, table) == 1
 
-    run(cli, f"{ADOPT} {position} --trial --replace --yes")
+    run(cli, f"{command} {position} --trial --replace --yes")
     deliver(2, "1,9,0,U", "2,22,2,U")
     spark.sql(f"UPDATE {table} SET qty = element_at(array(9, 22, 33, 40), int(id))")
-    run(cli, f"{ADOPT} --correct")
-    assert read_rows(spark, table) == {1: (10,), 2: (22,), 3: (33,), 4: (40,)}
+    deliver(3, "4,44,2,U")
+    run(cli, f"{command} --correct")
+    rows = {key: (qty, stamp == "old") for key, (qty, stamp) in read_rows(spark, table).items()}
+    assert rows == {1: (10, True), 2: (22, True), 3: (33, True), 4: (44, False)}
 
 
 @pytest.mark.long

@@ -10,7 +10,10 @@ from tests.api.kafka.broker import running
 from tests.job.switch.shop import Bronze, Folder, Kafka, OldJob, read_rows, read_version
 from tests.platforms.connect_server import connect_to
 
-pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore:.*counts as a table of events")]
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.filterwarnings("ignore:.*(counts as a table of events|Reading the keys as text)"),
+]
 PRODUCTION = "journey.orders"
 
 
