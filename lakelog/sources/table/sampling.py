@@ -73,13 +73,13 @@ class TableSampler(Sampler[TableSettings]):
             return Additions()
         choice = choose_removed_rows(self.start_spark(), self.source, has_repeated_keys=self._repeats(chosen.keys))
         if given is None:
-            other = locate_source_option("removed_rows", DELETE if choice.value == IGNORE else IGNORE)
+            other = _locate_choice(DELETE if choice.value == IGNORE else IGNORE)
             return Additions(
                 source={"removed_rows": choice.value}, notes=[f"{choice.reason} If that is wrong, set {other}."]
             )
         doubt = (
             f"{self.source} looks like a table of events, but with {spell_source_option('removed_rows', DELETE)},"
-            f" trimming it deletes keys. To keep them, set {locate_source_option('removed_rows', IGNORE)}."
+            f" trimming it deletes keys. To keep them, set {_locate_choice(IGNORE)}."
         )
         return Additions(warnings=[] if given == choice.value else [doubt])
 
@@ -139,3 +139,10 @@ class TableSampler(Sampler[TableSettings]):
             rows = rows.toDF(*(f"c{index}" for index in range(len(rows.columns))))
             names = [places[fold_name(name)] for name in keys]
             return not rows.select(names).dropna().groupBy(names).count().filter("`count` > 1").isEmpty()
+
+
+def _locate_choice(value: str) -> str:
+    """Say where to set ``removed_rows``. In Python, the call may be `Lake.init` or `Lake.adopt`."""
+    return choose_hint(
+        f"{spell_option('removed_rows', value)} in the call", locate_source_option("removed_rows", value)
+    )
