@@ -128,10 +128,12 @@ class VersionReader:
         warnings: list[str] = []
 
         def check(tombstones: DataFrame) -> None:
-            if source.removed_rows is not None:
+            if source.removed_rows is not None and not is_removal(self.position.commits[before + 1]):
                 return
             is_repeated = self.has_repeated_keys(before)
-            if list_signs(source, has_repeated_keys=is_repeated) and not tombstones.isEmpty():
+            # ``init`` chooses ``delete`` for a young table of events, whose keys do not repeat yet.
+            has_sign = source.removed_rows is None and list_signs(source, has_repeated_keys=False)
+            if (is_repeated or has_sign) and not tombstones.isEmpty():
                 warnings.extend(check_deletes(self.topic.name, source, after, has_repeated_keys=is_repeated))
 
         table = self._read_pinned(after)

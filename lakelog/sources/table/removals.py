@@ -63,10 +63,10 @@ def choose_removed_rows(spark: SparkSession, source: TableSettings, *, has_repea
 
 
 def check_deletes(topic: str, source: TableSettings, version: int, *, has_repeated_keys: bool) -> list[str]:
-    """Return the warnings for a version that deletes keys, in a source that does not set ``removed_rows``.
+    """Return the warnings for a version that deletes keys from what may be a table of events.
 
     Raises:
-        Refused: The table has both signs of events (SOURCE_REWRITTEN).
+        Refused: The table has both signs of events, and ``removed_rows`` is not set (SOURCE_REWRITTEN).
     """
     signs = list_signs(source, has_repeated_keys=has_repeated_keys)
     if not signs:
@@ -74,7 +74,7 @@ def check_deletes(topic: str, source: TableSettings, version: int, *, has_repeat
     doubt = f"but the table looks like events, because it has {' and '.join(signs)}"
     advice = f"If old events were trimmed, set {locate_source_option('removed_rows', IGNORE)}"
     alternative = f"If removed rows are deletes, set {spell_source_option('removed_rows', DELETE)}."
-    if len(signs) > 1:
+    if len(signs) > 1 and source.removed_rows is None:
         raise Refused(
             f"{topic}: version {version} of {source} would delete the keys whose last rows it removed, {doubt}.",
             effect="This version was not written.",
@@ -84,10 +84,11 @@ def check_deletes(topic: str, source: TableSettings, version: int, *, has_repeat
             version=version,
         )
     revert = spell_revert(topic, source.name_version(version))
-    return [
+    warning = (
         f"Version {version} of {source} deleted the keys whose last rows it removed, {doubt}. {advice}, and bring the"
-        f" keys back with `{revert}`. {alternative}"
-    ]
+        f" keys back with `{revert}`."
+    )
+    return [f"{warning} {alternative}" if source.removed_rows is None else warning]
 
 
 def spell_revert(topic: str, *names: str) -> str:

@@ -97,7 +97,8 @@ def name_versions(
         name = F.concat(rank, F.lit(source.version_prefix), F.col(VERSION).cast("string"))
     is_last = None
     if source.removed_rows == IGNORE:
-        is_last = _select_ordered_deletes(rows, source.mapping.delete_when, ordering)
+        inputs = source.mapping.trace_columns(dict.fromkeys(ordering[:1]))
+        is_last = _select_ordered_deletes(rows, source.mapping.delete_when, list(inputs))
     block = F.lit(0) if is_last is None else F.when(is_last, 1).otherwise(0)
     rows = rows.withColumns({SRC: name, BLOCK: block, UNORDERED: F.lit(True)})
     if len(versions) > 1 or is_last is not None:

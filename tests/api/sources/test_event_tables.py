@@ -44,7 +44,10 @@ def test_one_sign_of_events_warns_and_the_advice_works(lake, tmp_path):
     bronze.follow(warning)
     bronze.source["removed_rows"] = "delete"
     bronze.sql("DELETE FROM {} WHERE id = 2")
-    assert list_warnings(bronze.run()) == []
+    bronze.insert("(3, 30, 1, 'I', 12), (3, 31, 2, 'U', 12)")
+    bronze.sql("DELETE FROM {} WHERE id = 3")
+    (warning,) = list_warnings(bronze.run())
+    assert re.match("Version 5 .* repeated keys", warning)
     assert bronze.read_published() == {1: 10}
 
 
