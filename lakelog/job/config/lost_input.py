@@ -133,6 +133,8 @@ class LostInput:
                 format_count(count, noun) for count, noun in ((lost.live, "row"), (lost.deletes, "delete")) if count
             ]
             problem = f"No source can deliver {'' if lost.is_exact else 'up to '}{' and '.join(counts)} again."
+            if any(source.mapping.where and remainder.read_records for source, remainder in self._remainders):
+                problem += f" The count includes any loaded rows that {name_option('where')} now excludes."
             if self._is_mirror:
                 copy = spell_command("topic copy", name, f"{name}_copy")
                 advice = f"A mirror takes only Kafka's offsets, so to keep them in a table, first run `{copy}`."
