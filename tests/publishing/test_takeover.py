@@ -4,6 +4,7 @@ import ast
 import json
 import re
 import uuid
+from unittest.mock import patch
 
 import pytest
 
@@ -188,6 +189,8 @@ def test_a_repeated_adoption_reads_the_rows_that_the_old_job_has_written_meanwhi
     spark.sql(f"INSERT INTO {shop.sql_name} VALUES (1, 10, 'old'), (2, 20, 'old')")
     options = {"source": shop.source.path, "key_columns": "id", "order_by": "rev", "delete_when": "op = 'D'"}
     with pytest.raises(InvalidRequest, match="lacks created, which is NOT NULL"):
+        shop.lake.adopt("orders", shop.table, **options)
+    with patch("lakelog.job.config.adoption.take_over", side_effect=SystemExit), pytest.raises(SystemExit):
         shop.lake.adopt("orders", shop.table, **options)
     rows = ", ".join(str((key, qty, "old")) for key, qty, _ in ROWS)
     spark.sql(f"INSERT OVERWRITE {shop.sql_name} VALUES {rows}")
