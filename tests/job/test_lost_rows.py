@@ -2,14 +2,16 @@
 
 from pathlib import Path
 
+import pyarrow
 import pytest
+from deltalake import DeltaTable, write_deltalake
 
 from lakelog.api.expired_input import check_removals
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.maintenance import create, delete
 from lakelog.model.results import RemovedInput
 from lakelog.snapshots.removed_inputs import Removal
-from tests.databases.replicas import read_rows, run
+from tests.databases.replicas import read_rows, run, run_json
 from tests.job.incidents import INIT, deliver
 from tests.job.kills import Killed, die_after
 from tests.printed import run_printed
@@ -35,11 +37,47 @@ def test_rows_survive_kills_and_a_second_replacement(spark, cli, tmp_path, monke
 
     said = run(cli, f"{INIT} --replace --yes --types 'amount INT'").err
     assert "keeps 2 records from an earlier replacement" in said
-    assert "do not fit 1 row" in said
+    assert "1 row of a replaced topic did not fit" in said
     assert "many" in run_printed(cli, said, "quarantine list", json=True).out
     run_printed(cli, said, "quarantine requeue")
     run(cli, "run --all")
     assert read_rows("orders") == [(1, 10), (3, 31)]
+
+    said = run(cli, unchanged).err
+    assert "No source can deliver 1 row again" in said
+    assert "appended directly or requeued: 1 record" in said
+    assert "many" in run_printed(cli, said, "quarantine list", json=True).out
+
+
+@pytest.mark.long
+def test_vacuumed_versions_of_a_shared_table_are_counted(spark, cli, tmp_path, monkeypatch):
+    def append(key, rev, entity="order"):
+        row = {"id": [key], "rev": pyarrow.array([rev], "int64"), "entity": [entity]}
+        write_deltalake("bronze", pyarrow.table(row), mode="append")
+
+    monkeypatch.chdir(tmp_path)
+    init = (
+        "init orders ./bronze --key-columns id --order-by rev --delete-when none --yes --where \"entity = 'order'\""
+        " --source-option removed_rows=ignore --source-option starting_version=0"
+    )
+    append(1, 1)
+    run(cli, init)
+    run(cli, "run --all")
+    append(2, 1)
+    append(3, 1)
+    run(cli, "run --all")
+    preview = run_json(cli, "restore orders --to 1 --dry-run")
+    assert [item["name"] for item in preview["reloading"]] == ["version 1", "version 2"]
+    assert preview["keep_out"][1].endswith("bronze@v1")
+
+    # Neither another entity's row nor a row without a version stands in for a trimmed one.
+    DeltaTable("bronze").delete("id < 3")
+    DeltaTable("bronze").vacuum(0, dry_run=False, enforce_retention_duration=False)
+    append(1, 2, "customer")
+    append(2, None)
+    said = run(cli, f"{init} --replace --dry-run").err
+    assert "No source can deliver 2 rows again" in said
+    assert "may no longer have all versions from 0 on" in said
 
 
 def test_restore_names_an_undeclared_source_as_unchecked():
