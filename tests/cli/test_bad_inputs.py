@@ -13,6 +13,7 @@ import pytest
 from pyspark.sql import SparkSession
 
 from lakelog import Lake
+from lakelog.model.column_settings import COLUMN_SETTINGS
 from lakelog.model.config import SETTINGS
 from tests.conftest import CliResult
 from tests.printed import drop_lake_options
@@ -329,6 +330,8 @@ def illegal(name: str) -> str:
         "quality.suites": "",
         "scratch.directory": "",
         "inferred.columns": "",
+        # Any text can be the name of a column. These are checked against the topic's types.
+        **dict.fromkeys(COLUMN_SETTINGS, ""),
     }.get(name, "no such value")
 
 
