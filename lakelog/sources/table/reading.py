@@ -24,7 +24,7 @@ from lakelog.sources.table.position import (
     RELOAD_ADVICE,
     TablePosition,
 )
-from lakelog.sources.table.removals import check_deletes, list_signs
+from lakelog.sources.table.removals import check_deletes, describe_current_rows, list_signs
 from lakelog.sources.table.settings import IGNORE, TableSettings
 from lakelog.storage import change_feed, history, tables
 from lakelog.storage.change_feed import Changes
@@ -124,7 +124,8 @@ class VersionReader:
         """Turn the changes between two versions into records, as ``removed_rows`` says."""
         source = self.source
         if source.removed_rows == IGNORE:
-            return Records(select_new_rows(changes), [after])
+            doubts = [] if self.has_repeated_keys(before) else [describe_current_rows(source, after)]
+            return Records(select_new_rows(changes), [after], doubts)
         warnings: list[str] = []
 
         def check(tombstones: DataFrame) -> None:

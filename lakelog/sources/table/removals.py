@@ -91,6 +91,14 @@ def check_deletes(topic: str, source: TableSettings, version: int, *, has_repeat
     return [f"{warning} {alternative}" if source.removed_rows is None else warning]
 
 
+def describe_current_rows(source: TableSettings, version: int) -> str:
+    """Return the warning for a version that rewrote rows under ``ignore``, in a table with one row for each key."""
+    return (
+        f"Version {version} of {source} rewrote rows, and no key repeats, so the table may hold current rows. Removing"
+        f" a row from it does not delete its key. If it should, set {locate_source_option('removed_rows', DELETE)}."
+    )
+
+
 def spell_revert(topic: str, *names: str) -> str:
     """Return the command or call that reverts versions and publishes the result."""
     return choose_hint(spell_command("revert", topic, *names, publish=True), spell_command("revert", topic, *names))

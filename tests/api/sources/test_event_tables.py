@@ -78,7 +78,9 @@ def test_an_update_of_events_stops_or_loads_and_deletes_nothing(lake, tmp_path):
     bronze.source["reload_without_feed"] = True
     bronze.sql(f"ALTER TABLE {{}} SET TBLPROPERTIES ({FEED})")
     bronze.sql("INSERT OVERWRITE {} VALUES (2, 21, 1, 'I', 11), (3, 30, 1, 'I', 12)")
-    assert [batch["records"] for batch in bronze.run()] == [1, 1], "a repeated event is not loaded again"
+    batches = bronze.run()
+    assert re.match("Version 3 .* may hold current rows", list_warnings(batches)[0])
+    assert [batch["records"] for batch in batches] == [1, 1], "a repeated event is not loaded again"
     assert bronze.read_published() == {1: 10, 2: 21, 3: 30}
 
 
