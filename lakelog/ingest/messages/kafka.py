@@ -165,7 +165,7 @@ class KafkaRecords(RecordSource):
     @property
     def states_types(self) -> bool:
         """Whether `infer_types` takes the types of the values from their schemas."""
-        return self.decoding.forms.get("value") == "connect" or self._follows_schemas()
+        return self.decoding.forms.get("value") == "connect" or self.describe_values(None).shape != VOID
 
     def describe_values(self, types: Types | None) -> StatedSchema:
         """Return what the values' schemas state, if the topic's columns follow them (``use.latest.version``)."""
