@@ -216,6 +216,7 @@ def test_mirror_gets_the_partitions_of_its_source(lake, tmp_path):
     with running(tmp_path / "broker") as broker:
         create(broker, "t", 2)
         produce(broker, "t", [Message(1, b'{"id": 1}', b'{"qty": 5}')])
-        lake.run(lake.init("t", f"kafka://{broker.address}/t", mirror=True, options={"kafka.client.rack": "a"}))
+        with pytest.warns(LakelogWarning, match="Reading the keys as json"):
+            lake.run(lake.init("t", f"kafka://{broker.address}/t", mirror=True, options={"kafka.client.rack": "a"}))
     assert lake.topic("t").log.partitions == 2
     assert read_published(lake) == [{"id": 1, "qty": 5}]

@@ -94,7 +94,8 @@ def test_repeated_call_remembers_the_format_of_messages(lake, tmp_path):
     with running(tmp_path / "broker") as broker:
         create(broker, "orders", 1)
         produce(broker, "orders", [Message(0, b'{"order_id": 1}', b'{"amount": 5}')])
-        config = lake.init("orders", f"kafka://{broker.address}/orders")
+        with pytest.warns(LakelogWarning, match="Reading the keys as json"):
+            config = lake.init("orders", f"kafka://{broker.address}/orders")
         assert lake.init("orders", f"kafka://{broker.address}/orders") == config
         lake.run(config)
     assert read_amounts(lake) == {1: 5}
