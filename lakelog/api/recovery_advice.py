@@ -14,6 +14,7 @@ from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.results import Restored
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
+from lakelog.publishing.differences import SWITCH_LOAD_PREFIX
 from lakelog.snapshots.plan import UndoPoint
 from lakelog.snapshots.removed_inputs import Removal, find_lost_files
 
@@ -45,6 +46,19 @@ def add_inputs(result: Restored, removals: Sequence[Removal]) -> Restored:
         reloading=[removal.input for removal in removals if not removal.is_lost],
         lost=[removal.input for removal in removals if removal.is_lost],
     )
+
+
+def warn_of_switch(result: Restored, appends: Appends) -> Restored:
+    """Warn if the restore removes the records that a switch has copied from the adopted table."""
+    tokens = [row.token or "" for item in result.lost for row in appends.tokens.get(item.load, ())]
+    if not any(token.startswith(SWITCH_LOAD_PREFIX) for token in tokens):
+        return result
+    warning = (
+        "This state is from before the switch, so the table loses the manual edits and the values of its own columns"
+        " that the switch kept, and rows that were deleted by hand return. No source has those changes. To keep them,"
+        " restore to a later state, or revert only the bad load."
+    )
+    return replace(result, warnings=[*result.warnings, warning])
 
 
 def warn_of_expired(

@@ -221,6 +221,7 @@ def _add_advice(context: TopicContext, planned: _Planned, report: Restored, end:
     removals = removed_inputs.list_removals(appends, batches, entries)
     removals, unchecked = check_removals(context.log, removals, context.declared_sources.get(context.name, ()))
     report = recovery_advice.add_inputs(report, removals)
+    report = recovery_advice.warn_of_switch(report, appends)
     if planned.is_undo:
         return report
     # An undo would also take away what this restore brings back.

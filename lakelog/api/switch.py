@@ -7,6 +7,7 @@ the table's history shows whether the commit was made, so a repeated call resume
 
 from __future__ import annotations
 
+import uuid
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -33,7 +34,7 @@ from lakelog.model.widening import add_fields, order_fields, plan_type_changes
 from lakelog.publishing import columns, publish, state, target
 from lakelog.publishing.adoption import ExistingTable
 from lakelog.publishing.difference_report import report_differences
-from lakelog.publishing.differences import ERASED, MISTAKE, UNEXPLAINED, classify_differences
+from lakelog.publishing.differences import ERASED, MISTAKE, SWITCH_LOAD_PREFIX, UNEXPLAINED, classify_differences
 from lakelog.publishing.reconciliation import reconcile
 from lakelog.publishing.switch import publish_over, require_unchanged
 from lakelog.storage import filesystem, frames, table_properties, tables
@@ -205,7 +206,7 @@ def _keep_differences(
     if reconciled.keys:
         require_unchanged(log, existing.table, existing.version)
         # The rows are the table's own, so they pass no quality rule and need no completion.
-        options = AppendOptions(as_of=end)
+        options = AppendOptions(token=SWITCH_LOAD_PREFIX + uuid.uuid4().hex, as_of=end)
         append_prepared(context, reconciled.records, FileOptions(), options, rewrite=lambda _, rows, *__: rows)
         # The trial's snapshots lack what the table keeps, so none of them may be the newest.
         topic.snapshot(note=f"switch to {existing.table}")
@@ -241,5 +242,4 @@ def _keep_differences(
 def _select_kept(*, corrects: bool) -> Column:
     """Select the differences that stay. A row with a pending change does not, because the old job would replace it."""
     causes = [UNEXPLAINED] if corrects else [UNEXPLAINED, MISTAKE]
-    is_pending = F.expr("NOT is_passed AND coalesce(their_version < ours.version, true)")
-    return F.col("cause").isin(causes) & ~is_pending
+    return F.col("cause").isin(causes) & ~F.col("is_pending")

@@ -40,6 +40,8 @@ if TYPE_CHECKING:
 __all__ = ["ERASED", "MISTAKE", "NOT_LOADED", "PENDING", "UNEXPLAINED", "Differences", "classify_differences"]
 # The header of records that were copied from the other table, and so say nothing about its job's progress.
 SWITCH_HEADER = "lakelog.switch"
+# The start of the token of their load.
+SWITCH_LOAD_PREFIX = "lakelog-switch-"
 
 
 @dataclass(frozen=True)
@@ -53,7 +55,7 @@ class Differences:
             - ``difference``: ``missing`` in the topic, ``extra`` in the topic, or ``different``.
             - ``cause``: `MISTAKE`, `PENDING`, `UNEXPLAINED`, `ERASED` or `NOT_LOADED`.
             - ``columns``: the columns that differ, if both sides have a row.
-            - ``is_passed``: whether the other job has passed the winning record.
+            - ``is_pending``: whether the other job has yet to apply the winning record, also to an unexplained row.
             - ``ours``: the winning record, or NULL. Its ``compared`` has the same fields as ``theirs``.
             - ``theirs``, ``their_version``: the compared values and the ordering value of the table's row, or NULL.
             - ``copies``: the number of rows that the table has for the key.
@@ -257,5 +259,6 @@ def _add_causes(
     cause = cause.when(F.col("copies") > 1, MISTAKE).when(is_explained, F.when(is_passed, MISTAKE).otherwise(PENDING))
     if not is_loaded:
         cause = cause.when(F.expr("coalesce(their_version > ours.version, true)"), NOT_LOADED)
-    rows = rows.withColumns({"cause": cause.otherwise(UNEXPLAINED), "is_passed": is_passed})
+    is_pending = ~is_passed & (is_explained | F.expr("coalesce(their_version < ours.version, true)")).eqNullSafe(True)
+    rows = rows.withColumns({"cause": cause.otherwise(UNEXPLAINED), "is_pending": is_pending})
     return rows.drop("sighting", "oldest", "has_their_version")
