@@ -17,7 +17,9 @@ MOVED_MODULES = {
     "lakelog.ingest.inference": "lakelog.ingest.inputs.inference",
     "lakelog.inputs.identity": "lakelog.ingest.identity",
     "lakelog.inputs.inference": "lakelog.ingest.inputs.inference",
+    "lakelog.job.config.sampling": "lakelog.sources.files.sampling.reading",
     "lakelog.job.runs": "lakelog.job.leases.runs_table",
+    "lakelog.job.sampling": "lakelog.sources.files.sampling.reading",
     "lakelog.lake.lake": "lakelog.job.lake",
     "lakelog.quality.verbs": "lakelog.model.point_in_time",
     "lakelog.quality_results": "lakelog.model.results",
@@ -36,7 +38,7 @@ JOB_MODULES = {
     "running": "continuous databases engines held_leases preparation provenance run run_all start steps workload",
     "reporting": "alerts backlog cycles freshness report_files",
     "leases": "heartbeat holder lease",
-    "config": "draft init replicate sample_checks sampling settings source_options",
+    "config": "draft init replicate sample_checks settings source_options",
 }
 MOVED_MODULES |= {
     f"lakelog.job.{name}": f"lakelog.job.{folder}.{name}"

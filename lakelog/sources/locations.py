@@ -10,7 +10,7 @@ from typing import Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.files.delta import is_local_table
-from lakelog.model.hints import name_option
+from lakelog.model.hints import name_option, spell_option
 from lakelog.model.names import to_local_path
 from lakelog.sources.configured import COMMON_SETTINGS
 from lakelog.sources.files.directory import DirectorySource
@@ -43,8 +43,8 @@ def describe_source(location: str, options: Mapping[str, Any], folder: Path | No
             raise InvalidRequest(
                 f"{location} will also hold lakelog.toml.",
                 effect=NOTHING_WRITTEN,
-                fix="Select the files to load, for example with --pattern '*.csv', or move them to a directory of"
-                " their own.",
+                fix=f"Select the files to load, for example with {spell_option('pattern', '*.csv')}, or move them to a"
+                " directory of their own.",
             )
         directory = "." if relative == "." else f"./{relative}"
     return {TableSource.KIND if is_table else DirectorySource.KIND: directory, **options}

@@ -27,7 +27,9 @@ def test_functions_and_classes(current):
             positional = [parameter for parameter in before if parameter[1].startswith("POSITIONAL")]
             assert after[: len(positional)] == positional, (name, call)
             assert [parameter for parameter in before if parameter not in after] == [], (name, call)
-            assert [new for new in after if new not in before and new[2] == "required"] == [], (name, call)
+            # **options has no default, but no caller has to pass it.
+            added = [new for new in after if new not in before and new[1] != "VAR_KEYWORD"]
+            assert [new for new in added if new[2] == "required"] == [], (name, call)
 
 
 @pytest.mark.parametrize("section", ["json", "commands"])
