@@ -23,7 +23,9 @@ def test_functions_and_classes(current):
         assert now.get("error") == released.get("error"), name
         assert set(released.get("attributes", [])) <= set(now.get("attributes", [])), name
         for call, before in released["calls"].items():
-            after = now["calls"][call]
+            # A parameter that was required may have gained a default.
+            required = {parameter[0] for parameter in before if parameter[2] == "required"}
+            after = [[*new[:2], "required"] if new[0] in required else new for new in now["calls"][call]]
             positional = [parameter for parameter in before if parameter[1].startswith("POSITIONAL")]
             assert after[: len(positional)] == positional, (name, call)
             assert [parameter for parameter in before if parameter not in after] == [], (name, call)
