@@ -78,7 +78,8 @@ def test_writes_are_rejected(text: str, tmp_path: Path) -> None:
 def test_nested_comment_cannot_hide_write(tmp_path: Path) -> None:
     """DuckDB nests comments, so it would parse this text as EXPLAIN (ANALYZE) COPY."""
     file = tmp_path / "written.csv"
-    execute_query(f"EXPLAIN /* /* */ SELECT 1 -- */ (ANALYZE) {COPY.format(file=file)}")
+    with pytest.raises(InvalidRequest, match="not a query"):
+        execute_query(f"EXPLAIN /* /* */ SELECT 1 -- */ (ANALYZE) {COPY.format(file=file)}")
     assert not file.exists()
 
 
