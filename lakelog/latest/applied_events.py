@@ -1,8 +1,8 @@
 """Compare the events in a source with the rows of an adopted table.
 
-The *old job* is whatever maintained the table before the adoption. An event has a ``lane``, which is a Kafka partition
-or 0, and a ``place`` in that lane: an offset, a table version or the number of a file. The job has read each lane in
-the order of places.
+The *old job* is whatever maintained the table before the adoption. An event has a ``source_partition``, which is a
+Kafka partition or 0, and a ``place`` in that partition: an offset, a table version or the number of a file. The job has
+read each source partition in the order of places.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ NOWHERE = -1
 
 
 class Evidence(NamedTuple):
-    """What the rows' versions show about one lane.
+    """What the rows' versions show about one source partition.
 
     Attributes:
         matches: The number of rows that equal an event, which the old job has therefore applied.
@@ -69,9 +69,9 @@ def list_source_only_columns(log: TopicLog) -> list[str]:
 
 
 def reduce_to_events(log: TopicLog, records: DataFrame, *, is_partial: bool) -> DataFrame:
-    """Keep what the comparison needs of a request's rows, which also have a ``lane`` and a ``place``."""
+    """Keep what the comparison needs of a request's rows, which also have ``source_partition`` and ``place``."""
     return records.select(
-        *("lane", "place", "key"),
+        *("source_partition", "place", "key"),
         log.rule.version().alias("version"),
         F.expr("tombstone OR value IS NULL").alias("tombstone"),
         F.expr("problem IS NULL AND key IS NOT NULL").alias("is_valid"),
@@ -93,7 +93,7 @@ def _hash_value(log: TopicLog) -> Column:
 
 
 def collect_evidence(log: TopicLog, events: DataFrame, current: DataFrame) -> dict[int, Evidence]:
-    """Compare events with each key's latest record, and return the evidence of each lane that has events."""
+    """Compare events with each key's latest record, and return the evidence of each source partition with events."""
     from pyspark.sql import Window
 
     rows = current.select(
@@ -107,11 +107,11 @@ def collect_evidence(log: TopicLog, events: DataFrame, current: DataFrame) -> di
     has_row_version = f"{is_upsert} AND is_live AND version <=> row_version"
     is_match = f"{has_row_version} AND coalesce(digest = row_digest, true)"
     of_key = {
-        "matched": f"min(if({is_match}, struct(place, lane), NULL))",
+        "matched": f"min(if({is_match}, struct(place, source_partition), NULL))",
         "deleted_version": f"max(if({is_delete}, version, NULL))",
     }
-    # A key can move to another Kafka partition, and the places of two lanes cannot be compared.
-    of_key_and_lane = {
+    # A key can move to another Kafka partition, and the places of two partitions cannot be compared.
+    of_key_and_partition = {
         "deleted_place": f"max(if({is_delete}, place, NULL))",
         "barrier_place": f"max(if({is_delete} AND version IS NULL, place, NULL))",
     }
@@ -119,8 +119,8 @@ def collect_evidence(log: TopicLog, events: DataFrame, current: DataFrame) -> di
     paired = events.join(rows, "key", "left").withColumns(
         {name: F.expr(aggregate).over(by_key) for name, aggregate in of_key.items()}
         | {
-            name: F.expr(aggregate).over(Window.partitionBy("key", "lane"))
-            for name, aggregate in of_key_and_lane.items()
+            name: F.expr(aggregate).over(Window.partitionBy("key", "source_partition"))
+            for name, aggregate in of_key_and_partition.items()
         }
     )
     is_newer = "version IS NOT NULL AND coalesce(version > row_version, true)"
@@ -132,15 +132,16 @@ def collect_evidence(log: TopicLog, events: DataFrame, current: DataFrame) -> di
     inserts = f"{is_upsert} AND is_live IS NOT TRUE AND ({is_deleted}) IS NOT TRUE"
     # A delete without a newer version is outdated if the row was inserted again after it.
     follows_row = (
-        "(version IS NULL OR version = row_version) AND coalesce(lane != matched.lane OR place >= matched.place, true)"
+        "(version IS NULL OR version = row_version)"
+        " AND coalesce(source_partition != matched.source_partition OR place >= matched.place, true)"
     )
     deletes = f"{is_delete} AND is_live AND (({is_newer}) OR ({follows_row}))"
-    is_first_match = f"{is_match} AND struct(place, lane) = matched"
+    is_first_match = f"{is_match} AND struct(place, source_partition) = matched"
 
     def find_last(condition: str) -> Column:
         return F.expr(f"max(if({condition}, place, {NOWHERE}))")
 
-    lanes = paired.groupBy("lane").agg(
+    partitions = paired.groupBy("source_partition").agg(
         F.expr(f"count(DISTINCT if({is_first_match}, key, NULL))"),
         find_last(is_first_match),
         F.expr(f"min(if(({updates}) OR ({inserts}) OR ({deletes}), place, NULL))"),
@@ -148,7 +149,7 @@ def collect_evidence(log: TopicLog, events: DataFrame, current: DataFrame) -> di
         find_last(f"{has_row_version} AND digest != row_digest"),
         find_last("NOT is_valid"),
     )
-    return {lane: Evidence(*found) for lane, *found in lanes.collect()}
+    return {partition: Evidence(*found) for partition, *found in partitions.collect()}
 
 
 def build_baseline(log: TopicLog, applied: DataFrame, current: DataFrame) -> Baseline:

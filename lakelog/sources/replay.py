@@ -11,10 +11,10 @@ if TYPE_CHECKING:
 
     from lakelog.ingest.inputs.opening import FileOptions
 
-# The first place to load in each lane. See `latest.applied_events` for both terms.
+# The first place to load in each source partition. See `latest.applied_events` for both terms.
 Position = Mapping[int, int]
-# The lane of a source that has no partitions.
-ONLY_LANE = 0
+# The source partition of a directory or a Delta table.
+ONLY_PARTITION = 0
 
 
 class Part(NamedTuple):
@@ -22,7 +22,7 @@ class Part(NamedTuple):
 
     Attributes:
         records: The input, as `Topic.append` takes it.
-        locate: Adds the columns ``lane`` and ``place`` to the parsed rows.
+        locate: Adds the columns ``source_partition`` and ``place`` to the parsed rows.
     """
 
     records: Any

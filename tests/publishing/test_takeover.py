@@ -241,10 +241,11 @@ def test_kafka_tombstones_supply_no_version_and_count_in_any_partition(lake, spa
     # The tombstone of key 1 is the first message of a new partition. Key 2 was created again at a lower version.
     events = spark.sql(
         "SELECT *, version IS NULL AS tombstone, true AS is_valid, bigint(NULL) AS digest FROM VALUES"
-        " (0, 5, 1, 3), (1, 0, 1, NULL), (0, 6, 2, 9), (0, 7, 2, NULL), (0, 8, 2, 1) AS t(lane, place, key, version)"
+        " (0, 5, 1, 3), (1, 0, 1, NULL), (0, 6, 2, 9), (0, 7, 2, NULL), (0, 8, 2, 1)"
+        " AS t(source_partition, place, key, version)"
     )
     rows = spark.sql("SELECT 1 AS key, struct(3 AS rev) AS value, 3 AS version, false AS tombstone")
     evidence = applied_events.collect_evidence(log, events, rows)
-    assert {lane: found.first_change for lane, found in evidence.items()} == {0: 8, 1: 0}
+    assert {partition: found.first_change for partition, found in evidence.items()} == {0: 8, 1: 0}
     baseline = applied_events.build_baseline(log, events, rows)
     assert baseline.records.select("key", "value.rev", "tombstone").collect() == [(2, 1, True)]

@@ -17,7 +17,7 @@ from lakelog.sources.append import try_record
 from lakelog.sources.files import batches
 from lakelog.sources.files.loading import find_new_files
 from lakelog.sources.files.settings import DirectorySettings
-from lakelog.sources.replay import ONLY_LANE, Part, Position, Replay
+from lakelog.sources.replay import ONLY_PARTITION, Part, Position, Replay
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
@@ -38,8 +38,8 @@ class DirectoryReplay(Replay):
         self._listing = find_new_files(topic, source, find_copies=False)
         self._loads = self._listing.plan.loads
         self._names = [load.delivery.name for load in self._loads]
-        self.start = {ONLY_LANE: 0}
-        self.end = {ONLY_LANE: len(self._loads)}
+        self.start = {ONLY_PARTITION: 0}
+        self.end = {ONLY_PARTITION: len(self._loads)}
         self.has_events = not source.sync
         entries = self._listing.entries
         last = source.starting_after
@@ -59,12 +59,12 @@ class DirectoryReplay(Replay):
                 fix="Name the last file to skip, relative to the directory. An empty name skips nothing.",
                 setting=self.OPTION,
             )
-        return {ONLY_LANE: self._names.index(name) + 1}
+        return {ONLY_PARTITION: self._names.index(name) + 1}
 
     def read(self, before: Position) -> Iterator[Part]:
         """Yield the files in the groups in which they would load. Of full dumps, yield only the newest."""
         source = self._source
-        loads = self._loads[: before[ONLY_LANE]]
+        loads = self._loads[: before[ONLY_PARTITION]]
         places = {file.path: place for place, load in enumerate(loads) for file in load.delivery.files}
         options = FileOptions.of(**source.files, file_order="given", decode=source.decode)
         wanted = loads if self.has_events else loads[-1:]
@@ -74,14 +74,14 @@ class DirectoryReplay(Replay):
 
     def skip_to(self, position: Position) -> None:
         """Record the files as loaded without records, so that their copies and rewrites are recognized too."""
-        entries = self._listing.build_entries(self._loads[: position[ONLY_LANE]])
+        entries = self._listing.build_entries(self._loads[: position[ONLY_PARTITION]])
         for first in range(0, len(entries), batches.MAX_BATCH_FILES):
             token = SourceToken.of(self._source.identity, entries[first : first + batches.MAX_BATCH_FILES])
             try_record(self._topic, token, self._listing.epoch)
 
     def to_option(self, position: Position) -> str:
         """Return the name of the last file before a position."""
-        return ["", *self._names][position[ONLY_LANE]]
+        return ["", *self._names][position[ONLY_PARTITION]]
 
 
 def skip_stated_files(topic: Topic, source: DirectorySettings) -> None:
@@ -97,4 +97,4 @@ def _locate(places: Mapping[str, int], rows: DataFrame) -> DataFrame:
         (src, places[path]) for (src,) in rows.select("src").distinct().collect() if (path := index.find(src or ""))
     ]
     files = frames.create_local_frame(rows.sparkSession, "src STRING, place BIGINT", found)
-    return rows.join(F.broadcast(files), "src").withColumn("lane", F.lit(ONLY_LANE))
+    return rows.join(F.broadcast(files), "src").withColumn("source_partition", F.lit(ONLY_PARTITION))

@@ -1,4 +1,4 @@
-"""The messages of a Kafka topic as a `Replay`. Lanes are partitions, and places are offsets."""
+"""The messages of a Kafka topic as a `Replay`. A message's place is its offset."""
 
 from __future__ import annotations
 
@@ -73,4 +73,5 @@ class KafkaReplay(Replay):
 
 
 def _locate(rows: DataFrame) -> DataFrame:
-    return rows.withColumns({"lane": F.substring_index("src", "-", -1).try_cast("int"), "place": F.col("line")})
+    partition = F.substring_index("src", "-", -1).try_cast("int")
+    return rows.withColumns({"source_partition": partition, "place": F.col("line")})

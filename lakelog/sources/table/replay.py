@@ -16,7 +16,7 @@ from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.spark_functions import F
 from lakelog.sources.append import try_record
-from lakelog.sources.replay import ONLY_LANE, Part, Position, Replay
+from lakelog.sources.replay import ONLY_PARTITION, Part, Position, Replay
 from lakelog.sources.table.commits import changes_rows, is_append
 from lakelog.sources.table.position import NO_VERSION, read_last_entry
 from lakelog.sources.table.settings import TableSettings
@@ -46,9 +46,9 @@ class TableReplay(Replay):
         self._commits = {int(commit["version"]): commit for commit in reversed(commits)}
         newest = max(self._commits)
         stated = source.starting_version
-        self.start = {ONLY_LANE: 0}
-        self.end = {ONLY_LANE: newest + 1}
-        self.stated = None if stated is None else {ONLY_LANE: stated}
+        self.start = {ONLY_PARTITION: 0}
+        self.end = {ONLY_PARTITION: newest + 1}
+        self.stated = None if stated is None else {ONLY_PARTITION: stated}
         self.is_started = read_last_entry(topic, source) is not None
         if stated is not None and not 0 <= stated <= newest + 1:
             raise InvalidConfig(
@@ -60,13 +60,13 @@ class TableReplay(Replay):
 
     def read(self, before: Position) -> Iterator[Part]:
         """Yield the table as it was before a version."""
-        last = before[ONLY_LANE] - 1
+        last = before[ONLY_PARTITION] - 1
         if last < 0:
             return
         versions = [*(version for version in self._commits if version < last), last]
         rows = history.read_pinned(self._topic.spark, self._source.ref, last)
         rows = rows.withColumn(f"{EXTRA}place", F.expr(self._build_place_sql(versions)))
-        yield Part(rows, FileOptions(), lambda parsed: parsed.withColumn("lane", F.lit(ONLY_LANE)))
+        yield Part(rows, FileOptions(), lambda parsed: parsed.withColumn("source_partition", F.lit(ONLY_PARTITION)))
 
     def _build_place_sql(self, versions: list[int]) -> str:
         """Build a binary search for the first of these versions that was committed after a row's file was written."""
@@ -81,12 +81,12 @@ class TableReplay(Replay):
     def skip_to(self, position: Position) -> None:
         """Record a first read that ends before the position."""
         if position != self.start:
-            entry = LedgerEntry(str(NO_VERSION), 0, self._table_id, more={"to": position[ONLY_LANE] - 1})
+            entry = LedgerEntry(str(NO_VERSION), 0, self._table_id, more={"to": position[ONLY_PARTITION] - 1})
             try_record(self._topic, SourceToken.of(self._source.identity, [entry]), self._epoch)
 
     def to_option(self, position: Position) -> int:
         """Return the version."""
-        return position[ONLY_LANE]
+        return position[ONLY_PARTITION]
 
     def is_rewrite(self, place: int) -> bool:
         """Return whether a version is anything but an append."""
@@ -98,6 +98,6 @@ class TableReplay(Replay):
         if source.removed_rows == "ignore" or (source.removed_rows is None and source.mapping.delete_when):
             return False
         return any(
-            first <= version < before[ONLY_LANE] and changes_rows(commit) and not is_append(commit)
+            first <= version < before[ONLY_PARTITION] and changes_rows(commit) and not is_append(commit)
             for version, commit in self._commits.items()
         )

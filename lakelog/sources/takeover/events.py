@@ -47,7 +47,7 @@ class SourceEvents:
             parts.append(applied_events.reduce_to_events(log, part.locate(request.rows), is_partial=mapping.partial))
         if not parts:
             return None
-        events = frames.checkpoint_lazily(_unite(parts).filter("lane IS NOT NULL"), ordered=False)
+        events = frames.checkpoint_lazily(_unite(parts).filter("source_partition IS NOT NULL"), ordered=False)
         return events if events.count() else None
 
     def find_lacking_columns(self, current: DataFrame) -> list[str] | None:

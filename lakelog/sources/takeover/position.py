@@ -49,17 +49,19 @@ def find_position(source: SourceEvents, current: DataFrame) -> Position:
     expected_matches = 0
     for _ in range(MAX_READS):
         events = _read_past(source, position)
-        lanes = {} if events is None else applied_events.collect_evidence(log, events, current)
-        matches = sum(found.matches for found in lanes.values())
+        evidence = {} if events is None else applied_events.collect_evidence(log, events, current)
+        matches = sum(found.matches for found in evidence.values())
         if matches < expected_matches:
             raise UnknownPosition(CONTRADICTED)
         earlier = {
-            lane: place for lane, found in lanes.items() if (place := step_back(replay, lane, found)) is not None
+            partition: place
+            for partition, found in evidence.items()
+            if (place := step_back(replay, partition, found)) is not None
         }
         if not earlier:
-            _require_no_hidden_change(replay, position, lanes, events, current)
+            _require_no_hidden_change(replay, position, evidence, events, current)
             return position
-        is_split = any(_is_partly_applied(replay, found) for found in lanes.values())
+        is_split = any(_is_partly_applied(replay, found) for found in evidence.values())
         expected_matches = 0 if is_split else matches
         position = {**position, **earlier}
     raise UnknownPosition("the source has been rewritten too often since the job's last batch")
@@ -73,8 +75,8 @@ def _read_past(source: SourceEvents, before: Position) -> DataFrame | None:
         raise UnknownPosition("the source's earlier versions can no longer be read") from error
 
 
-def step_back(replay: Replay, lane: int, found: Evidence) -> int | None:
-    """Return an earlier place at which to look for a lane's position, or None if no event calls for one.
+def step_back(replay: Replay, partition: int, found: Evidence) -> int | None:
+    """Return an earlier place at which to look for a partition's position, or None if no event calls for one.
 
     Raises:
         UnknownPosition: An event that would change a row precedes an applied event.
@@ -85,7 +87,7 @@ def step_back(replay: Replay, lane: int, found: Evidence) -> int | None:
         raise UnknownPosition(CONTRADICTED)
     if found.first_change is None and found.last_invalid > found.last_match:
         # The job may have failed on that record, so a load has to report it.
-        return max(found.last_match + 1, replay.start[lane])
+        return max(found.last_match + 1, replay.start[partition])
     return found.first_change
 
 
@@ -96,12 +98,12 @@ def _is_partly_applied(replay: Replay, found: Evidence) -> bool:
 
 
 def _require_no_hidden_change(
-    replay: Replay, position: Position, lanes: Mapping[int, Evidence], events: DataFrame | None, current: DataFrame
+    replay: Replay, position: Position, evidence: Mapping[int, Evidence], events: DataFrame | None, current: DataFrame
 ) -> None:
     """Raise `UnknownPosition` if a change without a newer version may lie between the last match and the position."""
-    if any(found.last_tie > found.last_match for found in lanes.values()):
+    if any(found.last_tie > found.last_match for found in evidence.values()):
         raise UnknownPosition("an event has the same version as its row, but other values")
-    last_match = max((found.last_match for found in lanes.values()), default=NOWHERE)
+    last_match = max((found.last_match for found in evidence.values()), default=NOWHERE)
     if replay.has_removals(last_match, position):
         live = current.filter("NOT tombstone")
         if events is None or not live.join(events, "key", "left_anti").isEmpty():
