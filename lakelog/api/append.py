@@ -272,8 +272,9 @@ def _flag_revivals(
         warnings = revivals.check_batch(log, batch, end, is_shared=options.is_shared)
         request = replace(request, warnings={**request.warnings, **warnings})
     # A topic that rejects hazards also guards the keys that were deleted directly.
-    if batch.barriers and (is_checked or log.config.text(hazards.SETTING).startswith("fail")):
-        revivals.enable_check(log, context.properties)
+    is_guarded = is_checked or log.config.text(hazards.SETTING).startswith("fail")
+    if batch.barriers and is_guarded and revivals.HAS_BARRIERS not in context.properties:
+        redelivery.enable_check(log, revivals.HAS_BARRIERS)
     return request
 
 

@@ -229,7 +229,7 @@ class _DumpComparer:
                 )
             warnings[f"This sync needs confirmation: {risk} {self.advice}"] = 0
         if self.difference.tied and not self.dry_run and redelivery.TIED_DELETES not in self.context.properties:
-            redelivery.enable_check(log)
+            redelivery.enable_check(log, redelivery.TIED_DELETES)
             self.context.refresh()
         return replace(request, warnings=warnings)
 

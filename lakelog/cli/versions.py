@@ -9,6 +9,7 @@ import typer
 
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, Engine, TopicArgument, register_command
+from lakelog.model.names import parse_table_version
 from lakelog.model.results.versions import TopicVersion
 from lakelog.model.text import format_count
 
@@ -41,7 +42,7 @@ def versions(
 
 def _format_version(version: TopicVersion) -> list[object]:
     # The versions of a Delta source are both files and positions.
-    files = [name for name in version.files if not (version.positions and name.rpartition("@v")[2].isdecimal())]
+    files = [name for name in version.files if not version.positions or parse_table_version(name) is None]
     inputs = [name.rpartition("/")[2] for name in files] + version.positions
     named = ", ".join(inputs[:MAX_NAMED])
     if len(inputs) > MAX_NAMED:

@@ -9,7 +9,6 @@ positions that have advanced since the erasure before it.
 from __future__ import annotations
 
 import hashlib
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -24,11 +23,10 @@ from lakelog.log.stored_rows import select_entries
 from lakelog.log.tokens import read_token_rows
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.config import LONG_MAX
+from lakelog.model.names import parse_table_version
 from lakelog.model.topic_log import TopicLog
 
 Positions = dict[str, int]
-# The end of a record's ``src`` in an append of several versions of a Delta table.
-TABLE_VERSION = re.compile(r"@v(\d+)$")
 # The name of the ledger entry for a read of a whole Delta table.
 WHOLE_TABLE = "-1"
 
@@ -152,8 +150,8 @@ class SourceInput:
                 names += [_name(self.source, file.name) for file in files]
             return LONG_MAX if consumed.find_position(erasure, names) else 0
         if isinstance(state.get("to"), int):
-            named = TABLE_VERSION.search(src)
-            version = int(named[1]) if named else state["to"]
+            named = parse_table_version(src)
+            version = state["to"] if named is None else named
             return LONG_MAX if version < consumed.find_position(erasure, [_name(entries[0].content)]) else 0
         partition = src if "offsets" in state else src.rpartition("-")[2]
         return consumed.find_position(erasure, [_name(self.source, partition)])

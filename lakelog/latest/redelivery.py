@@ -25,6 +25,8 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, table_properties, tables
 
 if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
     from lakelog.ingest.values.native_records import Record
 
 TIED_DELETES = f"{table_properties.PREFIX}topic.tied.deletes"
@@ -32,9 +34,22 @@ TIED_DELETES = f"{table_properties.PREFIX}topic.tied.deletes"
 UNREADABLE = (Conflict, Damaged, Refused)
 
 
-def enable_check(log: TopicLog) -> None:
-    """Turn the check on. Call this before committing a delete that has the version of the row it deletes."""
-    retry_on_conflict(log.table, lambda: table_properties.change(log.spark, log.table, {TIED_DELETES: "true"}))
+def enable_check(log: TopicLog, check: str) -> None:
+    """Set the property `TIED_DELETES` or `revivals.HAS_BARRIERS`, before committing a delete that needs the check."""
+    retry_on_conflict(log.table, lambda: table_properties.change(log.spark, log.table, {check: "true"}))
+
+
+def select_versions(log: TopicLog, rows: DataFrame, *columns: str) -> DataFrame:
+    """Select the ``partition``, ``key``, ``version``, ``tombstone`` and other ``columns`` of a request's valid rows."""
+    from lakelog.ingest.staging.spark import assign_partition
+
+    return rows.filter("problem IS NULL").select(
+        *columns,
+        F.coalesce("partition", assign_partition(log, F.col("key"))).alias("partition"),
+        "key",
+        log.rule.version().alias("version"),
+        F.expr("tombstone OR value IS NULL AS tombstone"),
+    )
 
 
 def is_checked(log: TopicLog, properties: Mapping[str, str]) -> bool:
@@ -45,19 +60,11 @@ def is_checked(log: TopicLog, properties: Mapping[str, str]) -> bool:
 
 def flag_redeliveries(log: TopicLog, request: Request, end: LogEnd, *, is_shared: bool = False) -> Request:
     """Flag records that would bring back a deleted key, including keys deleted by an earlier file in this batch."""
-    from lakelog.ingest.staging.spark import assign_partition
-
     with contextlib.suppress(*UNREADABLE):
         deletes = read_fresh_rows(log, read_topic_state(log, known=end)).filter("tombstone")
         if not request.repeatable:
             request = replace(request, rows=frames.checkpoint_lazily(request.rows))
-        records = request.rows.filter("problem IS NULL").select(
-            F.coalesce("partition", assign_partition(log, F.col("key"))).alias("partition"),
-            "key",
-            log.rule.version().alias("version"),
-            "src",
-            F.expr("tombstone OR value IS NULL AS tombstone"),
-        )
+        records = select_versions(log, request.rows, "src")
         live = records.filter("NOT tombstone")
         same = ["partition", "key", "version"]
         undone = deletes.select(*same).join(live, same, "left_semi")

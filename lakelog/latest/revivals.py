@@ -14,7 +14,6 @@ the log the property `HAS_BARRIERS`.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -22,15 +21,14 @@ from lakelog.ingest.inputs.opening import ORDER
 from lakelog.ingest.request import Request
 from lakelog.ingest.sharing import MustSplit, find_first_file
 from lakelog.ingest.staging import hazards, row_checks
-from lakelog.ingest.staging.spark import Batch, assign_partition
+from lakelog.ingest.staging.spark import Batch
 from lakelog.latest.fold import add_ranks
 from lakelog.latest.fresh import build_records_sql, plan_pinned_query, read_fresh_rows, read_topic_state
-from lakelog.latest.redelivery import UNREADABLE
+from lakelog.latest.redelivery import UNREADABLE, select_versions
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.hints import configure_hint
 from lakelog.model.input_settings import ALLOWED_HAZARDS, REVIVED_KEY, SKIP_OLDER
 from lakelog.model.ordering import build_barrier_sql
-from lakelog.model.retry import retry_on_conflict
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
@@ -54,12 +52,6 @@ def is_wanted(log: TopicLog) -> bool:
     config = log.config
     is_allowed = config.text(hazards.SETTING) == "ignore" or REVIVED_KEY in config.names(ALLOWED_HAZARDS)
     return log.rule.barriers and not config.text("replica.of") and (config.flag(SKIP_OLDER) or not is_allowed)
-
-
-def enable_check(log: TopicLog, properties: Mapping[str, str]) -> None:
-    """Turn the check on for later appends. Call this before committing a barrier."""
-    if HAS_BARRIERS not in properties:
-        retry_on_conflict(log.table, lambda: table_properties.change(log.spark, log.table, {HAS_BARRIERS: "true"}))
 
 
 def check_batch(log: TopicLog, batch: Batch, end: LogEnd, *, is_shared: bool) -> dict[str, int]:
@@ -124,13 +116,7 @@ def _judge_records(log: TopicLog, rows: DataFrame, end: LogEnd) -> DataFrame | N
 
     Cost: a scan of the latest table's tombstones. Only if a deleted key returns, also of the log's keys and versions.
     """
-    records = rows.filter("problem IS NULL AND key IS NOT NULL").select(
-        *ORDER,
-        F.coalesce("partition", assign_partition(log, F.col("key"))).alias("partition"),
-        "key",
-        log.rule.version().alias("version"),
-        F.expr("tombstone OR value IS NULL AS tombstone"),
-    )
+    records = select_versions(log, rows, *ORDER).filter("key IS NOT NULL")
     with contextlib.suppress(*UNREADABLE):
         state = read_topic_state(log, known=end)
         stored = read_fresh_rows(log, state)

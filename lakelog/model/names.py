@@ -139,3 +139,9 @@ class TableRef:
     def __str__(self) -> str:
         """Return the path or the unquoted name."""
         return self.path if self.path is not None else ".".join(self.name)
+
+
+def parse_table_version(name: str) -> int | None:
+    """Return the version in a name such as ``/data/bronze@v7``, which a load from a Delta table lists as a file."""
+    match = re.search(r"@v(\d+)$", name)
+    return int(match[1]) if match else None

@@ -13,6 +13,7 @@ from lakelog.log.loads import Appends
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.hints import spell_command
 from lakelog.model.loads import SHORT_ID_LENGTH, Load
+from lakelog.model.names import parse_table_version
 from lakelog.model.results import RemovedInput
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage.filesystem import open_filesystem
@@ -130,7 +131,7 @@ def _list_versions(appends: Appends, load: Load, entry: LedgerRow) -> Iterator[R
     """Describe each table version of a shared append, so that the advice reverts only the first."""
     for path in load.files:
         records = 0 if path in load.reverted_files else _count_records(appends, load.id, path)
-        removed = RemovedInput(f"version {path.rpartition('@v')[2]}", entry.source, load.id, records)
+        removed = RemovedInput(f"version {parse_table_version(path)}", entry.source, load.id, records)
         yield Removal(removed, is_lost=False, entry=entry, path=path)
 
 

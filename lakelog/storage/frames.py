@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import uuid
 import weakref
 from collections.abc import Mapping, Sequence, Set
@@ -78,6 +79,11 @@ def hide_lineage(rows: DataFrame, *names: str) -> DataFrame:
     others = [quote_identifier(name) for name in rows.columns if name not in names]
     generated = F.inline(F.array(F.struct(*map(quote_identifier, names))))
     return rows.select(*others, generated).select(*map(quote_identifier, rows.columns))
+
+
+def union_all(parts: Sequence[DataFrame]) -> DataFrame:
+    """Concatenate one or more DataFrames that have the same columns in the same order."""
+    return functools.reduce(lambda left, right: left.unionAll(right), parts)
 
 
 def limit_rows(rows: DataFrame, number: int) -> DataFrame:

@@ -60,7 +60,7 @@ from lakelog.storage.errors import summarize_error
 from lakelog.storage.workarounds.variables import analyze_with_variables
 
 if TYPE_CHECKING:
-    from pyspark.sql import Column
+    from pyspark.sql import Column, DataFrame
     from pyspark.sql.types import DataType, StructField, StructType
 
 
@@ -91,6 +91,13 @@ def apply_mapping(
     table = expand_structs(table, tuple(side for side in ("key", "value") if side not in targets))
     # An expression may be nondeterministic, so the rows have to be evaluated exactly once.
     return replace(table, origin=replace(table.origin, repeatable=False), mapped=True)
+
+
+def parse_known_columns(source: TabularInput | RecordSource, mapping: RowMapping, types: Types) -> DataFrame:
+    """Return the rows of the request that an append would make, ignoring the columns that the topic lacks."""
+    if mapping.transforms:
+        source = apply_mapping(source, mapping, types, raw=False, ignore_unknown=True)
+    return source.request(types, ignore_unknown=True).rows
 
 
 def _filter_lines(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from functools import reduce
 
 from lakelog.latest import erased
 from lakelog.maintenance.erasure import erase, published, receipt, redaction
@@ -15,7 +14,7 @@ from lakelog.maintenance.transfer import export_registry
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import Holder
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import tables
+from lakelog.storage import frames, tables
 
 # The erasures of one day share a search. One maintenance makes at most this many searches, longest unchecked first.
 MAX_SEARCHES = 8
@@ -73,7 +72,7 @@ def _search(log: TopicLog, erasures: Sequence[Unfinished], *, is_purged: bool, n
 def _find_present(log: TopicLog, target: KeyDigests) -> set[str]:
     """Return the digests of the keys that the topic's tables have again."""
     parts = [tables.read(log.spark, table).select("key") for table in list_data_tables(log).values()]
-    rows = reduce(lambda left, right: left.unionAll(right), parts).filter(target.build_match_sql(log))
+    rows = frames.union_all(parts).filter(target.build_match_sql(log))
     with tables.translate_errors(log.name):
         return {
             row[0] for row in rows.selectExpr(erased.build_key_digest_sql(log.uuid, log.types.key)).distinct().collect()

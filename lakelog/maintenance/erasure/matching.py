@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-from functools import reduce
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import InvalidRequest, NotFound
@@ -54,7 +53,7 @@ def find_matches(log: TopicLog, where: str) -> Matches:
     current = fresh.read_fresh_rows(log, state)
     others = [fresh.plan_pinned_query(log, fresh.build_records_sql(log, state.end.version)), *_read_other_rows(log)]
     parts = [_flatten(log, current, "NOT tombstone"), *(_flatten(log, rows, "false") for rows in others)]
-    rows = reduce(lambda left, right: left.unionAll(right), parts)
+    rows = frames.union_all(parts)
     try:
         matching = rows.filter(where).groupBy(KEY).agg(F.max(IS_LIVE).alias("matches_now"))
         # Force analysis, which is lazy over Spark Connect.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from functools import reduce
 
 from lakelog.maintenance.erasure import published, redaction
 from lakelog.maintenance.erasure.targets import KeyDigests
@@ -17,7 +16,7 @@ from lakelog.publishing.ownership import find_owned
 from lakelog.quality import quarantine
 from lakelog.quality.selection import has_unknown_key
 from lakelog.snapshots import take, time_travel
-from lakelog.storage import table_properties, tables
+from lakelog.storage import frames, table_properties, tables
 
 
 @dataclass(frozen=True)
@@ -95,7 +94,7 @@ def _count_rows(log: TopicLog, target: KeyDigests) -> dict[str, int]:
             tables.read(log.spark, table).selectExpr("key", "tombstone", f"'{name}' AS place")
             for name, table in list_data_tables(log).items()
         ]
-        rows = reduce(lambda left, right: left.unionAll(right), parts).filter(target.build_match_sql(log))
+        rows = frames.union_all(parts).filter(target.build_match_sql(log))
         (counts,) = rows.selectExpr(
             "count(DISTINCT key) AS keys",
             "count_if(place = 'log') AS records",

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import reduce
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Damaged, LogIncomplete, NotFound, Refused
@@ -66,7 +65,7 @@ class Evidence:
             _filter_ranges(log, _read_stored(log, version, self.starts), _list_unchanged(log, version, self.compacted))
             for version in self.older
         ]
-        older = reduce(lambda left, right: left.unionAll(right), versions)
+        older = frames.union_all(versions)
         erasures = [] if with_erased else erased.read_erasures(log.spark, log.root, log.uuid)
         return current.unionAll(erased.exclude_erased(older, log.uuid, erasures))
 

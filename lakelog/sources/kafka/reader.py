@@ -13,7 +13,7 @@ import uuid
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache, reduce
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import (
@@ -305,7 +305,7 @@ def fetch_first_offsets(
     offsets: dict[int, int] = {}
     if firsts:
         with translate_errors(connection):
-            rows = reduce(lambda left, right: left.unionAll(right), firsts).collect()
+            rows = frames.union_all(firsts).collect()
         offsets = {row["partition"]: int(row["offset"]) for row in rows}
     return {index: offsets.get(index, until[index]) for index in partitions}
 

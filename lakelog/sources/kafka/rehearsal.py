@@ -6,8 +6,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
-from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_errors
-from lakelog.ingest.inputs.tabular import TabularInput
+from lakelog.ingest.inputs.mapping import parse_known_columns, translate_mapping_errors
 from lakelog.ingest.messages.decoding import SIDES, Decoding
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.model.hints import configure_hint, name_option
@@ -31,12 +30,10 @@ def rehearse(topic: str, source: KafkaSettings, messages: DataFrame, section: Ma
     types = Types(*(frames.parse_type(messages.sparkSession, section[side], what=side) for side in SIDES))
     decoding = Decoding.of(source.decode, "decode")
     # One task is enough for a sample, and needs only one Python worker.
-    records: KafkaRecords | TabularInput = KafkaRecords(messages.coalesce(1), decoding, partial=source.mapping.partial)
+    records = KafkaRecords(messages.coalesce(1), decoding, partial=source.mapping.partial)
     with translate_mapping_errors(source.mapping), tables.translate_input_errors():
-        if source.mapping.transforms:
-            records = apply_mapping(records, source.mapping, types, raw=False, ignore_unknown=True)
         # The topic lacks the fields that have only been null, and gets them with their first value.
-        rows = records.request(types, ignore_unknown=True).rows.select("src", "line", "problem").collect()
+        rows = parse_known_columns(records, source.mapping, types).select("src", "line", "problem").collect()
     invalid = [row for row in rows if row["problem"]]
     if not invalid:
         return []

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 from lakelog.api.topic import Topic
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.messages.decoding import Decoding
-from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.log.source_positions import parse_kafka_ranges
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.spark_functions import F
@@ -32,7 +31,7 @@ def read_remaining_records(topic: Topic, source: KafkaSettings) -> DataFrame:
         messages = reader.read_remaining(topic.spark, connection, spans)
         for index, offset in source.starting_offsets.items():
             messages = messages.filter((F.col("partition") != index) | (F.col("offset") >= offset))
-        return decode_messages(topic, KafkaRecords(messages, decoding, partial=mapping.partial), mapping).rows
+        return decode_messages(topic, messages, decoding, mapping)
 
 
 def select_expired_ranges(source: KafkaSettings, entries: Sequence[LedgerRow]) -> list[LedgerRow] | None:

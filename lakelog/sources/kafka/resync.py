@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.api.sync import sync_rows
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
-from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_errors
-from lakelog.ingest.inputs.tabular import TabularInput
+from lakelog.ingest.inputs.mapping import parse_known_columns, translate_mapping_errors
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging import hazards
@@ -105,10 +104,8 @@ def _find_missing_rows(topic: Topic, source: KafkaSettings, connection: Connecti
     if spans:
         with kafka_reader.translate_errors(connection), translate_mapping_errors(source.mapping):
             messages = kafka_reader.read_remaining(topic.spark, connection, spans)
-            keys = decode_messages(
-                topic, KafkaRecords(messages, decoding, partial=source.mapping.partial), source.mapping
-            )
-        rows = rows.join(keys.rows.select("key"), "key", "left_anti")
+            records = decode_messages(topic, messages, decoding, source.mapping)
+        rows = rows.join(records.select("key"), "key", "left_anti")
     return frames.checkpoint_lazily(rows.select("partition", "offset"))
 
 
@@ -125,13 +122,10 @@ def _are_loaded_from(topic: Topic, source: KafkaSettings, rows: DataFrame) -> bo
     return rows.join(foreign.hint("broadcast"), is_inside, "left_semi").isEmpty()
 
 
-def decode_messages(topic: Topic, messages: KafkaRecords, mapping: RowMapping) -> Request:
+def decode_messages(topic: Topic, messages: DataFrame, decoding: Decoding, mapping: RowMapping) -> DataFrame:
     """Decode and map messages as an append would, ignoring the columns that the topic lacks."""
     with tables.translate_errors(topic.name), tables.translate_input_errors():
-        mapped: KafkaRecords | TabularInput = messages
-        if mapping.transforms:
-            mapped = apply_mapping(messages, mapping, topic.types, raw=False, ignore_unknown=True)
-        return mapped.request(topic.types, ignore_unknown=True)
+        return parse_known_columns(KafkaRecords(messages, decoding, partial=mapping.partial), mapping, topic.types)
 
 
 def _delete_rows(topic: Topic, missing: DataFrame) -> Appended | None:

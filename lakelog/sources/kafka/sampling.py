@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from functools import reduce
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
@@ -23,6 +22,7 @@ from lakelog.sources.kafka.rehearsal import rehearse
 from lakelog.sources.kafka.sample_rows import ChangeSample, MessageSample, Spans, describe_truncation, examine
 from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.sources.sample import Additions, Chosen, Sample, Sampler
+from lakelog.storage import frames
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row
@@ -78,8 +78,7 @@ class KafkaSampler(Sampler[KafkaSettings]):
     def _read_spans(self, connection: Connection, spans: Sequence[Spans]) -> DataFrame:
         # Retention may delete the oldest messages at any moment.
         parts = [{(connection.topic, index): span for index, span in part.items()} for part in spans]
-        frames = [kafka_reader.read_remaining(self.start_spark(), connection, part) for part in parts]
-        return reduce(lambda left, right: left.unionAll(right), frames)
+        return frames.union_all([kafka_reader.read_remaining(self.start_spark(), connection, part) for part in parts])
 
     def declare(self, sample: Sample | DerivedTopic, chosen: Chosen) -> Additions:
         """Declare how to decode the messages, whether their key is the row's key, and the partitions of a mirror."""

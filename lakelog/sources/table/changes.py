@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from lakelog.api.append import read_current_rows
 from lakelog.api.context import TopicContext
 from lakelog.ingest.inputs.flattening import has_flat_columns
-from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_errors
+from lakelog.ingest.inputs.mapping import parse_known_columns, translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.ingest.inputs.tabular import EXTRA
 from lakelog.latest import erased_keys
@@ -106,10 +106,8 @@ def drop_erased(context: TopicContext, rows: DataFrame, mapping: RowMapping) -> 
 def _pair_with_keys(rows: DataFrame, types: Types, mapping: RowMapping) -> DataFrame:
     """Return each row that passes ``where`` as a struct, next to the key and partition that an append would give it."""
     source = open_input(rows.sparkSession, rows.withColumn(EXTRA + ROW, F.struct("*")), FileOptions(), types)
-    if mapping.transforms:
-        source = apply_mapping(source, mapping, types, raw=False, ignore_unknown=True)
     # The append itself applies the topic's unknown.columns setting.
-    records = source.request(types, ignore_unknown=True).rows
+    records = parse_known_columns(source, mapping, types)
     return records.select(F.struct("key", "partition").alias(KEY), ROW)
 
 

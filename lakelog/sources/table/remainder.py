@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.errors import NotFound
-from lakelog.ingest.inputs.mapping import apply_mapping
+from lakelog.ingest.inputs.mapping import parse_known_columns
 from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.log.loads import Appends
 from lakelog.log.stored_rows import LedgerRow
@@ -53,11 +53,8 @@ def _can_repeat_from(topic: Topic, source: TableSettings, first: int) -> bool:
 
 def _read_records(topic: Topic, source: TableSettings) -> DataFrame:
     """Return the table's rows as records."""
-    mapping = source.mapping
     rows = open_input(topic.spark, tables.read(topic.spark, source.ref), FileOptions(), topic.types)
-    if mapping.transforms:
-        rows = apply_mapping(rows, mapping, topic.types, raw=False, ignore_unknown=True)
-    return rows.request(topic.types, ignore_unknown=True).rows
+    return parse_known_columns(rows, source.mapping, topic.types)
 
 
 def select_expired_versions(

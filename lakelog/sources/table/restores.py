@@ -7,7 +7,6 @@ or loses to the bad one under the ordering rule. Reverting the loads can.
 from __future__ import annotations
 
 import contextlib
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
@@ -18,6 +17,7 @@ from lakelog.metadata.commit_metadata import is_restore
 from lakelog.metadata.takeover import Takeover
 from lakelog.model.hints import spell_command, spell_option
 from lakelog.model.loads import SHORT_ID_LENGTH
+from lakelog.model.names import parse_table_version
 from lakelog.model.spark_functions import F
 from lakelog.sources.table.appends import list_file_names
 from lakelog.sources.table.commits import changes_rows, is_append, is_removal
@@ -109,8 +109,8 @@ def _list_loaded_versions(appends: Appends, source: TableSettings) -> list[Loade
         if load.source not in source.identities:
             continue
         for name in load.files:
-            if match := re.search(r"@v(\d+)$", name):
-                loaded.append(LoadedVersion(int(match[1]), name, name in load.reverted_files))
+            if (version := parse_table_version(name)) is not None:
+                loaded.append(LoadedVersion(version, name, name in load.reverted_files))
         if not load.files:
             for entry in appends.get_entries(load.id):
                 loaded.append(LoadedVersion(entry.position["to"], load.id[:SHORT_ID_LENGTH], load.reverted))

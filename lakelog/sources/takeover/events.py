@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
@@ -47,7 +46,7 @@ class SourceEvents:
             parts.append(applied_events.reduce_to_events(log, part.locate(request.rows), is_partial=mapping.partial))
         if not parts:
             return None
-        events = frames.checkpoint_lazily(_unite(parts).filter("source_partition IS NOT NULL"), ordered=False)
+        events = frames.checkpoint_lazily(frames.union_all(parts).filter("source_partition IS NOT NULL"), ordered=False)
         return events if events.count() else None
 
     def find_lacking_columns(self, current: DataFrame) -> list[str] | None:
@@ -69,18 +68,18 @@ class SourceEvents:
             rows = parse_input(log, opened, mapping, "ignore")[1].rows
             upserts = rows.filter("problem IS NULL AND value IS NOT NULL AND NOT tombstone")
             parts.append(upserts.select("key", get_column(rows, "absent", "array<string>").alias("absent")))
-        absences = [set(row[0] or ()) for row in _unite(parts).select("absent").distinct().collect()] if parts else []
+        absences = (
+            [set(row[0] or ()) for row in frames.union_all(parts).select("absent").distinct().collect()]
+            if parts
+            else []
+        )
         if not absences:
             return None
         lacking = sorted(set.intersection(*absences) - {*log.rule.columns, *select_columns(log, KEPT_COLUMNS)})
         if has_schema or not lacking:
             return lacking
-        keys = _unite(parts).select("key", F.lit(True).alias("has_event")).distinct()
+        keys = frames.union_all(parts).select("key", F.lit(True).alias("has_event")).distinct()
         live = current.filter("NOT tombstone").join(keys, "key", "left")
         has_values = [F.col("value")[name].isNotNull() for name in lacking]
         filled = live.agg(*[F.every(has) | F.some(has & F.col("has_event")) for has in has_values]).collect()[0]
         return [name for name, is_filled in zip(lacking, filled, strict=True) if is_filled]
-
-
-def _unite(parts: list[DataFrame]) -> DataFrame:
-    return functools.reduce(lambda left, right: left.unionByName(right), parts)

@@ -128,7 +128,7 @@ def test_another_file_hides_no_hazard(create, loaded, waiting, rejected, problem
     inbox = create([], {**BY_QTY, "tombstone.unversioned": "win_by_offset"}, key="id STRING")
     inbox.source["delete_when"] = "op = 'D'"
     if "deleted" in problem:
-        redelivery.enable_check(inbox.topic.log)
+        redelivery.enable_check(inbox.topic.log, redelivery.TIED_DELETES)
     inbox.write("csv", f"id,qty,op\n{loaded}")
     inbox.load()
     inbox.write("csv", *[f"id,qty,op\n{text}" for text in waiting])
