@@ -72,16 +72,8 @@ def adopt(
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Check the table and its keys, and write nothing.")
     ] = False,
-    sync: setup.Sync = None,
-    types: setup.ColumnTypes = None,
-    pattern: setup.Pattern = None,
-    recursive: setup.Recursive = False,
-    exclude: setup.Exclude = None,
-    file_order: setup.FileOrder = None,
-    done_file: setup.DoneFile = None,
-    parts_by_date: setup.PartsByDate = None,
-    source_option: setup.SourceOption = None,
     *,
+    flags: setup.SourceFlags,
     inputs: setup.SourceInputs,
 ) -> None:
     """Create a topic that takes over an existing Delta table.
@@ -103,20 +95,11 @@ def adopt(
     settings = {**(ALL_VECTORS if deletion_vectors else {}), **parse_settings(setting)}
     offsets = [f"starting_offsets.{item.strip()}" for item in starting_offsets.split(",")] if starting_offsets else []
     options = setup.parse_source_options(
-        inputs,
-        [*(source_option or ()), *offsets],
-        pattern=pattern or None,
-        recursive=recursive,
-        exclude=exclude or None,
-        file_order=file_order,
-        done_file=done_file,
-        parts_by_date=parts_by_date,
-        starting_version=starting_version,
-        starting_after=starting_after,
+        flags, inputs, *offsets, starting_version=starting_version, starting_after=starting_after
     )
     if location is None:
-        flags = {"trial": trial or None, "correct": correct, "replace": start_over or None}
-        _require_unused(**flags, delete_when=delete_when, sync=sync, types=types, **options)
+        choices = {"trial": trial or None, "correct": correct, "replace": start_over or None}
+        _require_unused(**choices, delete_when=delete_when, sync=flags.sync, types=flags.types, **options)
         config = parse(settings)
         lake = call.lake(creating=True, files=[table])
         with show_progress(f"{topic}: adopting {table}", lake.spark):
@@ -138,8 +121,8 @@ def adopt(
         topic=topic,
         source_table=describe_source(location, options, folder),
         folder=folder,
-        choices=Choices(key_columns, order_by, delete_when, sync),
-        types=types,
+        choices=Choices(key_columns, order_by, delete_when, flags.sync),
+        types=flags.types,
         accept=call.yes,
         start_over=start_over,
         dry_run=dry_run,

@@ -37,15 +37,8 @@ def init(
         typer.Option(metavar="NAMES", help="The columns that decide which change is the newest, or none for arrival."),
     ] = None,
     delete_when: setup.DeleteWhen = None,
-    sync: setup.Sync = None,
-    types: setup.ColumnTypes = None,
-    pattern: setup.Pattern = None,
-    recursive: setup.Recursive = False,
-    exclude: setup.Exclude = None,
-    file_order: setup.FileOrder = None,
-    done_file: setup.DoneFile = None,
-    parts_by_date: setup.PartsByDate = None,
-    source_option: setup.SourceOption = None,
+    *,
+    flags: setup.SourceFlags,
     topic_settings: Annotated[
         list[str] | None, typer.Option("--set", metavar="NAME=VALUE", help="A topic setting. Repeatable.")
     ] = None,
@@ -57,7 +50,6 @@ def init(
     ] = False,
     deletion_vectors: DeletionVectors = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the section, and write nothing.")] = False,
-    *,
     inputs: setup.SourceInputs,
 ) -> None:
     """Set up a table that follows a directory of files, a Delta table or a Kafka topic.
@@ -80,22 +72,13 @@ def init(
 
     check_topic_name(topic)
     draft = ConfigDraft(root=call.root, config=call.config)
-    options = setup.parse_source_options(
-        inputs,
-        source_option,
-        pattern=pattern or None,
-        recursive=recursive,
-        exclude=exclude or None,
-        file_order=file_order,
-        done_file=done_file,
-        parts_by_date=parts_by_date,
-    )
+    options = setup.parse_source_options(flags, inputs)
     request = SetupRequest(
         topic=topic,
         source_table=describe_source(location, options, draft.file.parent),
         folder=draft.file.parent.resolve(),
-        choices=Choices(key_columns, order_by, delete_when, sync),
-        types=types,
+        choices=Choices(key_columns, order_by, delete_when, flags.sync),
+        types=flags.types,
         accept=call.yes,
         start_over=start_over,
         dry_run=dry_run,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import importlib.util
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -13,6 +14,7 @@ from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, Inputs
 from lakelog.cli.console.input import parse_settings
 from lakelog.ingest.options import FILE_OPTIONS
+from lakelog.job.commands.flags import Flags, flag
 from lakelog.model.names import to_local_path
 
 if TYPE_CHECKING:
@@ -23,52 +25,53 @@ if TYPE_CHECKING:
 DeleteWhen = Annotated[
     str | None, typer.Option(metavar="SQL", help="The condition that marks a row as deleted, or none.")
 ]
-Sync = Annotated[
-    bool | None,
-    typer.Option("--sync/--no-sync", help="Each file is a full dump, so the rows that it lacks are deleted."),
-]
-ColumnTypes = Annotated[
-    str | None,
-    typer.Option(metavar="DDL", help="Types to use in place of inferred ones: 'zip STRING, price DECIMAL(18,4)'."),
-]
-Pattern = Annotated[str | None, typer.Option(help="Load only files whose names match, such as '*.csv'.")]
-Recursive = Annotated[bool, typer.Option("--recursive", help="Also load the files in subdirectories.")]
-Exclude = Annotated[
-    list[str] | None, typer.Option(metavar="PATTERN", help="Pass over the files whose names match. Repeatable.")
-]
-FileOrder = Annotated[
-    str | None,
-    typer.Option(
-        metavar="ORDER",
-        help="What makes a file newer: auto, name, year_first, month_first, day_first, modified or arrival.",
-    ),
-]
-DoneFile = Annotated[
-    str | None, typer.Option(metavar="NAME", help="The file that completes a dump in parts, or '' for none.")
-]
-PartsByDate = Annotated[
-    bool | None,
-    typer.Option("--parts-by-date/--no-parts-by-date", help="With --sync, the files of one date are one dump."),
-]
-SourceOption = Annotated[
-    list[str] | None,
-    typer.Option(
-        metavar="NAME=VALUE",
-        help="Any other option of the source, such as options.kafka.security.protocol=SSL. Repeatable.",
-    ),
-]
 SourceInputs = Annotated[
     Inputs, ("decode", "select", "where", "preset", "partial", "ignore_nulls", "mirror", *FILE_OPTIONS)
 ]
 
 
-def parse_source_options(inputs: Inputs, assignments: list[str] | None, **flags: object) -> dict[str, Any]:
-    """Return the settings of a source for a command's input options, its ``--source-option`` and its other flags."""
+@dataclass(frozen=True)
+class SourceFlags(Flags):
+    """The options that say how to read a source, besides its `SourceInputs`."""
+
+    sync: bool | None = flag(None, "Each file is a full dump, so the rows that it lacks are deleted.", negatable=True)
+    types: str | None = flag(
+        None, "Types to use in place of inferred ones: 'zip STRING, price DECIMAL(18,4)'.", metavar="DDL"
+    )
+    pattern: str | None = flag(None, "Load only files whose names match, such as '*.csv'.")
+    recursive: bool = flag(False, "Also load the files in subdirectories.")
+    exclude: list[str] | None = flag(None, "Pass over the files whose names match. Repeatable.", metavar="PATTERN")
+    file_order: str | None = flag(
+        None,
+        "What makes a file newer: auto, name, year_first, month_first, day_first, modified or arrival.",
+        metavar="ORDER",
+    )
+    done_file: str | None = flag(None, "The file that completes a dump in parts, or '' for none.", metavar="NAME")
+    parts_by_date: bool | None = flag(None, "With --sync, the files of one date are one dump.", negatable=True)
+    source_option: list[str] | None = flag(
+        None,
+        "Any other option of the source, such as options.kafka.security.protocol=SSL. Repeatable.",
+        metavar="NAME=VALUE",
+    )
+
+
+def parse_source_options(flags: SourceFlags, inputs: Inputs, *assignments: str, **own: object) -> dict[str, Any]:
+    """Return the settings of a source. A command can add ``NAME=VALUE`` assignments, and its ``own`` options."""
     from lakelog.job.config import keywords
     from lakelog.job.config.settings import to_toml_types
 
-    others = keywords.parse_source_assignments(parse_settings(assignments, "--source-option"))
-    return {**keywords.parse_source_keywords(flags | others), **to_toml_types(inputs)}
+    assigned = parse_settings([*(flags.source_option or ()), *assignments], "--source-option")
+    given = {
+        "pattern": flags.pattern or None,
+        "recursive": flags.recursive,
+        "exclude": flags.exclude or None,
+        "file_order": flags.file_order,
+        "done_file": flags.done_file,
+        "parts_by_date": flags.parts_by_date,
+        **own,
+        **keywords.parse_source_assignments(assigned),
+    }
+    return {**keywords.parse_source_keywords(given), **to_toml_types(inputs)}
 
 
 def set_up(
