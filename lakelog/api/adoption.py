@@ -49,7 +49,7 @@ def adopt(
     insert_only: str | Sequence[str] | None = None,
     source_types: Mapping[str, str] | None = None,
     publish_to: str | None = None,
-    prepare: Callable[[Topic], Sequence[str]] | None = None,
+    prepare: Callable[[Topic], None] | None = None,
 ) -> Adopted:
     """Adopt a table. See `Lake.adopt`.
 
@@ -57,7 +57,7 @@ def adopt(
         source_types: The SQL types of the source's columns, for an ordering column that the table lacks.
         publish_to: Another value for ``publish.table``. The topic then starts from the table's rows, and never writes
             to that table.
-        prepare: Called once the topic has the rows, and before any table is claimed or published. It returns notes.
+        prepare: Called once the topic has the rows, and before any table is claimed or published.
     """
     check_topic_name(name)
     lifecycle.validate_partitions(partitions)
@@ -107,7 +107,7 @@ def adopt(
             topic = _create(context, name, existing, destination, partitions, stored)
         _load_rows(topic, existing, is_empty=not result.rows)
     if prepare is not None:
-        result = replace(result, notes=[*result.notes, *prepare(topic)])
+        prepare(topic)
     if is_done:
         return result
     merge.merge_all(topic._context)

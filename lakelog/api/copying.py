@@ -14,14 +14,7 @@ from lakelog.api.lake_context import LakeContext
 from lakelog.api.lifecycle import validate_partitions
 from lakelog.api.read_state import read_fresh_state
 from lakelog.api.topic import Topic
-from lakelog.errors import (
-    NOTHING_WRITTEN,
-    GateFailed,
-    InvalidConfig,
-    InvalidRequest,
-    Refused,
-    extend_message,
-)
+from lakelog.errors import NOTHING_WRITTEN, GateFailed, InvalidConfig, InvalidRequest, Refused, extend_message
 from lakelog.latest import redelivery, revivals
 from lakelog.log.loads import Appends
 from lakelog.maintenance import create

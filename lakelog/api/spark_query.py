@@ -17,9 +17,7 @@ from lakelog.model.queries import (
     split_explain,
     strip_trailing_semicolons,
 )
-from lakelog.model.sql_tokens import (
-    scan,
-)
+from lakelog.model.sql_tokens import scan
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

@@ -10,9 +10,7 @@ from lakelog.api.lake_context import LakeContext
 from lakelog.api.sql_time_travel import VIEW, NameResolver
 from lakelog.model.queries import strip_leading_comments, strip_trailing_semicolons
 from lakelog.model.results.versions import TopicVersion
-from lakelog.model.sql_tokens import (
-    blank_comments,
-)
+from lakelog.model.sql_tokens import blank_comments
 
 if TYPE_CHECKING:
     import pyarrow

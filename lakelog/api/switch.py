@@ -22,7 +22,7 @@ from lakelog.log.append import AppendOptions
 from lakelog.metadata.takeover import Takeover
 from lakelog.model.column_settings import select_columns
 from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS, TopicConfig
-from lakelog.model.databases import ComparedWithTable
+from lakelog.model.databases import ERASED, MISTAKE, UNEXPLAINED, ComparedWithTable
 from lakelog.model.hints import replace_hint
 from lakelog.model.names import TableRef
 from lakelog.model.records import format_ddl
@@ -34,7 +34,7 @@ from lakelog.model.widening import add_fields, order_fields, plan_type_changes
 from lakelog.publishing import columns, publish, state, target
 from lakelog.publishing.adoption import ExistingTable
 from lakelog.publishing.difference_report import report_differences
-from lakelog.publishing.differences import ERASED, MISTAKE, SWITCH_LOAD_PREFIX, UNEXPLAINED, classify_differences
+from lakelog.publishing.differences import SWITCH_LOAD_PREFIX, classify_differences
 from lakelog.publishing.reconciliation import reconcile
 from lakelog.publishing.switch import publish_over, require_unchanged
 from lakelog.storage import filesystem, frames, table_properties, tables

@@ -9,12 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from lakelog.cli.console import output, reports
-from lakelog.cli.console.context import (
-    CommandContext,
-    Engine,
-    TopicsOrAll,
-    register_command,
-)
+from lakelog.cli.console.context import CommandContext, Engine, TopicsOrAll, register_command
 from lakelog.cli.console.status import TopicFailure, describe_state, print_status, read_each_topic
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.errors import InvalidRequest

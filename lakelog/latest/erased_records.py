@@ -201,13 +201,11 @@ class ErasureRule:
         if log.config.text("quality.suites") and log.config.text("quality.deletes") != "exempt":
             return rows
         value = F.col("value")
-        fields = [
-            (value[field.name] if field.name in log.rule.columns else F.lit(None).cast(field.dataType)).alias(
-                field.name
-            )
+        fields = {
+            field.name: value[field.name] if field.name in log.rule.columns else F.lit(None).cast(field.dataType)
             for field in getattr(rows.schema["value"].dataType, "fields", ())
-        ]
-        emptied = F.struct(*fields) if log.rule.columns else F.lit(None)
+        }
+        emptied = F.struct(*[cell.alias(name) for name, cell in fields.items()]) if log.rule.columns else F.lit(None)
         is_emptied = F.expr("NOT e_is_live AND tombstone AND value IS NOT NULL")
         return rows.withColumn("value", F.when(is_emptied, emptied).otherwise(value))
 

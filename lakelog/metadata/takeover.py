@@ -33,7 +33,7 @@ class Takeover:
 
     @classmethod
     def parse(cls, properties: Mapping[str, str]) -> Takeover | None:
-        """Return the state in a log's properties, or None if the topic is no adoption."""
+        """Return the state in a log's properties, or None if the topic has not adopted a table."""
         if TAKEOVER not in properties:
             return None
         stored = json.loads(properties[TAKEOVER])

@@ -1,4 +1,4 @@
-"""The settings with which ``init``, ``adopt`` and ``replicate`` keep deleted and dropped values from staying."""
+"""The settings with which ``init``, ``adopt`` and ``replicate`` limit the storage of deleted and dropped values."""
 
 from __future__ import annotations
 

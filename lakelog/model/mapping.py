@@ -8,10 +8,7 @@ from dataclasses import asdict, dataclass
 from typing import Any, TypeVar
 
 from lakelog.errors import InvalidConfig
-from lakelog.model.sql_tokens import (
-    Token,
-    tokenize,
-)
+from lakelog.model.sql_tokens import Token, tokenize
 
 MAPPING_OPTIONS = ("select", "where", "delete_when", "preset", "partial", "ignore_nulls")
 DMS = "dms"

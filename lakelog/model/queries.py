@@ -8,11 +8,7 @@ from lakelog.errors import InvalidRequest
 from lakelog.model.arguments import validate_text
 from lakelog.model.config import did_you_mean
 from lakelog.model.hints import command_hint
-from lakelog.model.sql_tokens import (
-    COMMENT,
-    scan,
-    tokenize,
-)
+from lakelog.model.sql_tokens import COMMENT, scan, tokenize
 
 QUERY_KEYWORDS = ("SELECT", "WITH", "VALUES", "FROM", "TABLE", "(")
 # Keywords of statements that only return metadata.

@@ -11,14 +11,7 @@ from typing import NamedTuple
 
 from lakelog.errors import InvalidRequest
 from lakelog.model.point_in_time import EXAMPLE_TIMESTAMP, parse_timestamp
-from lakelog.model.sql_tokens import (
-    NAME,
-    Edit,
-    Token,
-    apply_edits,
-    blank_comments,
-    tokenize,
-)
+from lakelog.model.sql_tokens import NAME, Edit, Token, apply_edits, blank_comments, tokenize
 
 TRAVEL = re.compile(
     r"@v(?P<suffix>\d+)|\s*(?:FOR\s+)?(?P<kind>VERSION|SYSTEM_VERSION|TIMESTAMP|SYSTEM_TIME)\s+AS\s+OF\s*"

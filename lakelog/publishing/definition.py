@@ -16,10 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from lakelog.ingest.files.tasks import escape_glob
 from lakelog.model.mapping import find_references
 from lakelog.model.names import TableRef
-from lakelog.model.sql_tokens import (
-    empty_strings,
-    tokenize,
-)
+from lakelog.model.sql_tokens import empty_strings, tokenize
 from lakelog.storage import frames, history, tables
 from lakelog.storage.file_reader import create_reader
 from lakelog.storage.statement import override_conf, small_statement, use_writer_conf

@@ -37,7 +37,6 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
     from pyspark.sql.types import StructField
 
-__all__ = ["ERASED", "MISTAKE", "NOT_LOADED", "PENDING", "UNEXPLAINED", "Differences", "classify_differences"]
 # The header of records that were copied from the other table, and so say nothing about its job's progress.
 SWITCH_HEADER = "lakelog.switch"
 # The start of the token of their load.

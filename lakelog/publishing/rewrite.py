@@ -41,9 +41,8 @@ def rewrite(log: TopicLog, definition: Definition, alteration: Alteration, live:
             kept.append(field)
     schema = _combine(wanted, StructType(kept), index_comments(log))
     assert isinstance(schema, StructType)
-    values = Conversion(
-        columns.select_types(log), schema, partitioned_by
-    ).build_assignments() | columns.build_time_assignment(log)
+    conversion = Conversion(columns.select_types(log), schema, partitioned_by)
+    values = conversion.build_assignments() | columns.build_time_assignment(log)
     values = {name.lower(): value for name, value in values.items()}
     selected = [
         F.expr(values[quote_identifier(field.name).lower()])

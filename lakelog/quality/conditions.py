@@ -12,13 +12,7 @@ from lakelog.model.names import quote_identifier
 from lakelog.model.records import HEADERS, build_schema, list_flat_columns
 from lakelog.model.row_rules import INPUT, RowRule, RowRules, build_rule_columns
 from lakelog.model.spark_functions import F
-from lakelog.model.sql_tokens import (
-    STRING,
-    Edit,
-    apply_edits,
-    blank_comments,
-    scan,
-)
+from lakelog.model.sql_tokens import STRING, Edit, apply_edits, blank_comments, scan
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality.suites import COLUMN_RULES, Check, Suite
 from lakelog.storage.lost_executors import raise_if_lost

@@ -13,11 +13,7 @@ from typing import Any
 
 from lakelog.errors import InvalidConfig
 from lakelog.model.records import as_datetime
-from lakelog.model.sql_tokens import (
-    Edit,
-    apply_edits,
-    tokenize,
-)
+from lakelog.model.sql_tokens import Edit, apply_edits, tokenize
 from lakelog.quality.library import evaluate_expression
 
 NOW = "now"

@@ -1,4 +1,4 @@
-"""Measure how long records have been in the quarantine, and remove what closed records still say."""
+"""Measure how long records have been in the quarantine, and remove quoted values from closed records."""
 
 from __future__ import annotations
 

@@ -24,12 +24,7 @@ from lakelog.model.config import did_you_mean
 from lakelog.model.mapping import find_references
 from lakelog.model.names import quote_identifier
 from lakelog.model.row_rules import MAX_ROW_RULES, RowRule, RowRules
-from lakelog.model.sql_tokens import (
-    NAME,
-    Edit,
-    apply_edits,
-    scan,
-)
+from lakelog.model.sql_tokens import NAME, Edit, apply_edits, scan
 from lakelog.quality import rowwise
 from lakelog.quality.parameters import Parameter, pin_clock, resolve_argument
 from lakelog.quality.row_conditions import translate_row_condition

@@ -33,7 +33,7 @@ from lakelog.metadata import inspection
 from lakelog.metadata.log_rows import build_control_frame
 from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import LogEnd, read_log_end, scan_log_end
-from lakelog.model.hints import command_hint
+from lakelog.model.hints import repair_hint
 from lakelog.model.log_state import RESTORE, Intent, PartitionState
 from lakelog.model.names import TableRef
 from lakelog.model.retry import Attempts
@@ -357,7 +357,7 @@ def _restore_silver(
             if error.name != Conflict.name:
                 raise
         except (NotFound, Damaged) as error:
-            repair = command_hint("repair()", "verify", log.name, repair=True)
+            repair = repair_hint(log.name)
             raise Damaged(
                 f"{log.name}: cannot finish the pending restore because files of version {plan.version} of the"
                 f" latest table were removed: {error} Run {repair} to abandon the restore and rebuild the table.",

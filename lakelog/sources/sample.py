@@ -131,13 +131,12 @@ class Sampler(ABC, Generic[SourceT]):
         return None
 
     @abstractmethod
-    def read(self, keys: Sequence[str], named: Collection[str], settings: Mapping[str, Any]) -> Sample | DerivedTopic:
+    def read(self, keys: Sequence[str], named: Collection[str]) -> Sample | DerivedTopic:
         """Sample the rows before the source's mapping, or derive the topic of change messages.
 
         Args:
             keys: The key columns that the user gave, under their names in the source.
             named: The columns that the user's other options refer to.
-            settings: The topic settings that the user gave, and the lake's defaults.
 
         Raises:
             InvalidRequest: The source is empty or unreadable.

@@ -15,13 +15,7 @@ from lakelog.storage.commits import (
     get_commit_tag,
     read_version_if_untagged,
 )
-from lakelog.storage.statement import (
-    ignore_retention,
-    lock_for_commit,
-    override_conf,
-    plan_once,
-    small_statement,
-)
+from lakelog.storage.statement import ignore_retention, lock_for_commit, override_conf, plan_once, small_statement
 from lakelog.storage.tables import build_version_query, overwrite, read, read_detail, read_history, translate_errors
 
 if TYPE_CHECKING:

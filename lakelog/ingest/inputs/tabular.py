@@ -25,12 +25,7 @@ from lakelog.ingest.values.conversion import (
     convert_timestamp,
 )
 from lakelog.model.names import quote_identifier
-from lakelog.model.records import (
-    HEADERS,
-    Types,
-    build_not_null_sql,
-    coalesce_problems,
-)
+from lakelog.model.records import HEADERS, Types, build_not_null_sql, coalesce_problems
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
 

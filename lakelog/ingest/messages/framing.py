@@ -46,7 +46,7 @@ class Framed(NamedTuple):
 
 
 def split_bytes(data: bytes, header: bytes | None = None) -> Framed:
-    """Do what `split_frame` does for one key or value of a sample."""
+    """Separate the schema id from one key or value of a sample, as `split_frame` does in Spark."""
     prefix = data if header is None else header
     joined = (header or b"") + data
     if len(prefix) >= ID_LENGTH and prefix[0] == 0 and prefix[1] < 128:
@@ -57,7 +57,7 @@ def split_bytes(data: bytes, header: bytes | None = None) -> Framed:
 
 
 def list_uses(sample: Iterable[Framed], subject: str) -> list[SchemaUse]:
-    """Do what `collect_uses` does for a sample."""
+    """List the schemas of a sample, as `collect_uses` does in Spark."""
     heads: dict[str, list[bytes]] = {}
     for item in sample:
         if item.schema_id is not None:

@@ -181,7 +181,7 @@ class WireReader:
         return result.otherwise(_build_result(problem=unknown))
 
     def read_sample(self, sample: Sequence[Framed], uses: Sequence[SchemaUse]) -> list[tuple[bytes | None, str | None]]:
-        """Do what `to_json` does for keys or values that the driver holds."""
+        """Return the JSON or the problem of each sampled key or value, as `to_json` does in Spark."""
         schemas = self._load(uses, VOID)
         readers = schemas.readers
 

@@ -1,4 +1,4 @@
-"""Find the keys whose winner is arbitrary: a table version has different rows for them, and nothing ranks those."""
+"""Find the keys whose winner is arbitrary: a table version has different rows for them, and no ordering column."""
 
 from __future__ import annotations
 

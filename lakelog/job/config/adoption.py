@@ -90,7 +90,7 @@ class Adoption(Course):
         return self._add_to_existing(section)
 
     def _require_allowed(self) -> None:
-        """Reject a trial that would write to the table, and the replacement of a topic that is no adoption."""
+        """Reject a trial that would write to the table, and the replacement of a topic that adopted no table."""
         request = self._request
         beside = TableRef.of(self._lake.root, request.topic, target.DEFAULT_NAME)
         if self._options.trial and target.is_same(self._table, beside):
@@ -210,8 +210,8 @@ class Adoption(Course):
             result = replace(self._describe(self._topic), notes=["This topic would be deleted and created again."])
         else:
             result = self._adopt(settings)
-        trial = TableRef.of(self._lake.root, result.topic, target.DEFAULT_NAME) if self._options.trial else ""
-        self.result = replace(result, trial=str(trial) or None, notes=[*result.notes, *self._notes])
+        trial = str(TableRef.of(self._lake.root, result.topic, target.DEFAULT_NAME)) if self._options.trial else None
+        self.result = replace(result, trial=trial, notes=[*result.notes, *self._notes])
         return []
 
     def prepare(self, settings: Settings) -> None:
@@ -236,7 +236,7 @@ class Adoption(Course):
         declared = {**settings.topics[name].settings, **self._column_lists}
         own = {target.SETTING, *add_order_by({}, existing.order_by)}
 
-        def prepare(topic: Topic) -> Sequence[str]:
+        def prepare(topic: Topic) -> None:
             try:
                 self._notes += take_over(topic, settings.sources[name], as_options=True)
             except (InvalidRequest, Refused):
@@ -245,7 +245,6 @@ class Adoption(Course):
                     with contextlib.suppress(InvalidRequest):
                         self._lake.delete_topic(name)
                 raise
-            return ()
 
         return adoption.adopt(
             self._lake._context,
@@ -275,7 +274,7 @@ class Adoption(Course):
         self._lake.delete_topic(topic.name)
 
     def _continue(self, topic: Topic, settings: Settings) -> Adopted:
-        """Switch, unless the topic is where the user wants it already."""
+        """Switch the topic to the table, unless the trial is to continue or the switch is complete."""
         result = self._describe(topic)
         self._extend_column_lists(topic)
         if self._options.trial:

@@ -75,7 +75,7 @@ class Store(ABC):
 
 
 class Course(ABC):
-    """The way from what the lake has to a topic that matches its section. The methods are called in their order.
+    """The steps in which ``init`` and ``adopt --from`` differ: `draft`, `review` and `prepare`, in that order.
 
     Attributes:
         properties: What to remember in the topic's log. `draft` sets it.
@@ -96,9 +96,9 @@ class Course(ABC):
     def draft(self, request: SetupRequest) -> Section:
         """Return the topic's section. Writes nothing."""
 
+    @abstractmethod
     def review(self, settings: Settings) -> list[str]:
         """Check the declared topic, and return the loaded files that it could not load again. Writes nothing."""
-        return []
 
     @abstractmethod
     def prepare(self, settings: Settings) -> None:

@@ -139,9 +139,8 @@ def derive_section(
         settled.add(proposal.name)
     source = request.source
     sampler = open_sampler(request)
-    given_settings = {**defaults, **request.settings}
     with dialog.show_progress(f"reading {source}") if sampler.NEEDS_SPARK else nullcontext():
-        sample = sampler.read(keys, _list_named_columns(request), given_settings)
+        sample = sampler.read(keys, _list_named_columns(request))
 
     def shape(sample: Sample | DerivedTopic) -> Sample | DerivedTopic:
         mapped = map_sample(start_spark, sample, source.mapping)
@@ -178,7 +177,7 @@ def derive_section(
         return additions
 
     section, warnings = init.build_section(
-        spark, sample, chosen, declare, given_settings, in_catalog=request.in_catalog
+        spark, sample, chosen, declare, {**defaults, **request.settings}, in_catalog=request.in_catalog
     )
     for warning in warnings:
         dialog.warn(warning)

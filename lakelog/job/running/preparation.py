@@ -11,14 +11,7 @@ from os import PathLike
 from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.base_lake import BaseLake, system_clock
-from lakelog.errors import (
-    NOTHING_WRITTEN,
-    InvalidRequest,
-    LakelogError,
-    NotFound,
-    Refused,
-    TopicNotFound,
-)
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError, NotFound, Refused, TopicNotFound
 from lakelog.job.config.settings import Settings
 from lakelog.job.config.source_options import select_sources
 from lakelog.job.interrupt import Signals

@@ -1,4 +1,4 @@
-"""Enter an erasure in the list of erased keys, with what must be known of their records once those are gone."""
+"""Enter an erasure in the list of erased keys, with the versions and offsets of the records that it deletes."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ class Erased(Result):
 
     Attributes:
         digest: The digest of the key, or of the list of keys.
-        erased_at: When any of the keys was first erased, or None if none ever was.
+        erased_at: The time of the earliest erasure of any of the keys, or None if no key has been erased.
         removed: Row counts for ``log``, ``silver``, ``quarantine`` and ``exports``, and for the ``verdicts`` and
             ``runs`` whose texts may have quoted the key. ``published`` is present if the topic has such a table.
         was_live: A key had a live row.

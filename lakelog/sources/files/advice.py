@@ -9,12 +9,7 @@ from collections.abc import Mapping, Sequence
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.staging.hazards import Hazard
 from lakelog.log.ledger import LedgerEntry
-from lakelog.model.hints import (
-    cli_hint,
-    command_hint,
-    locate_source_option,
-    spell_source_option,
-)
+from lakelog.model.hints import cli_hint, command_hint, locate_source_option, spell_source_option
 from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.files.listing import File

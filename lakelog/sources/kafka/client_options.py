@@ -71,7 +71,7 @@ def find_mistake(servers: str, options: Mapping[str, str]) -> Mistake | None:
 def explain_failed_start(servers: str, options: Mapping[str, str]) -> Mistake:
     """Return the likeliest reason why the client could not be created.
 
-    Most of these are no mistake in themselves: a cluster can have a login or files that this process does not see.
+    These reasons count only after a failure: a cluster can have a login or files that this process does not see.
     """
     if mistake := find_mistake(servers, options):
         return mistake

@@ -109,7 +109,7 @@ def _advise_reload(source: KafkaSettings) -> str:
 
 
 def describe_skipped(source: KafkaSettings, step: OffsetBatch) -> list[str]:
-    """Return a warning if ``starting_offsets`` makes a step pass over offsets."""
+    """Return a warning if ``starting_offsets`` makes a step skip offsets."""
     skipped = [
         f"[{first}, {min(start, end)}) of partition {index}"
         for index, (first, end) in sorted(step.spans.items())

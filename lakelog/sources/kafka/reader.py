@@ -16,15 +16,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, cast
 
-from lakelog.errors import (
-    NOTHING_WRITTEN,
-    Conflict,
-    InvalidConfig,
-    LakelogError,
-    NotFound,
-    NotReady,
-    edit_message,
-)
+from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidConfig, LakelogError, NotFound, NotReady, edit_message
 from lakelog.model.spark_functions import F
 from lakelog.model.waiting import wait_in_steps
 from lakelog.sources.kafka.client_options import explain_failed_start, find_mistake
@@ -124,9 +116,8 @@ def fetch_end_offsets(spark: SparkSession, connection: Connection, *, is_interac
         NotReady: Spark has no Kafka source.
         InvalidConfig: The connection options are wrong, or the broker denies access.
     """
-    return _fetch_ends(spark, connection, {"subscribe": connection.topic}, is_interactive=is_interactive)[
-        connection.topic
-    ]
+    ends = _fetch_ends(spark, connection, {"subscribe": connection.topic}, is_interactive=is_interactive)
+    return ends[connection.topic]
 
 
 def fetch_matching_end_offsets(spark: SparkSession, connection: Connection) -> dict[str, dict[int, int]]:

@@ -58,14 +58,9 @@ class MessageSample(Sample):
 
 @dataclass(frozen=True)
 class ChangeSample(DerivedTopic):
-    """The topic for a sample of change events. ``decode`` and ``spans`` are as in `MessageSample`.
-
-    Attributes:
-        settings: The topic settings that, unlike ``config``, also apply if the user chooses the ordering.
-    """
+    """The topic for a sample of change events. ``decode`` and ``spans`` are as in `MessageSample`."""
 
     decode: Mapping[str, str] = field(default_factory=dict)
-    settings: Mapping[str, str] = field(default_factory=dict)
     spans: Sequence[Spans] = ()
 
 

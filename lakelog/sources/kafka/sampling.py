@@ -31,13 +31,12 @@ if TYPE_CHECKING:
 SAMPLE_MESSAGES = 5000
 # Where Connect and Debezium put the row.
 ENVELOPE_FIELDS = frozenset(("payload", "after", "before"))
-UNKNOWN_COLUMNS = "unknown.columns"
 
 
 class KafkaSampler(Sampler[KafkaSettings]):
     """Examines a Kafka topic."""
 
-    def read(self, keys: Sequence[str], named: Collection[str], settings: Mapping[str, Any]) -> Sample | DerivedTopic:
+    def read(self, keys: Sequence[str], named: Collection[str]) -> Sample | DerivedTopic:
         """Sample the oldest messages, with which the first run starts, and the newest, which have today's schema."""
         connection = Connection.of(self.source)
         spans = self._choose_spans(connection)
@@ -52,8 +51,6 @@ class KafkaSampler(Sampler[KafkaSettings]):
             )
         reads_envelope = bool(self.source.mapping.select) and not ENVELOPE_FIELDS.isdisjoint(named)
         sample = examine(messages, self.source.decode, keys, unwraps=not reads_envelope)
-        if isinstance(sample, ChangeSample) and UNKNOWN_COLUMNS not in settings:
-            sample = replace(sample, settings={UNKNOWN_COLUMNS: "add"})
         return replace(sample, spans=spans)
 
     def _choose_spans(self, connection: Connection) -> list[Spans]:
@@ -104,13 +101,7 @@ class KafkaSampler(Sampler[KafkaSettings]):
         partitions = None
         if self.source.mirror:
             partitions = len(kafka_reader.fetch_end_offsets(self.start_spark(), Connection.of(self.source)))
-        return Additions(
-            source={"decode": decode},
-            settings=sample.settings if isinstance(sample, ChangeSample) else {},
-            partitions=partitions,
-            notes=notes,
-            warnings=warnings,
-        )
+        return Additions(source={"decode": decode}, partitions=partitions, notes=notes, warnings=warnings)
 
     def _doubt_key(self, sample: MessageSample) -> list[str]:
         """Warn if the messages' key seems to group several rows, as when orders are keyed by their customer."""

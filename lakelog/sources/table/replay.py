@@ -19,7 +19,7 @@ from lakelog.sources.append import try_record
 from lakelog.sources.replay import ONLY_PARTITION, Part, Position, Replay
 from lakelog.sources.table.commits import changes_rows, is_append
 from lakelog.sources.table.position import NO_VERSION, read_last_entry
-from lakelog.sources.table.settings import TableSettings
+from lakelog.sources.table.settings import IGNORE, TableSettings
 from lakelog.storage import history, tables
 from lakelog.storage.session_conf import run_foreign_query
 
@@ -95,7 +95,7 @@ class TableReplay(Replay):
     def has_removals(self, first: int, before: Position) -> bool:
         """Return whether a version may have removed rows, and that would delete their keys."""
         source = self._source
-        if source.removed_rows == "ignore" or (source.removed_rows is None and source.mapping.delete_when):
+        if source.removed_rows == IGNORE or (source.removed_rows is None and source.mapping.delete_when):
             return False
         return any(
             first <= version < before[ONLY_PARTITION] and changes_rows(commit) and not is_append(commit)

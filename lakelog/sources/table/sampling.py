@@ -38,7 +38,7 @@ UNSAMPLED_TYPES = ("array", "binary", "map", "variant", "void")
 class TableSampler(Sampler[TableSettings]):
     """Examines a Delta table, which may still be empty."""
 
-    def read(self, keys: Sequence[str], named: Collection[str], settings: Mapping[str, Any]) -> Sample:
+    def read(self, keys: Sequence[str], named: Collection[str]) -> Sample:
         """Take the types and comments from the table's schema, and read some rows."""
         from pyspark.sql.types import BinaryType
 
@@ -91,19 +91,15 @@ class TableSampler(Sampler[TableSettings]):
             if self.source.mapping.transforms:
                 opened = apply_mapping(opened, self.source.mapping, types, raw=False, ignore_unknown=True)
             parse_with_drift(opened, types, "ignore", raw=False)
-        if isinstance(sample, Sample) and not (
-            sample.rows
-            or self.source.mapping.delete_when
-            or self.source.mapping.preset
-            or self.source.removed_rows == IGNORE
-        ):
+        mapping = self.source.mapping
+        has_events = mapping.delete_when or mapping.preset or self.source.removed_rows == IGNORE
+        if isinstance(sample, Sample) and not sample.rows and not has_events:
             option = choose_hint(
                 spell_option("removed_rows", IGNORE), spell_option("source_option", "removed_rows=ignore")
             )
             return [
                 f"{self.source} has no rows yet, so it does not show whether it holds events or how it marks deletes."
-                f" For events, {replace_hint()}, {name_option('delete_when')} and"
-                f" {option}."
+                f" For events, {replace_hint()}, {name_option('delete_when')} and {option}."
             ]
         return ()
 

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import TableRef
 from lakelog.model.toml_tables import SettingType
 from lakelog.sources.protocol import Source, list_identities, normalize_location
-
-if TYPE_CHECKING:
-    pass
 
 # The values of ``removed_rows``.
 IGNORE = "ignore"
@@ -21,7 +18,7 @@ DELETE = "delete"
 
 @dataclass(frozen=True)
 class TableSettings(Source):
-    """Where a Delta table is, and how it is read. `TableSettings` adds the operations.
+    """Where a Delta table is, and how it is read. `TableSource` adds the operations.
 
     Attributes:
         name: The source's name in the ledger; defaults to its location.

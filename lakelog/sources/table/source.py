@@ -11,11 +11,7 @@ from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.names import TableRef, resolve_root
 from lakelog.model.results import Taken
 from lakelog.model.topic_log import TopicLog
-from lakelog.sources.protocol import (
-    Backlog,
-    ProgressCallback,
-    ignore_progress,
-)
+from lakelog.sources.protocol import Backlog, ProgressCallback, ignore_progress
 from lakelog.sources.remainder import Remainder
 from lakelog.sources.table.commits import are_due_to_pass, needs_load
 from lakelog.sources.table.position import (

@@ -1,6 +1,6 @@
 """Prepare the first load of an adopted topic's sources.
 
-What the old job has applied changes no adopted row, and what it has not applied is not skipped. For each source, the
+Events that the old job has applied must not change an adopted row, and all others must load. For each source, the
 steps are: keep the columns that the source lacks, find the job's position, append the deletes and versions of the
 applied events, and record the position in the ledger. After an interruption, all steps are repeated.
 """
@@ -80,9 +80,10 @@ def take_over(topic: Topic, sources: Sequence[Source], *, as_options: bool = Fal
         if (after := replace(state, epoch=epoch, sources=identities, unsampled=sorted(unsampled))) != state:
             after.store(topic.log)
             topic.refresh()
-        if kept := topic.config.names(KEPT_COLUMNS):
-            # An earlier attempt may have set the columns, and then stopped to ask for the position.
-            notes += [_describe_kept_columns(kept)] if not state.sources or after.unsampled != state.unsampled else []
+        # An earlier attempt may have set the columns, and then stopped to ask for the position.
+        kept = topic.config.names(KEPT_COLUMNS)
+        if kept and (not state.sources or after.unsampled != state.unsampled):
+            notes.append(_describe_kept_columns(kept))
         return notes
 
 

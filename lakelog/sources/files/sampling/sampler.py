@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.inputs.opening import FileOptions
@@ -64,7 +64,7 @@ class DirectorySampler(Sampler[DirectorySettings]):
                 return Proposal("record_path", paths[0], reason, alternative)
         return None
 
-    def read(self, keys: Sequence[str], named: Collection[str], settings: Mapping[str, Any]) -> Sample | DerivedTopic:
+    def read(self, keys: Sequence[str], named: Collection[str]) -> Sample | DerivedTopic:
         """Sample the first files and the last."""
         return reading.sample_directory(self.start_spark, self.source, keys, named)
 
