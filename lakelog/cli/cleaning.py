@@ -116,7 +116,7 @@ def truncate(
 @register_command(
     commands,
     example="lakelog erase orders 1017 1018 --dry-run\n  lakelog erase orders --keys requests.csv --yes\n"
-    "  lakelog erase orders --where \"email = 'ann@example.com'\"",
+    "  lakelog erase orders --where \"status = 'new'\" --dry-run",
 )
 def erase(
     call: CommandContext,

@@ -94,6 +94,7 @@ def test_help_examples_work(cli: Cli, spark: SparkSession, tmp_path: Path, monke
     (tmp_path / "in").mkdir()
     (tmp_path / "in" / "1.csv").write_text("sku,price,updated_at,op\napple,135,2026-05-06T10:00:00Z,I\n")
     (tmp_path / "orders.ndjson").write_text(ORDERS)
+    (tmp_path / "requests.csv").write_text("order_id\n1017\n1018\n")
     monkeypatch.chdir(tmp_path)
     assert cli('topic create products --key "sku STRING" --value "price INT"').code == 0
     command_names = [command for command in commands(cli) if command not in WITH_DATABASE]
