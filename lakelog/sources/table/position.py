@@ -11,6 +11,7 @@ from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry
 from lakelog.metadata.commit_metadata import describe_commit
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.hints import spell_option
 from lakelog.model.results import Taken, TakenBatch
 from lakelog.sources.moved import require_unmoved
 from lakelog.sources.protocol import build_result
@@ -27,10 +28,6 @@ if TYPE_CHECKING:
 # The position before the first load.
 NO_VERSION = -1
 EXTRA_HISTORY = 100
-RELOAD_ADVICE = (
-    "Load the table into a new topic. Giving the source another name also reloads it, but rows that were deleted from"
-    " the table then stay live in this topic."
-)
 
 
 @dataclass(frozen=True)
@@ -87,7 +84,7 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
         raise Refused(
             f"{topic.name}: {source} was recreated since it was last read.",
             effect=NOTHING_WRITTEN,
-            fix=RELOAD_ADVICE,
+            fix=advise_reload(),
             name="SOURCE_REPLACED",
             expected=last.content,
             actual=identity,
@@ -118,7 +115,7 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
         raise Refused(
             f"{topic.name}: the history of {source} does not reach back to version {consumed + 1}.",
             effect=NOTHING_WRITTEN,
-            fix=RELOAD_ADVICE,
+            fix=advise_reload(),
             name="SOURCE_EXPIRED",
             source=str(source),
         )
@@ -127,6 +124,15 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
     unlabeled = [version for version in rewrites if is_unlabeled(commits[version])]
     later = {version: commits[version] for version in wanted}
     return TablePosition(identity, consumed, versions, end.epoch, rewrites, unlabeled, later, detail.asDict())
+
+
+def advise_reload() -> str:
+    """Say how to continue if the table cannot be read from the topic's position."""
+    return (
+        f"If init created the topic, repeat init with {spell_option('replace')}. Otherwise load the table into a new"
+        " topic. Giving the source another name also reloads it, but rows that were deleted from the table then stay"
+        " live in this topic."
+    )
 
 
 def read_last_entry(topic: Topic, source: TableSettings) -> LedgerEntry | None:

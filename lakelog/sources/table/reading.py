@@ -20,7 +20,7 @@ from lakelog.sources.table.appends import (
 )
 from lakelog.sources.table.changes import build_records, drop_erased, has_repeated_keys, select_new_rows
 from lakelog.sources.table.commits import is_overwrite, is_removal
-from lakelog.sources.table.position import RELOAD_ADVICE, TablePosition
+from lakelog.sources.table.position import TablePosition, advise_reload
 from lakelog.sources.table.removals import check_deletes, describe_current_rows, list_signs
 from lakelog.sources.table.settings import IGNORE, TableSettings
 from lakelog.storage import change_feed, history, tables
@@ -161,7 +161,7 @@ class VersionReader:
 def _build_expired_error(topic: Topic, source: TableSettings, version: int) -> Refused:
     return Refused(
         f"{topic.name}: the changes in version {version} of {source} can no longer be read, because its files have"
-        f" expired. This version was not written. {RELOAD_ADVICE}",
+        f" expired. This version was not written. {advise_reload()}",
         name="SOURCE_EXPIRED",
         source=str(source),
     )
