@@ -40,7 +40,7 @@ class SourceFlags(Flags):
     )
     pattern: str | None = flag(None, "Load only files whose names match, such as '*.csv'.")
     recursive: bool = flag(False, "Also load the files in subdirectories.")
-    exclude: list[str] | None = flag(None, "Pass over the files whose names match. Repeatable.", metavar="PATTERN")
+    exclude: list[str] | None = flag(None, "Skip the files whose names match. Repeatable.", metavar="PATTERN")
     file_order: str | None = flag(
         None,
         "What makes a file newer: auto, name, year_first, month_first, day_first, modified or arrival.",

@@ -37,7 +37,7 @@ class DirectorySettings(Source):
         decode: How to decode files of messages, as in `Topic.append`.
         sync: Each file is a full dump, as in `Topic.sync`. With None, a run warns if the first files look like dumps.
         declared: The ledger keys of all the topic's sources, if this one is from lakelog.toml.
-        exclude: Shell patterns for the files to pass over.
+        exclude: Shell patterns for the files to skip.
         file_order: What decides which file is newer, one of `FILE_ORDERS`. With `AUTO`, the names do, and a file that
             arrives out of order is a hazard. None is the same, except that changes without an ordering column load in
             the order of their arrival, with a warning.
