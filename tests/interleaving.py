@@ -6,6 +6,8 @@ from typing import Any
 
 import pytest
 
+from lakelog import Conflict
+
 
 def run_before_first_call(patch: pytest.MonkeyPatch, owner: Any, name: str, other: Any) -> None:
     """Patch ``owner.name`` to run ``other``, a competing writer, before its first call."""
@@ -18,3 +20,18 @@ def run_before_first_call(patch: pytest.MonkeyPatch, owner: Any, name: str, othe
         return function(*args, **kwargs)
 
     patch.setattr(owner, name, wrapper)
+
+
+def conflict_once(patch: pytest.MonkeyPatch, owner: Any, name: str) -> None:
+    """Fail the next call of a write with a commit conflict. On a local disk, the table lock prevents real conflicts."""
+
+    def fail() -> None:
+        raise Conflict("Another writer committed at the same time.")
+
+    run_before_first_call(patch, owner, name, fail)
+
+
+def list_retries(caplog: pytest.LogCaptureFixture) -> list[str]:
+    """Return the reason and number of each logged retry, such as ``commit conflict; attempt 2``."""
+    messages = [record.getMessage() for record in caplog.records if hasattr(record, "retry_attempt")]
+    return [message.rpartition(": ")[2].rpartition(" of ")[0] for message in messages]

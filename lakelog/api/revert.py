@@ -107,7 +107,6 @@ def _describe(context: TopicContext, state: TopicState, target: Target) -> Rever
         state.end.epoch + 1,
         readers=sorted(readers),
         snapshots=snapshots,
-        dumps=[dump.files[0] if len(dump.files) == 1 else dump.id for dump in target.later_dumps],
     )
 
 
@@ -116,4 +115,5 @@ def _add_counts(context: TopicContext, result: Reverted, changes: Changes | None
         return result
     kept = sum(part.records for part in changes.kept.ranges if part.batch in result.loads)
     counts: dict[str, Any] = {name: changes.counts[name] for name in (*KINDS, "derived")}
-    return replace(result, derived_keys=changes.collect_derived_keys(context.log), kept=kept, **counts)
+    dumps = [dump.files[0] if len(dump.files) == 1 else dump.id for dump in changes.target.later_dumps]
+    return replace(result, derived_keys=changes.collect_derived_keys(context.log), kept=kept, dumps=dumps, **counts)

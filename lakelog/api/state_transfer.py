@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from lakelog.api.context import TopicContext
-from lakelog.latest import bootstrap
+from lakelog.latest import bootstrap, erased
 from lakelog.latest.bootstrap import Bootstrap
 from lakelog.maintenance.transfer import export
 from lakelog.model.names import resolve_root
@@ -39,6 +39,7 @@ def export_topic(context: TopicContext, directory: str | os.PathLike[str], snaps
     stored = time_travel.read_stored(context.log, resolved)
     merged = plan.read_progress_from(context.log, resolved)
     start = bootstrap.describe_progress(merged, at) if isinstance(at, int) else _resolve_position(context, at)
+    erasures = erased.read_erasures(context.spark, context.root, context.uuid)
     with time_travel.translate_read_errors(lambda _: [context.log], [at], context.name):
         return export.export(
             context.log,
@@ -47,6 +48,7 @@ def export_topic(context: TopicContext, directory: str | os.PathLike[str], snaps
             merged,
             stored,
             context.read_end(),
+            erasures=erasures,
             now=context.clock(),
         )
 

@@ -118,6 +118,7 @@ class TableState:
         diverged: Whether an erasure or a concurrent publish may have made the rows differ from ``cursor``.
         never_published: Whether the history goes back to the table's creation and has no publish.
         is_new: Whether its only commit created it without rows.
+        overtaken_by: The publishes that committed between the plan and the commit of the last publish.
     """
 
     version: int
@@ -127,6 +128,7 @@ class TableState:
     diverged: bool = False
     never_published: bool = False
     is_new: bool = False
+    overtaken_by: Sequence[Cursor] = ()
 
     @property
     def is_expired(self) -> bool:
@@ -188,6 +190,7 @@ def read_table_state(spark: SparkSession | None, table: TableRef) -> TableState 
         diverged=len(foreign) < len(others),
         never_published=last is None and commits[-1]["version"] == 0,
         is_new=commits[0]["version"] == 0 and _is_empty_creation(commits[0]),
+        overtaken_by=[cursor for cursor in map(Cursor.parse, others) if cursor],
     )
 
 
@@ -226,6 +229,9 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
     such offsets are the changes. Any other commit that may change live rows calls for a comparison.
     """
     published = state.cursor if state and state.cursor and state.cursor.uuid == log.uuid else None
+    if state is not None and version is not None:
+        # A slow publish of an audited version must not take back the later version that readers have already seen.
+        version = max([version, *(cursor.version for cursor in state.overtaken_by if cursor.uuid == log.uuid)])
     commits = _read_commits(log, published, version)
     first = commits[0]
     is_known = (

@@ -82,7 +82,7 @@ def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
     _erase_from_snapshots(log, target, intent)
     _erase_from_silver(log, intent, erasures, now=now)
     _erase_from_log(log, target, intent, now=now)
-    _erase_from_published(log, target)
+    _erase_from_published(log, target, intent)
     _erase_from_other_tables(log, target, intent)
     purge(log)
     state.complete_intent(log, intent, now=now)
@@ -175,10 +175,10 @@ def _erase_from_log(log: TopicLog, target: KeyDigests, intent: Intent, *, now: i
                 raise
 
 
-def _erase_from_published(log: TopicLog, target: KeyDigests) -> None:
+def _erase_from_published(log: TopicLog, target: KeyDigests, intent: Intent) -> None:
     """Delete the key from the published table. It is the user's, so a fault in it must not keep the intent open."""
     try:
-        published.delete_keys(log, target.digests)
+        published.delete_keys(log, target.digests, intent)
     except LakelogError as error:
         log_warning("%s: the key stays in the published table for now: %s", log.name, error)
 

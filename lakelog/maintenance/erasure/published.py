@@ -17,7 +17,8 @@ from lakelog.maintenance.erasure.old_files import (
     count_matching_files,
     describe_old_files,
 )
-from lakelog.model.log_state import ERASE
+from lakelog.metadata.tail import read_log_end
+from lakelog.model.log_state import ERASE, Intent
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.results import Holder
 from lakelog.model.retry import retry_on_conflict
@@ -31,6 +32,7 @@ from lakelog.publishing.state import read_state
 from lakelog.publishing.vacuum import vacuum_published
 from lakelog.storage import frames, tables
 from lakelog.storage.catalog import skip_if_restricted
+from lakelog.storage.lock import table_lock
 
 
 def _build_digest_sql(log: TopicLog, conversion: Conversion, alias: str = "") -> str:
@@ -54,7 +56,7 @@ def count_rows(log: TopicLog, table: TableRef, digests: Collection[str]) -> int:
         ).count()
 
 
-def delete_keys(log: TopicLog, digests: Collection[str]) -> None:
+def delete_keys(log: TopicLog, digests: Collection[str], intent: Intent) -> None:
     """Delete keys from the topic's published table, if it has one. The next publish compares all rows."""
     table = ownership.find_owned(log)
     if table is None:
@@ -62,7 +64,11 @@ def delete_keys(log: TopicLog, digests: Collection[str]) -> None:
 
     def delete() -> None:
         conversion = _read_conversion(log, table)
-        with translate_rejections(log, table):
+        with table_lock(log.spark, table), translate_rejections(log, table):
+            pending = read_log_end(log, pin=True).intent
+            if pending is None or pending.id != intent.id:
+                # Another process has finished the erasure, and new rows of the keys may have been published since.
+                return
             tables.merge(
                 frames.create_local_frame(log.spark, "digest STRING", [(digest,) for digest in sorted(digests)]),
                 table,

@@ -62,6 +62,8 @@ class Changes:
         counts: The number of keys that are ``replaced``, ``derived``, or of each of the `KINDS`.
         offsets: The offsets of the old and new rows by partition, or None if they are too many to list.
         kept: The load's records that stay for later dumps.
+        target: What the revert removes, as of ``log_version``.
+        log_version: The version of the log that was read.
     """
 
     progress: Progress
@@ -70,6 +72,15 @@ class Changes:
     counts: dict[str, int]
     offsets: dict[int, list[int]] | None
     kept: Kept
+    target: Target
+    log_version: int
+
+    def is_current(self, state: TopicState) -> bool:
+        """Return whether only the revert's intent has been committed since the changes were computed.
+
+        Unmerged appends count too, because a dump may have agreed with the load.
+        """
+        return self.progress.marks == state.progress.marks and state.end.version <= self.log_version + 1
 
     def collect_samples(self, log: TopicLog) -> list[dict[str, Any]]:
         """Collect the first changes in key order, for a preview."""
@@ -167,7 +178,7 @@ def _rank_keys(log: TopicLog, state: TopicState, target: Target, evidence: Evide
         rows = totals.collect()
     counts = {name: sum(row[name] for row in rows) for name in ("replaced", "derived", *KINDS)}
     offsets = {row["partition"]: [*row["old"], *row["new"]] for row in rows} if listed else None
-    return Changes(state.progress, load, keys, counts, offsets, kept)
+    return Changes(state.progress, load, keys, counts, offsets, kept, target=target, log_version=state.end.version)
 
 
 def _add_suspects(log: TopicLog, state: TopicState, target: Target, keys: DataFrame) -> DataFrame:

@@ -94,7 +94,7 @@ def _run_steps(log: TopicLog, intent: Intent, planned: Changes | None, now: int)
             continue
         if progress.restore != intent.id:
             try:
-                if planned is None or planned.progress.marks != progress.marks:
+                if planned is None or not planned.is_current(TopicState(progress, end)):
                     planned = changes.compute_changes(log, TopicState(progress, end), target)
             except LogIncomplete as error:
                 log_warning("The interrupted revert is abandoned. %s", error)

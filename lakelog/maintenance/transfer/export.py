@@ -47,6 +47,7 @@ def export(
     stored: DataFrame,
     end: LogEnd,
     *,
+    erasures: list[erased.Erasure],
     now: int,
 ) -> Exported:
     """Export a topic to a directory that is new, empty, or left by an interrupted export.
@@ -58,6 +59,8 @@ def export(
         place: the snapshot to export.
         merged: the merge progress at the snapshot.
         stored: the silver rows at the snapshot.
+        erasures: the erased keys, read before ``end``. A later erasure stops the export, because the log at ``end``
+            may still have its keys.
     """
     if end.intent is not None and end.intent.operation not in (CONFIGURE, TRUNCATE):
         raise Conflict(
@@ -82,7 +85,6 @@ def export(
             name="NOT_EMPTY",
         )
     export_registry.register(log, directory, now=now)
-    erasures = erased.read_erasures(log.spark, log.root, log.uuid)
     root = directory.rstrip("/")
     # Versions from before an erasure still contain the key.
     rows = erased.exclude_erased(silver.drop_control_rows(log, stored), log.uuid, erasures)

@@ -70,7 +70,7 @@ def find_keys(log: TopicLog, digests: Collection[str]) -> ExportOccurrences:
 
 def erase_keys(log: TopicLog, digests: Collection[str]) -> ExportOccurrences:
     """Remove keys from the topic's exports. Idempotent."""
-    # The lock only works on a local disk. Elsewhere, a second process notices the missing files and reports them.
+    # The lock only works on a local disk. Elsewhere, a second process notices the changes and reports the export.
     with table_lock(log.spark, _get_table(log).table):
         return _visit_exports(log, lambda directory, metadata: _rewrite_without_key(log, directory, metadata, digests))
 
@@ -139,6 +139,9 @@ def _rewrite_without_key(log: TopicLog, directory: str, metadata: Manifest, dige
     """
     listed_paths = {file.path for file in metadata.files}
     present = set(manifest.list_files(directory))
+    # Files that another erasure has just added to the manifest would look like leftovers.
+    if manifest.read(directory) != metadata:
+        raise _build_conflict(directory)
     # Remove the leftovers of an interrupted erasure.
     manifest.remove(directory, [file for file in present if file.path not in listed_paths])
     counts = _count_key_rows(log, directory, digests)
@@ -152,6 +155,9 @@ def _rewrite_without_key(log: TopicLog, directory: str, metadata: Manifest, dige
     old = [file for file in metadata.files if file.path.split("/")[0] in changed]
     retained = [file for file in metadata.files if file not in old or file not in present]
     new = [file for file in manifest.list_files(directory) if file.path not in listed_paths]
+    # Another erasure may have removed the new files as leftovers, and written its own, which still have these keys.
+    if {file.path.split("/")[0] for file in new} != set(changed) or manifest.read(directory) != metadata:
+        raise _build_conflict(directory)
     updated = replace(
         metadata,
         files=sorted([*retained, *new], key=lambda file: file.path),
@@ -163,9 +169,13 @@ def _rewrite_without_key(log: TopicLog, directory: str, metadata: Manifest, dige
     )
     manifest.write(directory, updated)
     if not {*new, *present.intersection(retained)} <= set(manifest.list_files(directory)):
-        raise Conflict(f"{directory}: another process modified this export at the same time.")
+        raise _build_conflict(directory)
     manifest.remove(directory, old)
     return sum(rows for rows, _ in counts.values())
+
+
+def _build_conflict(directory: str) -> Conflict:
+    return Conflict(f"{directory}: another process modified this export at the same time.")
 
 
 def _mark_cleaned(state: Mapping[str, Any]) -> dict[str, Any]:
