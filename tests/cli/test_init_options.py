@@ -140,6 +140,7 @@ def test_names_that_are_data_give_a_map(cli, build, expected):
     assert re.sub("[` ]", "", propose(cli)["value"].lower()).startswith(f"stock{expected}")
 
 
+@pytest.mark.long
 def test_notebook_follows_advice_with_keywords(lake):
     deliver("stock_20200101_000.csv", [1, 2])
     config = lake.init("t", "in", key_columns="id", sync=True)

@@ -123,6 +123,7 @@ def test_events_that_the_log_does_not_describe(postgres, cli, here, monkeypatch)
     assert postgres.execute("UPDATE added SET n = 2 RETURNING n") == "2\n"
 
 
+@pytest.mark.long
 def test_slot_advances_past_quiet_and_failing_topics(spark, postgres, cli, here, monkeypatch):
     postgres.execute("CREATE TABLE items (id int PRIMARY KEY, body text); CREATE TABLE noise (body text)")
     Path("lakelog.toml").write_text(

@@ -55,7 +55,8 @@ def test_only_top_level_json_fields_are_renamed(spark):
     assert [text for (text,) in renamed.collect()] == list(expected.values())
 
 
-@pytest.mark.parametrize("form", ["csv", pytest.param("json", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("form", ["csv", "json"])
 def test_a_sender_renames_and_adds_columns(spark, cli, tmp_path, monkeypatch, form):
     monkeypatch.chdir(tmp_path)
     Path("in").mkdir()

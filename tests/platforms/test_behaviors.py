@@ -76,13 +76,18 @@ def test_behavior(writer, name, request):
 @pytest.mark.java
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize(
-    "settings", [pytest.param({}, id="default"), pytest.param(WORST_SETTINGS, id="worst", marks=pytest.mark.long)]
+    ("settings", "names"),
+    [
+        pytest.param({}, ["add_column"], id="short"),
+        pytest.param({}, ON_DERBY, id="default", marks=pytest.mark.long),
+        pytest.param(WORST_SETTINGS, ON_DERBY, id="worst", marks=pytest.mark.long),
+    ],
 )
-def test_behaviors_on_derby(tmp_path, settings):
+def test_behaviors_on_derby(tmp_path, settings, names):
     write_config(tmp_path, "Sales", HIVE | settings, ADD_COLUMNS)
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
         process.submit(behaviors.start, tmp_path, build_environment(), None, False).result()
-        for name in ("load", *ON_DERBY):
+        for name in ("load", *names):
             require_behavior(process, name)
         live, published = process.submit(behaviors.list_rows).result()
         process.submit(behaviors.stop).result()

@@ -61,6 +61,7 @@ def test_only_a_topic_with_a_view_gets_deletion_vectors(cli, inbox, root, has_ve
     assert ("deletion.vectors.auto" in json.loads(shown.out)["section"]["settings"]) == has_vectors
 
 
+@pytest.mark.long
 def test_the_view_follows_runs_and_a_revert_over_connect(spark, schema, inbox, monkeypatch):
     set_table_size(monkeypatch, "large")
     view = f"{schema}.orders"

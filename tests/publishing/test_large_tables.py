@@ -69,6 +69,7 @@ def test_a_publish_keeps_key_order_and_reads_only_the_files_with_its_keys(lake, 
     assert read_published(customers) == sorted(expected.items())
 
 
+@pytest.mark.long
 def test_a_key_with_a_null_column_is_kept_and_updated(lake, monkeypatch):
     topic = lake.create_topic("t", key="id INT, shop STRING", value="n INT", config={"publish.table": True})
 

@@ -68,6 +68,7 @@ def test_revert_restore_and_erase_across_the_switch(lake, monkeypatch):
     assert read_without_java(customers) == read_published(customers) == [(1, "a"), (2, "b"), (3, "c")]
 
 
+@pytest.mark.long
 def test_a_wasteful_publish_says_so_once_and_its_advice_works(lake, monkeypatch):
     customers = create_published(lake)
     monkeypatch.setattr(vectors, "ADVICE_MIN_BYTES", 0)

@@ -149,6 +149,7 @@ def test_keep_rewinds_silver_and_merge_replays(lake: Lake) -> None:
     assert orders.ends() == {0: 6, 1: 0}
 
 
+@pytest.mark.long
 def test_invalid_restore_writes_nothing(lake: Lake) -> None:
     orders = create_topic(lake, **{"compaction.strategy": "timestamp"})
     append_records(orders, a="1")

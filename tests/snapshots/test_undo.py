@@ -74,9 +74,8 @@ def read_log(topic):
     return sorted(tuple(row) for row in topic.read().select("partition", "offset", "epoch", "key", "value").collect())
 
 
-@pytest.mark.parametrize(
-    "kind", ["unordered", *(pytest.param(kind, marks=pytest.mark.long) for kind in ("ordered", "dumps"))]
-)
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["unordered", "ordered", "dumps"])
 def test_the_advice_keeps_the_bad_file_out_and_brings_an_archived_one_back(lake, tmp_path, kind):
     recover(lake, tmp_path, kind)
 

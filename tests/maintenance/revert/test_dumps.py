@@ -30,6 +30,7 @@ def sync(topic, rows, revisions=None, **options):
     return topic.sync(records, **options).appended
 
 
+@pytest.mark.long
 def test_the_second_dump_is_reverted_and_then_the_third(lake):
     topic = create(lake, partitions=2)
     for number, v in FIRST.items():
