@@ -142,6 +142,16 @@ def test_stored_versions_tell_the_position(shop):
     assert "NULL replaces" not in report and "deleted before the adoption" not in report
 
 
+@with_sources("table")
+def test_a_metadata_column_of_the_source_does_not_hide_the_times_of_its_files(shop):
+    shop.create_table()
+    shop.lake.spark.sql(f"ALTER TABLE {shop.source.name} ADD COLUMN _metadata STRUCT<file_name: STRING>")
+    shop.source.send(PENDING)
+    shop.adopt()
+    shop.run(select="id, qty, rev")
+    assert shop.read() == EXPECTED
+
+
 @with_sources("table", "kafka", "catalog", default="folder")
 def test_applied_events_supply_the_versions_that_the_table_lacks(shop):
     shop.create_table(columns="id, qty")

@@ -188,7 +188,7 @@ def _select_newer_files(current: DataFrame, table: TableRef, version: int) -> Da
             f"max(if(version = {version - 1}, unix_millis(timestamp), NULL))",
             f"max(if(version = {version}, CAST(operationMetrics['numOutputRows'] AS BIGINT), NULL))",
         ).collect()[0]
-        rows = current.filter(F.unix_millis(_get_metadata(current)["file_modification_time"]) > previous_ms)
+        rows = current.filter(F.unix_millis(get_file_metadata(current)["file_modification_time"]) > previous_ms)
         if rows.count() != expected:
             raise NotFound(f"{table}: the files of version {version} cannot be identified.")
     return rows.withColumn(VERSION, F.lit(version))
@@ -196,10 +196,10 @@ def _select_newer_files(current: DataFrame, table: TableRef, version: int) -> Da
 
 def _select_path_end(rows: DataFrame, depth: int) -> Column:
     """Select the last parts of each row's file path, unescaped."""
-    end = F.substring_index(_get_metadata(rows)["file_path"], "/", -depth)
+    end = F.substring_index(get_file_metadata(rows)["file_path"], "/", -depth)
     return F.url_decode(F.replace(end, F.lit("+"), F.lit("%2B")))
 
 
-def _get_metadata(rows: DataFrame) -> Column:
+def get_file_metadata(rows: DataFrame) -> Column:
     """Return Spark's file metadata. A bronze table often has a column of that name, about its own input."""
     return rows.metadataColumn("_metadata") if "_metadata" in map(str.lower, rows.columns) else F.col("_metadata")

@@ -17,6 +17,7 @@ from lakelog.metadata.tail import read_log_end
 from lakelog.model.spark_functions import F
 from lakelog.sources.append import try_record
 from lakelog.sources.replay import ONLY_PARTITION, Part, Position, Replay
+from lakelog.sources.table.appends import get_file_metadata
 from lakelog.sources.table.commits import changes_rows, is_append
 from lakelog.sources.table.position import NO_VERSION, read_last_entry
 from lakelog.sources.table.settings import IGNORE, TableSettings
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 
 # The number of versions that are told apart. A job that is further behind needs a stated position.
 MAX_VERSIONS = 1000
+WRITTEN_MS = "_lakelog_written_ms"
 
 
 class TableReplay(Replay):
@@ -65,7 +67,8 @@ class TableReplay(Replay):
             return
         versions = [*(version for version in self._commits if version < last), last]
         rows = history.read_pinned(self._topic.spark, self._source.ref, last)
-        rows = rows.withColumn(f"{EXTRA}place", F.expr(self._build_place_sql(versions)))
+        rows = rows.withColumn(WRITTEN_MS, F.unix_millis(get_file_metadata(rows)["file_modification_time"]))
+        rows = rows.withColumn(f"{EXTRA}place", F.expr(self._build_place_sql(versions))).drop(WRITTEN_MS)
         yield Part(rows, FileOptions(), lambda parsed: parsed.withColumn("source_partition", F.lit(ONLY_PARTITION)))
 
     def _build_place_sql(self, versions: list[int]) -> str:
@@ -75,7 +78,7 @@ class TableReplay(Replay):
         earlier = versions[: len(versions) // 2]
         later = versions[len(earlier) :]
         committed_ms = round(self._commits[earlier[-1]]["timestamp"].timestamp() * 1000)
-        is_earlier = f"unix_millis(_metadata.file_modification_time) <= {committed_ms}"
+        is_earlier = f"{WRITTEN_MS} <= {committed_ms}"
         return f"if({is_earlier}, {self._build_place_sql(earlier)}, {self._build_place_sql(later)})"
 
     def skip_to(self, position: Position) -> None:
