@@ -2,6 +2,10 @@
 
 import json
 import re
+import shlex
+import signal
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -9,9 +13,17 @@ import pytest
 from lakelog.api import switch
 from tests.job.switch.shop import read_rows, read_version
 from tests.printed import run_printed
+from tests.races.processes import build_environment
 
 pytestmark = pytest.mark.classic("The CLI starts its own session")
 ADOPT = "adopt orders ./orders --from in --key-columns id --order-by rev --delete-when \"op = 'D'\""
+KILLED_BEFORE_PUBLISHING = """
+import os, signal, sys
+from lakelog.api import switch
+from lakelog.cli.main import main
+switch.publish_over = lambda *arguments, **options: os.killpg(0, signal.SIGKILL)
+main(sys.argv[1:])
+"""
 
 
 class Killed(BaseException):
@@ -112,6 +124,19 @@ def test_interrupted_switch_resumes_and_a_running_job_stops_it(spark, cli, table
 
 
 @pytest.mark.long
+def test_killed_switch_leaves_the_table_as_it_was_and_can_be_repeated(spark, cli, table, trial):
+    command = [sys.executable, "-c", KILLED_BEFORE_PUBLISHING, *shlex.split(ADOPT), "--yes"]
+    killed = subprocess.run(command, env=build_environment(), start_new_session=True, capture_output=True, text=True)
+    assert killed.returncode == -signal.SIGKILL, killed.stderr
+    assert read_version(spark, table) == 1
+
+    run(cli, f"{ADOPT} --yes")
+    assert read_rows(spark, table) == {1: (15, 5, "a"), **KEPT}
+    run(cli, "run --all")
+    assert read_rows(spark, table) == {1: (15, 5, "a"), **KEPT}
+
+
+@pytest.mark.long
 def test_table_without_the_ordering_column_needs_the_position(spark, cli, table):
     command = f"{ADOPT} --select '*, string(current_timestamp()) AS stamp'"
     spark.sql(f"CREATE TABLE {table} USING delta AS SELECT id, id * 10 AS qty, 'old' AS stamp FROM range(1, 5)")
@@ -135,22 +160,24 @@ def test_table_without_the_ordering_column_needs_the_position(spark, cli, table)
 def test_trial_of_change_messages_keeps_edits_under_their_positions(spark, cli, table):
     def send(number, *rows):
         source = {"connector": "postgresql", "db": "shop", "schema": "public", "table": "orders", "lsn": number}
-        values = [{"op": "u", "before": None, "after": {"id": key, "qty": qty}, "source": source} for key, qty in rows]
+        # A kept column is not compared, so only ``step`` shows how far the old job has read.
+        images = [{"id": key, "qty": qty, "step": number} for key, qty in rows]
+        values = [{"op": "u", "before": None, "after": image, "source": source} for image in images]
         lines = [json.dumps({"key": {"id": value["after"]["id"]}, "value": value}) for value in values]
         Path(f"cdc/{number}.json").write_text("\n".join(lines) + "\n")
 
     Path("cdc").mkdir()
     send(1, (1, 10), (2, 20), (3, 30))
-    spark.sql(f"CREATE TABLE {table} USING delta AS SELECT id, id * 10 AS qty, 'a' AS own FROM range(1, 4)")
+    spark.sql(f"CREATE TABLE {table} USING delta AS SELECT id, id * 10 AS qty, 1 AS step, 'a' AS own FROM range(1, 4)")
     command = "adopt orders ./orders --from cdc --decode debezium --key-columns id --starting-after 1.json"
     command += " --set keep.columns=qty"
     run(cli, f"{command} --trial")
     send(2, (1, 11), (2, 21), (3, 31))
-    spark.sql(f"INSERT OVERWRITE {table} VALUES (1, 11, 'b'), (2, 99, 'a')")
+    spark.sql(f"INSERT OVERWRITE {table} VALUES (1, 11, 2, 'b'), (2, 99, 2, 'a')")
     run(cli, command)
     send(3, (1, 12))
     run(cli, "run --all")
-    assert read_rows(spark, table) == {1: (12, "b"), 2: (99, "a")}
+    assert read_rows(spark, table) == {1: (12, 3, "b"), 2: (99, 2, "a")}
 
 
 @pytest.mark.parametrize("option", ["--trial", "--no-correct", "--delete-when x", "--starting-version 0"])
