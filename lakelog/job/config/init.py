@@ -208,6 +208,9 @@ def build_section(
         types = {"key": sample.key, "value": sample.value}
         warnings = list(sample.warnings)
         settings |= drift if order else {**sample.config, **drift}
+        # Under an ordering column, a redelivery after a tombstone would publish the deleted row again.
+        if order and hazards.SETTING not in defaults:
+            settings[hazards.SETTING] = "fail_except_missing"
     else:
         types, inferred, warnings = _derive_types(spark, sample, chosen.keys, order, chosen.source_table)
         if hazards.SETTING not in defaults:

@@ -44,7 +44,8 @@ def keep_settings(
     declared = {name: _join(value) for name, value in flatten_table(existing.get("settings", {}))}
     earlier = {**old.settings, **declared}
     for name, start in STARTING_POINTS.items():
-        if format_setting(declared.get(name)) == start != old.settings.get(name, start):
+        initial = (start, "fail_except_missing") if name == hazards.SETTING else (start,)
+        if format_setting(declared.get(name)) in initial and old.settings.get(name, start) != start:
             earlier[name] = old.settings[name]
     settings = dict(derived.get("settings", {}))
     has_new_order = "order_by" in derived or STRATEGY in settings or request.choices.order_by == NONE

@@ -92,6 +92,9 @@ def resync(
             count=count,
         )
     warning = f"{problem} Retention or another writer can be the cause too. {remedy}"
+    # Kafka's retention removes keys in ordinary use, which must not stop a topic from `init`.
+    if topic.config.text(hazards.SETTING) == "fail_except_missing":
+        return Resynced(warnings={warning: 0})
     return Resynced(warnings=hazards.apply_policy(topic.config, {warning: 0}))
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from lakelog import Lake, Refused
+from lakelog import InvalidRequest, Lake, Refused
 from lakelog.ingest.messages.schema_registry import URL
 from lakelog.model.mapping import RowMapping
 from lakelog.publishing import target
@@ -19,6 +19,7 @@ from tests.api.kafka.serializers import FIRST, MONEY, SECOND, Serializers, build
 from tests.api.kafka.topics import Message, create, delete, produce, widen
 from tests.conftest import NOON
 from tests.job.catalogs import create_schema
+from tests.platforms.connect_server import connect_to
 from tests.printed import run_printed
 
 pytestmark = pytest.mark.long
@@ -221,3 +222,24 @@ def test_starting_offsets_of_a_recreated_topic(shop, lake, broker):
     (warning,) = load(name="second", starting_offsets={0: 1}).warnings
     assert "skipped the offsets [0, 1) of partition 0" in warning
     assert load(name="third").records == 2
+
+
+@pytest.mark.classic("starts a Spark Connect server in the session's JVM")
+@pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
+def test_redelivery_after_a_tombstone_stays_out_of_a_catalog_over_connect(shop, clock):
+    older, other = (b"a", {"id": "a", "rev": 1}), (b"b", {"id": "b", "rev": 1})
+    shop.send(older, other, (b"a", {"id": "a", "rev": 2}), (b"a", None))
+    with create_schema(shop.spark) as schema, connect_to(shop.spark) as client:
+        lake = Lake(client, schema, clock=clock)
+        published = client.table(f"{schema}.orders_published").select("id", "rev")
+        config = lake.init("orders", shop.uri, key_columns="id", order_by="rev")
+        lake.run(config)
+
+        shop.send(older, (b"b", {"id": "b", "rev": 2}))
+        with pytest.raises(InvalidRequest, match="1 deleted key without a newer version.*tombstone.skip.older"):
+            lake.run(config)
+        assert published.collect() == [("b", 1)]
+
+        lake.topic("orders").configure({"tombstone.skip.older": True})
+        lake.run(config)
+        assert published.collect() == [("b", 2)]
