@@ -42,9 +42,9 @@ class ChangeSet:
         touched: The size in bytes of each file to rewrite. Empty with deletion vectors.
         late_after_delete: Examples of records that lost to a deleted key's remembered version, each with ``partition``,
             ``key``, ``offset`` and ``lost_to``.
-        key_filter: A predicate that matches the keys from the lowest to the highest that changes, and the control rows.
-            It reveals no more than the statistics of the new files do, so a commit may record it.
+        key_ranges: For each key field, the range from the lowest to the highest value that changes.
         scanned: The files of the latest table, if the comparison read all of it.
+        is_divided_by_key: Whether the Spark partitions of ``changes`` are known to have separate key ranges.
     """
 
     changes: DataFrame
@@ -54,13 +54,25 @@ class ChangeSet:
     replaced: dict[int, list[int]] | None
     touched: list[int]
     late_after_delete: list[dict[str, Any]] = field(default_factory=list)
-    key_filter: str = "TRUE"
+    key_ranges: dict[KeyField, list[tuple[Any, Any]]] = field(default_factory=dict)
     scanned: list[ScannedFile] = field(default_factory=list)
+    is_divided_by_key: bool = False
 
     @property
     def size(self) -> int:
         """The number of changes."""
         return sum(counts[name] for counts in self.counts.values() for name in CHANGE_COUNTS)
+
+    def build_key_filter(self, qualifier: str = "") -> str:
+        """Build a predicate that matches the `key_ranges` and the control rows. ``qualifier`` is an alias and a dot.
+
+        It reveals no more than the statistics of the new files do, so a commit may record it.
+        """
+        conditions = [
+            KeyField(qualifier + key_field.path, key_field.data_type).build_filter(ranges)
+            for key_field, ranges in self.key_ranges.items()
+        ]
+        return " AND ".join(conditions) or "TRUE"
 
 
 def compare(log: TopicLog, ranked: RankedRange, at: int | None) -> ChangeSet:
@@ -70,13 +82,15 @@ def compare(log: TopicLog, ranked: RankedRange, at: int | None) -> ChangeSet:
         at: The version of the latest table, or None if it is empty or being rebuilt.
 
     Raises:
-        Damaged: The latest table has duplicates of a merged key. Not detected for ranges above `MAX_LISTED_OFFSETS`
-            records.
+        Damaged: The latest table has duplicates of a merged key.
 
     Cost: one narrow scan of the records' key ranges with a broadcast join, and one small aggregation.
     Late-after-delete records add one small Spark job.
     """
-    with tables.translate_errors(log.silver), plan_once(log.spark, ranked.shuffles_little):
+    with (
+        tables.translate_errors(log.silver),
+        plan_once(log.spark, ranked.shuffles_little or ranked.can_broadcast("key", "value")),
+    ):
         if at is None:
             return summarize_changes(log, ranked, add_null_stored_columns(ranked))
         with scan_short_rows(log.spark, ranked.has_short_keys):
@@ -102,11 +116,14 @@ def summarize_changes(log: TopicLog, ranked: RankedRange, rows: DataFrame, *, ha
     has_late = any(partition_counts["late_after_delete"] for partition_counts in counts.values())
     late = collect_late_after_delete(log, rows) if has_late else []
     list_offsets = ranked.size <= MAX_LISTED_OFFSETS
+    # The join repeats a winner for each further stored row of its key.
+    if not list_offsets and (repeats := sum(row["winners"] or 0 for row in metrics) - ranked.winners) > 0:
+        raise build_duplicate_keys_error(log, f"{format_count(repeats, 'extra row')} among the keys being merged")
     min_offsets = [row["least"] for row in metrics if row["least"] is not None]
-    bounds = [
-        key_field.build_filter(find_ranges([bound for row in metrics for bound in row[f"bounds_{index}"] or []], 1))
+    key_ranges = {
+        key_field: find_ranges([bound for row in metrics for bound in row[f"bounds_{index}"] or []], 1)
         for index, key_field in enumerate(_list_fields_with_statistics(log))
-    ]
+    }
     return ChangeSet(
         rows.filter(change),
         counts,
@@ -115,7 +132,7 @@ def summarize_changes(log: TopicLog, ranked: RankedRange, rows: DataFrame, *, ha
         {row["partition"]: row["replaced"] or [] for row in metrics} if list_offsets else None,
         list({file["id"]: file["size"] for row in metrics for file in row["files"] or []}.values()),
         late,
-        " AND ".join(bounds) or "TRUE",
+        key_ranges,
         [ScannedFile(*file) for row in groups if has_files for file in row["scanned"]],
     )
 
@@ -205,6 +222,13 @@ def collect_metrics(log: TopicLog, ranked: RankedRange, rows: DataFrame, change:
     )
     extra_rows = F.count_if(matched) - F.size(F.collect_set(F.when(matched, F.col("offset")))) if list_offsets else zero
     changed_keys = [F.when(change, F.expr(key_field.encoded)) for key_field in _list_fields_with_statistics(log)]
+    # A single aggregate that collects values would keep Spark from generating code for all the others.
+    buckets = F.collect_set(F.when(change, F.col("bucket")))
+    if log.config.number("silver.buckets") == 1:
+        buckets = F.when(F.bool_or(change), F.array(F.lit(0)))
+    files = F.collect_set(F.when(change, F.col("old_file")))
+    if log.config.flag("deletion.vectors"):
+        files = F.lit(None).cast(f"array<{FILE_INFO_TYPE}>")
     compared = rows.groupBy("partition").agg(
         F.count_if(change & live & ~was_live).alias("inserted"),
         F.count_if(change & live & was_live).alias("updated"),
@@ -214,11 +238,12 @@ def collect_metrics(log: TopicLog, ranked: RankedRange, rows: DataFrame, change:
         ties.alias("duplicates"),
         (F.count_if(F.col("invalid")) if log.rule.strategy == "header" else zero).alias("invalid_versions"),
         ignored.alias("ignored_deletes"),
-        F.collect_set(F.when(change, F.col("bucket"))).alias("buckets"),
+        buckets.alias("buckets"),
         F.min(F.when(change, F.col("old_offset"))).alias("least"),
         replaced.alias("replaced"),
         extra_rows.alias("again"),
-        F.collect_set(F.when(change, F.col("old_file"))).alias("files"),
+        (zero if list_offsets else F.count_if(ranked.is_winner())).alias("winners"),
+        files.alias("files"),
         *[F.array(F.min(key), F.max(key)).alias(f"bounds_{index}") for index, key in enumerate(changed_keys)],
         *(totals if ranked.records is None else []),
         *more,

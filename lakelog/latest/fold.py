@@ -53,15 +53,23 @@ class RankedRange:
             frame: Has at most one row per winner.
             wide_columns: Which of ``key`` and ``value`` it includes. Its other columns are assumed to be small.
         """
-        small = (
+        return F.broadcast(frame) if self.can_broadcast(*wide_columns) else frame
+
+    def can_broadcast(self, *wide_columns: str) -> bool:
+        """Return whether the winners, with ``key``, ``value`` or both, are small enough for the driver's memory."""
+        return (
             self.size <= BROADCAST_MAX_ROWS and sum(self.octets[side] for side in wide_columns) <= BROADCAST_MAX_BYTES
         )
-        return F.broadcast(frame) if small else frame
 
     @property
     def octets(self) -> dict[str, int]:
         """The bytes in the winners' keys (``key``) and values and headers (``value``)."""
         return {side: int(self._summary[side] or 0) for side in ("key", "value")}
+
+    @property
+    def winners(self) -> int:
+        """The number of winners, which is that of the distinct keys in each partition."""
+        return int(self._summary["winners"])
 
     @property
     def shuffles_little(self) -> bool:
@@ -86,7 +94,7 @@ class RankedRange:
 
     @cached_property
     def _summary(self) -> Any:
-        """The winners' sizes, buckets and keys; for a large range, only the extreme keys."""
+        """The winners' number, sizes, buckets and keys; for a large range, only the extreme keys."""
         key = F.expr(build_size_sql("key", self.types.key))
         value = F.expr(build_size_sql("value", self.types.value)) + sum_header_bytes(F.col("headers"))
         aggregate = "collect_list({0})" if self.size <= SINGLE_TASK_MAX_RECORDS else "array(min({0}), max({0}))"
@@ -96,7 +104,7 @@ class RankedRange:
         ]
         totals = F.sum(key).alias("key"), F.sum(value).alias("value"), F.collect_set("bucket").alias("buckets")
         with small_statement(self.rows.sparkSession, self.size):
-            return self.rows.filter(self.is_winner()).agg(*totals, *fields).collect()[0]
+            return self.rows.filter(self.is_winner()).agg(F.count("*").alias("winners"), *totals, *fields).collect()[0]
 
 
 def rank_range(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int) -> RankedRange:

@@ -8,18 +8,20 @@ values.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
 from lakelog.latest import layout
 from lakelog.latest.compare import ChangeSet, add_null_stored_columns, collect_metrics
 from lakelog.latest.fold import RankedRange, add_ranks, read_with_versions
+from lakelog.latest.key_ranges import list_key_fields
 from lakelog.metadata.progress import COUNTS
 from lakelog.model.limits import BROADCAST_MAX_ROWS, SINGLE_TASK_MAX_RECORDS
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, tables
 from lakelog.storage.reader import open_table
-from lakelog.storage.statement import override_conf
+from lakelog.storage.statement import override_conf, plan_once
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -70,6 +72,25 @@ def count_initial_files(log: TopicLog, compared: ChangeSet) -> int:
     records = sum(counts["records"] for counts in compared.counts.values())
     size = open_table(log.spark, log.table).size() * compared.size // max(records, 1)
     return layout.count_files(compared.size, size, has_vectors=log.config.flag("deletion.vectors"))
+
+
+def is_divided_by_key(log: TopicLog, compared: ChangeSet) -> bool:
+    """Return whether the Spark partitions of the changes have separate key ranges, as those of a sorted export do.
+
+    Each partition can then be sorted on its own, without sampling and shuffling the rows. Only the table's layout
+    depends on the answer. Cost: at most one read of the keys.
+    """
+    fields = list_key_fields(log.types.key)
+    has_ranges = bool(fields) and fields[0].path == layout.list_key_order(log.types.key)[0]
+    has_losers = compared.size < sum(counts["records"] for counts in compared.counts.values())
+    if not has_ranges or has_losers or log.partitions > 1 or len(compared.buckets) > 1:
+        return False
+    keys = compared.changes.selectExpr("spark_partition_id() AS task", f"{fields[0].encoded} AS key")
+    bounds = keys.groupBy("task").agg(F.min("key").alias("low"), F.max("key").alias("high"))
+    with tables.translate_errors(log.table), plan_once(log.spark):
+        ranges = sorted((row["low"], row["high"]) for row in bounds.collect() if row["low"] is not None)
+    # The rows of a single task gain more from the shuffle's parallelism.
+    return len(ranges) > 1 and all(high < next_low for (_, high), (next_low, _) in pairwise(ranges))
 
 
 def _hash_key() -> Column:

@@ -2,15 +2,16 @@
 
 The expensive part of an upsert is matching keys against a large table, which a plain MERGE does three times. Here a
 single narrow scan of keys and ranks finds the matches and drops the losers. The commit then identifies each replaced
-row by its offset. If every record loses, no data file is touched. `Upsert.commit` chooses among three statements.
+row by its offset or its key. If every record loses, no data file is touched. `Upsert.commit` chooses the statement.
 A small table has a plan of its own, in `small_merge`.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
@@ -18,7 +19,7 @@ from lakelog.errors import Conflict
 from lakelog.latest import evolution, layout, silver, small_merge
 from lakelog.latest.compare import CHANGE_COUNTS, ChangeSet, build_duplicate_keys_error, compare
 from lakelog.latest.fold import RankedRange, rank_range
-from lakelog.latest.initial_load import compute_initial_changes, count_initial_files, is_large_range
+from lakelog.latest.initial_load import compute_initial_changes, count_initial_files, is_divided_by_key, is_large_range
 from lakelog.latest.offset_filters import build_bitmap_filter, build_offset_filter
 from lakelog.metadata.control_rows import CONTROL_BUCKET, PROGRESS_MOVED, build_fingerprint_sql
 from lakelog.metadata.progress import ROW_DIGEST_SQL, LogPosition, Progress
@@ -27,7 +28,7 @@ from lakelog.model.records import round_offset_down
 from lakelog.model.retry import raise_if_locked
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import tables
+from lakelog.storage import replace_on, tables
 from lakelog.storage.errors import get_condition, has_error_marker
 from lakelog.storage.reader import TableReader, open_table
 from lakelog.storage.statement import plan_once, scan_short_rows, small_statement
@@ -114,7 +115,7 @@ def prepare_upsert(
 
     Cost: reads the log range once, and the keys and ranks within its key ranges once. The commit then rewrites the
     files with replaced rows, or writes deletion vectors. A first merge reads no stored rows, but reads a large log
-    three times and sorts it.
+    up to four times and sorts it.
     """
     ends = {index: position.end for index, position in positions.items()}
     records = sum(ends.values()) - sum(state.next.values())
@@ -130,6 +131,7 @@ def prepare_upsert(
             ranked, compared = small_merge.compare(log, state, ends, bronze_version, table_bytes=table_bytes)
     elif state.empty and is_large_range(state.next, ends):
         compared = compute_initial_changes(log, state.next, ends, bronze_version)
+        compared = replace(compared, is_divided_by_key=is_divided_by_key(log, compared))
     else:
         ranked = rank_range(log, state.next, ends, bronze_version)
         compared = compare(log, ranked, None if state.empty else state.version)
@@ -207,12 +209,14 @@ class Upsert:
         replaced = {} if compared.least is None else compared.replaced
         if replaced is not None and sum(map(len, replaced.values())) <= MAX_PREDICATE_OFFSETS:
             return self.commit_by_offsets(replaced)
-        in_range = self._count_stored_rows(compared.key_filter)
+        if self._can_replace_by_keys():
+            return self.commit_by_keys()
+        in_range = self._count_stored_rows(compared.build_key_filter())
         if (
             in_range <= MAX_RANGE_ROWS_PER_CHANGE * compared.size
             or self._touched_rows >= OVERWRITE_THRESHOLD * in_range
         ):
-            return self.commit_by_overwrite(self._count_files(in_range), compared.key_filter)
+            return self.commit_by_overwrite(self._count_files(in_range), compared.build_key_filter())
         return self.commit_by_merge()
 
     @property
@@ -266,6 +270,15 @@ class Upsert:
     def _is_enabled(self, name: str) -> bool:
         return self.reader.properties.get(name, "").lower() == "true"
 
+    def _can_replace_by_keys(self) -> bool:
+        """Return whether `commit_by_keys` is available, and needs neither a shuffle nor a rewrite of stored rows."""
+        return (
+            self.ranked is not None
+            and self.ranked.can_broadcast("key")
+            and self._is_enabled("delta.enableDeletionVectors")
+            and replace_on.is_supported(self.log.spark)
+        )
+
     def _is_sort_due(self) -> bool:
         """Return whether to sort the affected buckets, which absorbs the files that earlier merges added."""
         fraction = len(self.compared.buckets) / self.log.config.number("silver.buckets")
@@ -308,7 +321,7 @@ class Upsert:
             offsets = [mark.offset for mark in self.before.marks.values()]
             floor = round_offset_down(min(offsets if compared.least is None else [compared.least, *offsets])) or -1
             where += (
-                f" AND {compared.key_filter} AND offset >= {floor}L"
+                f" AND {compared.build_key_filter()} AND offset >= {floor}L"
                 f" AND (bucket = {CONTROL_BUCKET} OR ({is_new}) OR {build_offset_filter(replaced, log.partitions)})"
             )
         rows = silver.to_stored_rows(log, compared.changes, self.now)
@@ -316,6 +329,32 @@ class Upsert:
         # With deletion vectors, Delta reads only the columns of the predicate.
         with scan_short_rows(log.spark, has_short_keys and self._is_enabled("delta.enableDeletionVectors")):
             return self._replace(rows, self._count_files(0), where)
+
+    def commit_by_keys(self) -> int:
+        """Commit like `commit_by_offsets`, but find the replaced rows by joining the table with the broadcast keys.
+
+        Delta does not promise to evaluate the new rows, and so their guard, inside its transaction. The condition
+        therefore checks the stored control rows again, in the scan that replaces them.
+        """
+        LOGGER.debug("%s: committing by replacing the changed keys", self.log.name)
+        log = self.log
+        digests = ", ".join(f"'{self.before.marks[index].digest}'" for index in range(log.partitions))
+        guard = (
+            f"if(t.bucket > {CONTROL_BUCKET} OR {ROW_DIGEST_SQL} = get(array({digests}), t.partition),"
+            f" true, CAST(raise_error('{PROGRESS_MOVED}') AS BOOLEAN))"
+        )
+        # Delta opens every file, but Parquet skips the row groups outside the key ranges.
+        in_range = f"t.{self._bucket_filter} AND {self.compared.build_key_filter('t.')}"
+        changes = silver.to_stored_rows(log, self.compared.changes, self.now)
+        rows = self._add_progress(changes, self._count_files(0))
+        with plan_once(log.spark), scan_short_rows(log.spark, self.ranked is not None and self.ranked.has_short_keys):
+            return replace_on.replace_matches(
+                F.broadcast(rows),
+                log.silver,
+                on=f"t.partition = s.partition AND t.key <=> s.key AND {in_range} AND {guard}",
+                user_metadata=self.after.to_commit_metadata(),
+                conf=layout.KEEP_ORDER_CONF,
+            )
 
     def commit_by_merge(self) -> int | None:
         """Commit with one MERGE that joins on the offsets of the replaced rows. It writes unsorted files."""
@@ -358,18 +397,26 @@ class Upsert:
         rows = surviving.select(*names).unionAll(silver.to_stored_rows(log, compared.changes, self.now))
         return self._replace(rows, files, f"{self._bucket_filter} AND {key_filter}")
 
+    def _add_progress(self, rows: DataFrame, files: int) -> DataFrame:
+        """Sort rows into files, and add the new control rows, which fail if the stored control rows have changed."""
+        control = silver.build_progress_frame(self.log, self.after, self.now)
+        guarded = guard_control_rows(control, self._current, self.before.fingerprint)
+        if self.compared.is_divided_by_key:
+            return rows.sortWithinPartitions(*layout.list_key_order(self.log.types.key)).unionAll(guarded)
+        return layout.sort_into_files(self.log.config, rows, files).unionAll(guarded)
+
     def _replace(self, rows: DataFrame, files: int, where: str) -> int:
         """Replace the rows that match ``where``, provided that the control rows are unchanged."""
         log = self.log
-        control = silver.build_progress_frame(log, self.after, self.now)
-        guarded = guard_control_rows(control, self._current, self.before.fingerprint)
         conf = layout.build_rewrite_conf(max(self.compared.touched)) if self._rewrites_files else layout.KEEP_ORDER_CONF
+        file_rows = {"maxRecordsPerFile": str(math.ceil(self.compared.size / files))}
         with plan_once(log.spark, self.ranked is not None and self.ranked.size <= limits.SINGLE_TASK_MAX_RECORDS):
             return tables.replace(
-                layout.sort_into_files(log.config, rows, files).unionAll(guarded),
+                self._add_progress(rows, files),
                 self.log.silver,
                 where,
                 user_metadata=self.after.to_commit_metadata(),
+                options=file_rows if self.compared.is_divided_by_key else None,
                 conf=conf,
             )
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.latest.key_ranges import ENCODINGS, KeyField, find_ranges
 from lakelog.latest.offset_filters import build_bitmap_filter
 from lakelog.model import limits
-from lakelog.model.records import build_size_sql
+from lakelog.model.records import build_size_sql, list_nested_types
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import columns
@@ -17,12 +17,15 @@ from lakelog.storage import frames
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
+    from pyspark.sql.types import StructType
 
 # The keys of up to this many changes are collected.
 MAX_FILTERED_CHANGES = 100_000
 # More keys are hashed into a table of bitmaps. Each row has this many words of 64 bits, for about this many keys.
 BITMAP_WORDS = 8
 KEYS_PER_BITMAP = 8
+# Spark takes this many bytes for each field of a row, even for a NULL.
+FIELD_BYTES = 8
 
 
 @dataclass(frozen=True)
@@ -59,15 +62,19 @@ class Changes:
         ordered = [key for key in keys if key.data_type.typeName() in ENCODINGS]
         rows = frames.checkpoint_lazily(rows, ordered=False)
         has_null = " OR ".join(f"{key.path} IS NULL" for key in keys)
+        size = build_size_sql("", schema)
         if at_most is None or at_most > MAX_FILTERED_CHANGES:
             bounds = [f"array(min({key.encoded}), max({key.encoded}))" for key in ordered]
-            totals = rows.selectExpr("count(*)", *bounds, f"any({has_null})").collect()[0]
+            totals = rows.selectExpr(
+                "count(*)", *bounds, f"sum({size}) AS _lakelog_size", f"any({has_null})"
+            ).collect()[0]
             if totals[0] > MAX_FILTERED_CHANGES:
                 ranges = {key.path: find_ranges(totals[index], 1) for index, key in enumerate(ordered, 1)}
-                return cls(rows, keys, totals[0], None, ranges, has_null=totals[-1])
+                fits = _can_broadcast_many(schema, count=totals[0], value_bytes=totals[-2])
+                return cls(rows, keys, totals[0], None, ranges, has_null=totals[-1], can_broadcast=fits)
         key_hash = _build_hash_sql([key.path for key in keys])
-        size = f"{build_size_sql('', schema)} AS _lakelog_size"
-        found = rows.selectExpr(key_hash, *[key.encoded for key in ordered], size, has_null).collect()
+        encoded = [key.encoded for key in ordered]
+        found = rows.selectExpr(key_hash, *encoded, f"{size} AS _lakelog_size", has_null).collect()
         ranges = {key.path: find_ranges(row[index] for row in found) for index, key in enumerate(ordered, 1)}
         return cls(
             rows,
@@ -109,6 +116,14 @@ class Changes:
         place = _build_bit_sql(key_sql, slots)
         is_set = f"_lakelog_slot = {place}.slot AND getbit(_lakelog_words[{place}.word], {place}.bit) = 1"
         return rows.join(F.broadcast(bitmaps.toDF("_lakelog_slot", "_lakelog_words")), F.expr(is_set), "left_semi")
+
+
+def _can_broadcast_many(schema: StructType, *, count: int, value_bytes: int) -> bool:
+    """Return whether many rows fit the driver's memory. The size of a collection is too rough an estimate to tell."""
+    types = list_nested_types(schema)
+    if count > limits.BROADCAST_MAX_ROWS or any(data_type.typeName() in ("array", "map") for data_type in types):
+        return False
+    return value_bytes + count * len(types) * FIELD_BYTES <= limits.BROADCAST_MAX_BYTES
 
 
 def _build_hash_sql(key_sql: Sequence[str]) -> str:

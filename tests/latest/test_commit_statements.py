@@ -11,8 +11,9 @@ from tests.table_sizes import set_table_size
 
 STATEMENTS = {
     "offsets": lambda upsert: upsert.commit_by_offsets(upsert.compared.replaced),
+    "keys": lambda upsert: upsert.commit_by_keys(),
     "merge": lambda upsert: upsert.commit_by_merge(),
-    "key range": lambda upsert: upsert.commit_by_overwrite(1, upsert.compared.key_filter),
+    "key range": lambda upsert: upsert.commit_by_overwrite(1, upsert.compared.build_key_filter()),
 }
 
 

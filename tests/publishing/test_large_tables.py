@@ -112,10 +112,11 @@ def test_a_restore_that_undoes_a_manual_edit_compares_all_rows(lake, monkeypatch
 def test_many_changes_narrow_a_table_to_little_more_than_their_keys(lake, spark, monkeypatch):
     log = create_published(lake).log
     monkeypatch.setattr(changes, "MAX_FILTERED_CHANGES", 10)
-    many = Changes.compute(log, spark.range(0, 10_000, 20).unionAll(spark.sql("SELECT NULL")))
+    keys = spark.range(0, 10_000, 20).unionAll(spark.sql("SELECT NULL"))
+    many = Changes.compute(log, keys.selectExpr("id", "'a' AS email"))
     table = spark.range(20_000).unionAll(spark.sql("SELECT NULL"))
     kept = {row.id for row in many.narrow(table, ["id"]).collect()}
-    assert many.hashes is None and many.has_null
+    assert many.hashes is None and many.has_null and many.can_broadcast
     assert kept >= {None, *range(0, 10_000, 20)}
     assert len(kept) < 750
 

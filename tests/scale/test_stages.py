@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import uuid
 
 import pytest
 
 from lakelog import Lake
 from lakelog.latest import layout
 from lakelog.publishing import changes
+from tests.scale.metrics import record_stages
 from tests.scale.sizes import CLUSTER_CONF, TASKS, lower_limits
 from tests.serverless import simulate_serverless
 
@@ -19,27 +19,10 @@ ROWS = 8000
 MAX_SHARE_OF_TWO_TASKS = 0.8
 
 
-def read_task_records(context, group):
-    """Return the records that each task read or wrote, for each stage of a job group."""
-    context._jsc.sc().listenerBus().waitUntilEmpty()
-    tracker = context.statusTracker()
-    store = context._jsc.sc().statusStore()
-    stages = {stage for job in tracker.getJobIdsForGroup(group) for stage in tracker.getJobInfo(job).stageIds}
-    records = {}
-    for stage in sorted(stages):
-        # When its history is full, Spark first forgets the stages that it skipped.
-        if (info := tracker.getStageInfo(stage)) is None:
-            continue
-        tasks = store.taskList(stage, 0, 1000)
-        metrics = [tasks.apply(index).taskMetrics().get() for index in range(tasks.size())]
-        records[f"{stage} {info.name}"] = [
-            max(
-                task.inputMetrics().recordsRead() + task.shuffleReadMetrics().recordsRead(),
-                task.outputMetrics().recordsWritten(),
-            )
-            for task in metrics
-        ]
-    return records
+def count_records(task):
+    """Count the records that a task read or wrote."""
+    read = task.inputMetrics().recordsRead() + task.shuffleReadMetrics().recordsRead()
+    return max(read, task.outputMetrics().recordsWritten())
 
 
 class Stages:
@@ -50,13 +33,10 @@ class Stages:
         self.large = {}
 
     def measure(self, operation, *arguments, **options):
-        group = uuid.uuid4().hex
-        self.context.setLocalProperty("spark.jobGroup.id", group)
-        try:
+        with record_stages(self.context) as stages:
             result = operation(*arguments, **options)
-        finally:
-            self.context.setLocalProperty("spark.jobGroup.id", None)
-        for stage, records in read_task_records(self.context, group).items():
+        for stage, tasks in stages.items():
+            records = list(map(count_records, tasks))
             if sum(records) >= ROWS // 2:
                 self.large[operation.__name__, stage] = sorted(records, reverse=True)
         return result
