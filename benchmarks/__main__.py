@@ -20,6 +20,7 @@ from benchmarks import (
     s3,
     scale,
     scheduled,
+    shortcuts,
     warm,
     wide,
     year,
@@ -39,6 +40,7 @@ def main() -> None:
             "remote",
             "warm",
             "autocdc",
+            "shortcuts",
             "backlog",
             "wide",
             "nested",
@@ -80,6 +82,10 @@ def main() -> None:
     loops.add_argument("--cycles", type=int, default=2000, help="small cycles of the measure age (default 2000)")
     peer = parser.add_argument_group("autocdc (not part of all; needs Spark 4.2; also takes --rows)")
     peer.add_argument("--changes", type=int, default=10_000, help="changes in each file (default 10000)")
+    peer.add_argument("--large", action="store_true", help="500,000 changes into 10 million keys, with an 8 GB heap")
+    peer.add_argument("--sides", default=",".join(autocdc.SIDES), help="default %(default)s")
+    paths = parser.add_argument_group("shortcuts (not part of all)")
+    paths.add_argument("--workloads", default=",".join(shortcuts.WORKLOADS), help="default %(default)s")
     sizes = parser.add_argument_group("scale (not part of all)")
     sizes.add_argument("--million", type=float, default=100, help="million keys (default 100)")
     setups = parser.add_argument_group("warm")
@@ -134,8 +140,11 @@ def main() -> None:
         measures = options.measures.split(",")
         continuous.main(continuous.Plan(options.rows, options.seconds, options.cycles, measures, options.work))
     if options.what == "autocdc":
+        case = autocdc.LARGE if options.large else autocdc.Case(options.rows, options.changes)
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-            pool.submit(autocdc.main, options.rows, options.changes, options.repeats or 5).result()
+            pool.submit(autocdc.main, case, options.sides.split(","), options.repeats or 5).result()
+    if options.what == "shortcuts":
+        shortcuts.main(options.workloads.split(","), options.repeats or 3)
     if options.what == "scale":
         scale.main(int(options.million * 1_000_000), options.work)
     if options.what in ("remote", "all"):

@@ -1,101 +1,100 @@
-"""Compare lakelog with Spark's AUTO CDC and a MERGE script: ``python -m benchmarks autocdc``. It needs Spark 4.2.
+"""Compare lakelog with Spark's AUTO CDC and with hand-written jobs: ``python -m benchmarks autocdc``.
 
-The sides take turns in one classic session. Their tables are in its catalog, and lakelog runs without delta-rs, as on a
-platform. The first load and the first file of changes are not counted.
+It needs Spark 4.2. The sides take turns in one classic session. Their tables are in its catalog, and lakelog runs
+without delta-rs, as on a platform. Before the first load, each side warms up Java on a small table of its own.
 """
 
 from __future__ import annotations
 
-import random
 import statistics
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
-from benchmarks.autocdc_sides import UNPUBLISHED, AutoCdc, Change, Lakelog, Script, Side, deliver, start_session
+from benchmarks.autocdc_files import generate_files, write_next_file
+from benchmarks.autocdc_sides import UNPUBLISHED, AutoCdc, Bare, Lakelog, Script, Side, count_differences, start_session
 from benchmarks.measure import measure_block
 from benchmarks.table import Line, show
+from lakelog.storage.operation_conf import SHUFFLE_PARTITIONS
 
 NATIVE_PACKAGES = ("deltalake", "duckdb", "obstore", "xxhash")
-PEER = "AUTO CDC, after an append to a bronze table"
-UNCOUNTED_FILES = 2
-LATE_SHARE = 0.4
-DELETE_SHARE = 0.2
-REPEATED_SHARE = 0.02
+PEER = "autocdc"
+SIDES: dict[str, Callable[..., Side]] = {
+    PEER: AutoCdc,
+    "bare": Bare,
+    "lakelog": Lakelog,
+    "unpublished": partial(Lakelog, settings=UNPUBLISHED),
+    "script": Script,
+}
+Cost = dict[str, float]
 
 
-def generate_files(keys: int, changes: int, count: int) -> Iterator[list[Change]]:
-    """Yield a row for each key, and then ``count - 1`` files of changes to twice as many scattered keys as changes.
+class Case(NamedTuple):
+    """The size of the table and of each file of changes, and the session's settings for that size."""
 
-    A late change belongs to the period of an earlier file. Only exact repeats share a version, because AUTO CDC does
-    not define the winner of a tie within a batch.
-    """
-    chance = random.Random(0)
-
-    def build(key: int, version: int, op: str) -> Change:
-        return Change(key, chance.randbytes(16).hex(), chance.randrange(100_000), version, op)
-
-    yield [build(key, 0, "U") for key in range(keys)]
-    active = chance.sample(range(keys), min(keys, 2 * changes))
-    for number in range(1, count):
-        rows = []
-        for serial in range(number * changes, (number + 1) * changes):
-            period = chance.randrange(number) if chance.random() < LATE_SHARE else number
-            op = "D" if chance.random() < DELETE_SHARE else "U"
-            rows.append(build(chance.choice(active), period * count * changes + serial, op))
-        yield rows + chance.sample(rows, int(changes * REPEATED_SHARE))
+    keys: int
+    changes: int
+    settings: Mapping[str, str] = {}
 
 
-def measure_file(side: Side, file: Path, warehouse: Path) -> dict[str, float]:
+LARGE = Case(10_000_000, 500_000, {"spark.driver.memory": "8g", SHUFFLE_PARTITIONS: "8"})
+WARM_UP = Case(200_000, 10_000)
+
+
+def measure_file(side: Side, file: Path, warehouse: Path) -> Cost:
     """Apply a file, and return the cost."""
     scheduler = side.spark._jsc.sc().dagScheduler()
     jobs = scheduler.numTotalJobs()
-    metrics: dict[str, float] = {}
+    metrics: Cost = {}
     with measure_block(warehouse, metrics):
         side.apply(file)
     return {**metrics, "jobs": scheduler.numTotalJobs() - jobs}
 
 
-def count_differences(rows, expected) -> int:
-    """Count the keys whose row is missing, extra, duplicated or different."""
-    differences = rows.exceptAll(expected).union(expected.exceptAll(rows))
-    return len({row["id"] for row in differences.collect()})
+def take_turns(sides: Mapping[str, Side], case: Case, *, repeats: int, inbox: Path) -> list[dict[str, Cost]]:
+    """Give each side the first load and ``repeats`` files of changes. Return the sides' costs for each file."""
+    costs = []
+    for number, rows in enumerate(generate_files(case.keys, case.changes, 1 + repeats)):
+        file = write_next_file(inbox, rows)
+        # Java is still compiling one side's code when the next starts, so the order alternates.
+        order = list(sides)[::-1] if number % 2 else list(sides)
+        costs.append({name: measure_file(sides[name], file, inbox.parent / "warehouse") for name in order})
+    return costs
 
 
-def main(keys: int, changes: int, repeats: int) -> None:
-    """Print each side's medians. Call it in a process of its own, which can then no longer import delta-rs."""
+def show_medians(title: str, costs: Sequence[Mapping[str, Cost]], differences: Mapping[str, int]) -> None:
+    """Print each side's medians over some files."""
+    base = statistics.median(by_side[PEER]["cpu_s"] for by_side in costs)
+    lines = []
+    for name in sorted(costs[0]):
+        median = {metric: statistics.median(by_side[name][metric] for by_side in costs) for metric in costs[0][name]}
+        remark = f"{median['jobs']:g} jobs"
+        if name in differences:
+            remark += f", {differences[name]:,} rows differ from AUTO CDC's"
+        lines.append(Line(name, median["cpu_s"], median["wall_s"], base, median["written_mb"], remark))
+    show(title, lines)
+
+
+def main(case: Case, names: Sequence[str], repeats: int) -> None:
+    """Measure AUTO CDC and the named sides. Call it in a process of its own, which can then not import delta-rs."""
     sys.modules.update(dict.fromkeys(NATIVE_PACKAGES))
     with tempfile.TemporaryDirectory(prefix="lakelog-bench-") as temporary:
         folder = Path(temporary)
-        spark = start_session(folder)
-        sides = {
-            PEER: AutoCdc(spark, "peer"),
-            "lakelog from init": Lakelog(spark, "published"),
-            "lakelog without a published table": Lakelog(spark, "unpublished", UNPUBLISHED),
-            "script": Script(spark, "script"),
-        }
-        samples: dict[str, list[dict[str, float]]] = {title: [] for title in sides}
-        for number, rows in enumerate(generate_files(keys, changes, UNCOUNTED_FILES + repeats)):
-            file = deliver(folder / "in", rows)
-            # Java is still compiling one side's code when the next starts, so the order alternates.
-            for title in reversed(sides) if number % 2 else sides:
-                cost = measure_file(sides[title], file, folder / "warehouse")
-                if number >= UNCOUNTED_FILES:
-                    samples[title].append(cost)
-        expected = sides[PEER].read()
-        differences = {
-            title: count_differences(side.read(), expected) for title, side in sides.items() if title != PEER
-        }
+        spark = start_session(folder, case.settings)
+
+        def create_sides(prefix: str) -> dict[str, Side]:
+            return {name: SIDES[name](spark, f"{prefix}_{name}") for name in dict.fromkeys([PEER, *names])}
+
+        take_turns(create_sides("warm"), WARM_UP, repeats=1, inbox=folder / "warm")
+        sides = create_sides("measured")
+        first, *later = take_turns(sides, case, repeats=repeats, inbox=folder / "in")
+        expected = sides.pop(PEER).read()
+        differences = {name: count_differences(side.read(), expected) for name, side in sides.items()}
         spark.stop()
-    base = statistics.median(cost["cpu_s"] for cost in samples[PEER])
-    lines = []
-    for title, costs in samples.items():
-        median = {name: statistics.median(cost[name] for cost in costs) for name in costs[0]}
-        remark = f"{median['jobs']:g} jobs"
-        if title != PEER:
-            remark += f", {differences[title]:,} rows differ from AUTO CDC's"
-        lines.append(Line(title, median["cpu_s"], median["wall_s"], base, median["written_mb"], remark))
-    show(f"{changes:,} late, repeated and deleting changes into {keys:,} keys, a catalog without delta-rs", lines)
-    if any(differences[title] for title, side in sides.items() if isinstance(side, Lakelog)):
-        raise SystemExit("lakelog's rows differ from AUTO CDC's.")
+    show_medians(f"First load of {case.keys:,} rows, one run", [first], {})
+    show_medians(f"{case.changes:,} late, repeated and deleting changes into {case.keys:,} keys", later, differences)
+    if wrong := [name for name, side in sides.items() if differences[name] and not isinstance(side, Script)]:
+        raise SystemExit(f"The rows of {', '.join(wrong)} differ from AUTO CDC's.")

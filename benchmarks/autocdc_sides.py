@@ -1,16 +1,13 @@
-"""AUTO CDC, lakelog and a MERGE script, each of which applies Parquet files of changes to a table in a new schema."""
+"""AUTO CDC, lakelog and hand-written jobs. Each applies Parquet files of changes to a table in a new schema."""
 
 from __future__ import annotations
 
 import os
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
-from typing import NamedTuple
 
-import pyarrow as pa
-import pyarrow.parquet as pq
 import pyspark
 
 from benchmarks.script import start_stock_session
@@ -21,30 +18,8 @@ from lakelog.storage.versions import parse_series
 # The classes of AUTO CDC are internal to Spark, so another series may have other ones.
 SPARK_SERIES = (4, 2)
 COLUMNS = ("id", "note", "amount", "version")
-FILE_SCHEMA = pa.schema({"id": "int64", "note": "string", "amount": "int64", "version": "int64", "op": "string"})
 IS_DELETE = "op = 'D'"
 UNPUBLISHED = {"publish.table": False}
-
-
-class Change(NamedTuple):
-    """A row of an input file."""
-
-    id: int | None
-    note: str | None
-    amount: int | None
-    version: int | None
-    op: str | None = "U"
-
-
-def deliver(folder: Path, changes: Iterable[Change]) -> Path:
-    """Write the next file of a directory."""
-    folder.mkdir(exist_ok=True)
-    number = len(list(folder.iterdir())) + 1
-    file = folder / f"{number:04}.parquet"
-    pq.write_table(pa.table([list(column) for column in zip(*changes, strict=True)], schema=FILE_SCHEMA), file)
-    # A run does not rely on the modification time of a file that has just been written.
-    os.utime(file, (number, number))
-    return file
 
 
 def start_session(folder: Path, more: Mapping[str, str] | None = None):
@@ -64,6 +39,24 @@ def start_session(folder: Path, more: Mapping[str, str] | None = None):
             **(more or {}),
         }
     )
+
+
+def count_differences(rows, expected) -> int:
+    """Count the keys whose row is missing, extra, duplicated or different."""
+
+    def digest(frame):
+        return frame.selectExpr("count(*)", "sum(CAST(xxhash64(*) AS DECIMAL(38)))").collect()
+
+    # Equal digests spare two shuffles of both tables.
+    if digest(rows) == digest(expected):
+        return 0
+    return len({row["id"] for row in rows.exceptAll(expected).union(expected.exceptAll(rows)).collect()})
+
+
+def keep_newest(changes):
+    """Keep each key's change with the highest version."""
+    rank = "row_number() OVER (PARTITION BY id ORDER BY version DESC) AS rank"
+    return changes.selectExpr("*", rank).filter("rank = 1").drop("rank")
 
 
 class Side(ABC):
@@ -166,8 +159,7 @@ class Script(Side):
 
     def apply(self, file: Path) -> None:
         """Keep the newest change of each key, and MERGE it."""
-        rank = "row_number() OVER (PARTITION BY id ORDER BY version DESC) AS rank"
-        newest = self.spark.read.parquet(str(file)).selectExpr("*", rank).filter("rank = 1")
+        newest = keep_newest(self.spark.read.parquet(str(file)))
         if not self.spark.catalog.tableExists(self.table):
             newest.filter(f"NOT ({IS_DELETE})").select(*COLUMNS).write.format("delta").saveAsTable(self.table)
             return
@@ -176,5 +168,34 @@ class Script(Side):
             f"""MERGE INTO {self.table} t USING changes s ON t.id = s.id
             WHEN MATCHED AND s.version >= t.version AND {IS_DELETE} THEN DELETE
             WHEN MATCHED AND s.version >= t.version THEN UPDATE SET *
+            WHEN NOT MATCHED AND NOT ({IS_DELETE}) THEN INSERT *"""
+        )
+
+
+class Bare(Side):
+    """Three statements that write lakelog's three tables, without a guard, a lease, counts or a change data feed."""
+
+    def apply(self, file: Path) -> None:
+        """Append the file, merge it into a table that keeps deletes as rows, and merge what changed there."""
+        latest = f"{self.schema}.latest"
+        run = int(file.stem)
+        changes = self.spark.read.parquet(str(file))
+        changes.write.format("delta").mode("append").saveAsTable(f"{self.schema}.bronze")
+        newest = keep_newest(changes).selectExpr("*", f"{run} AS run")
+        if not self.spark.catalog.tableExists(latest):
+            newest.writeTo(latest).using("delta").tableProperty("delta.enableDeletionVectors", "true").create()
+            live = self.spark.table(latest).filter(f"NOT ({IS_DELETE})")
+            live.select(*COLUMNS).write.format("delta").saveAsTable(self.table)
+            return
+        newest.createOrReplaceTempView("changes")
+        self.spark.sql(
+            f"""MERGE INTO {latest} t USING changes s ON t.id = s.id
+            WHEN MATCHED AND s.version >= t.version THEN UPDATE SET *
+            WHEN NOT MATCHED THEN INSERT *"""
+        )
+        self.spark.sql(
+            f"""MERGE INTO {self.table} t USING (SELECT * FROM {latest} WHERE run = {run}) s ON t.id = s.id
+            WHEN MATCHED AND {IS_DELETE} THEN DELETE
+            WHEN MATCHED THEN UPDATE SET *
             WHEN NOT MATCHED AND NOT ({IS_DELETE}) THEN INSERT *"""
         )

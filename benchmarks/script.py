@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from pathlib import Path
 
@@ -24,6 +25,8 @@ def start_stock_session(more=()):
 
     jars = ",".join(map(str, fetch_delta_jars(print)))
     settings = {**DELTA_CONF, **LOOPBACK, "spark.jars": jars, "spark.driver.memory": "4g", **dict(more)}
+    # Spark's web UI would otherwise listen on every interface.
+    os.environ.setdefault("SPARK_LOCAL_IP", "127.0.0.1")
     return SparkSession.builder.config(map=settings | {"spark.sql.session.timeZone": "UTC"}).getOrCreate()
 
 

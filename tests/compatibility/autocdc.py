@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 from pyspark.errors import AnalysisException
 
-from benchmarks.autocdc_sides import COLUMNS, UNPUBLISHED, AutoCdc, Change, Lakelog, deliver, start_session
+from benchmarks.autocdc_files import Change, deliver
+from benchmarks.autocdc_sides import COLUMNS, UNPUBLISHED, AutoCdc, Lakelog, start_session
 from lakelog.errors import LakelogError
 from tests.table_sizes import set_table_size
 
