@@ -62,19 +62,17 @@ class Changes:
         ordered = [key for key in keys if key.data_type.typeName() in ENCODINGS]
         rows = frames.checkpoint_lazily(rows, ordered=False)
         has_null = " OR ".join(f"{key.path} IS NULL" for key in keys)
-        size = build_size_sql("", schema)
         if at_most is None or at_most > MAX_FILTERED_CHANGES:
             bounds = [f"array(min({key.encoded}), max({key.encoded}))" for key in ordered]
-            totals = rows.selectExpr(
-                "count(*)", *bounds, f"sum({size}) AS _lakelog_size", f"any({has_null})"
-            ).collect()[0]
+            fits = f"({_build_total_bytes_sql(schema)} <= {limits.BROADCAST_MAX_BYTES}) IS TRUE AS fits"
+            totals = rows.selectExpr("count(*)", *bounds, fits, f"any({has_null})").collect()[0]
             if totals[0] > MAX_FILTERED_CHANGES:
                 ranges = {key.path: find_ranges(totals[index], 1) for index, key in enumerate(ordered, 1)}
-                fits = _can_broadcast_many(schema, count=totals[0], value_bytes=totals[-2])
-                return cls(rows, keys, totals[0], None, ranges, has_null=totals[-1], can_broadcast=fits)
+                can_broadcast = totals["fits"] and totals[0] <= limits.BROADCAST_MAX_ROWS
+                return cls(rows, keys, totals[0], None, ranges, has_null=totals[-1], can_broadcast=can_broadcast)
         key_hash = _build_hash_sql([key.path for key in keys])
-        encoded = [key.encoded for key in ordered]
-        found = rows.selectExpr(key_hash, *encoded, f"{size} AS _lakelog_size", has_null).collect()
+        size = f"{build_size_sql('', schema)} AS _lakelog_size"
+        found = rows.selectExpr(key_hash, *[key.encoded for key in ordered], size, has_null).collect()
         ranges = {key.path: find_ranges(row[index] for row in found) for index, key in enumerate(ordered, 1)}
         return cls(
             rows,
@@ -118,12 +116,12 @@ class Changes:
         return rows.join(F.broadcast(bitmaps.toDF("_lakelog_slot", "_lakelog_words")), F.expr(is_set), "left_semi")
 
 
-def _can_broadcast_many(schema: StructType, *, count: int, value_bytes: int) -> bool:
-    """Return whether many rows fit the driver's memory. The size of a collection is too rough an estimate to tell."""
+def _build_total_bytes_sql(schema: StructType) -> str:
+    """Build an aggregate for the memory that rows take. It is NULL for collections, whose size is only a guess."""
     types = list_nested_types(schema)
-    if count > limits.BROADCAST_MAX_ROWS or any(data_type.typeName() in ("array", "map") for data_type in types):
-        return False
-    return value_bytes + count * len(types) * FIELD_BYTES <= limits.BROADCAST_MAX_BYTES
+    if any(data_type.typeName() in ("array", "map") for data_type in types):
+        return "bigint(NULL)"
+    return f"sum({build_size_sql('', schema)} + {len(types) * FIELD_BYTES})"
 
 
 def _build_hash_sql(key_sql: Sequence[str]) -> str:

@@ -128,6 +128,10 @@ def test_a_few_wide_rows_are_not_broadcast(lake, spark, monkeypatch):
     wide = spark.range(3).selectExpr("id", "repeat('a', 400) AS email")
     assert Changes.compute(log, narrow, at_most=3).can_broadcast
     assert not Changes.compute(log, wide, at_most=3).can_broadcast
+    monkeypatch.setattr(changes, "MAX_FILTERED_CHANGES", 0)
+    assert not Changes.compute(log, wide).can_broadcast
+    lists = lake.create_topic("lists", key="id BIGINT", value="tags ARRAY<INT>").log
+    assert not Changes.compute(lists, spark.range(3).selectExpr("id", "array(1) AS tags")).can_broadcast
 
 
 def test_maintenance_restores_key_order_and_changes_no_row(lake, small_files):
