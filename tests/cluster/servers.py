@@ -168,7 +168,7 @@ def fetch_jars(coordinates: str, *, transitive: bool = True, pinned: Sequence[st
 
 
 @contextlib.contextmanager
-def run_standalone_cluster(folder: Path, *, workers: int = 2) -> Iterator[str]:
+def run_standalone_cluster(folder: Path, *, workers: int = 2, memory: str = "1g") -> Iterator[str]:
     """Run a standalone Spark master with single-core workers, and yield the master's URL."""
     import pyspark
 
@@ -212,7 +212,7 @@ def run_standalone_cluster(folder: Path, *, workers: int = 2) -> Iterator[str]:
                 "--cores",
                 "1",
                 "--memory",
-                "1g",
+                memory,
                 address,
             ]
             stack.enter_context(run_server(worker, own_port, folder / f"worker{number}.log", environment))
