@@ -211,12 +211,13 @@ class Upsert:
             return self.commit_by_offsets(replaced)
         if self._can_replace_by_keys():
             return self.commit_by_keys()
-        in_range = self._count_stored_rows(compared.build_key_filter())
+        key_filter = compared.build_key_filter()
+        in_range = self._count_stored_rows(key_filter)
         if (
             in_range <= MAX_RANGE_ROWS_PER_CHANGE * compared.size
             or self._touched_rows >= OVERWRITE_THRESHOLD * in_range
         ):
-            return self.commit_by_overwrite(self._count_files(in_range), compared.build_key_filter())
+            return self.commit_by_overwrite(self._count_files(in_range), key_filter)
         return self.commit_by_merge()
 
     @property
@@ -346,7 +347,7 @@ class Upsert:
         # Delta opens every file, but Parquet skips the row groups outside the key ranges.
         in_range = f"t.{self._bucket_filter} AND {self.compared.build_key_filter('t.')}"
         changes = silver.to_stored_rows(log, self.compared.changes, self.now)
-        rows = self._add_progress(changes, self._count_files(0))
+        rows = self._sort_and_add_progress(changes, self._count_files(0))
         with plan_once(log.spark), scan_short_rows(log.spark, self.ranked is not None and self.ranked.has_short_keys):
             return replace_on.replace_matches(
                 F.broadcast(rows),
@@ -397,7 +398,7 @@ class Upsert:
         rows = surviving.select(*names).unionAll(silver.to_stored_rows(log, compared.changes, self.now))
         return self._replace(rows, files, f"{self._bucket_filter} AND {key_filter}")
 
-    def _add_progress(self, rows: DataFrame, files: int) -> DataFrame:
+    def _sort_and_add_progress(self, rows: DataFrame, files: int) -> DataFrame:
         """Sort rows into files, and add the new control rows, which fail if the stored control rows have changed."""
         control = silver.build_progress_frame(self.log, self.after, self.now)
         guarded = guard_control_rows(control, self._current, self.before.fingerprint)
@@ -412,7 +413,7 @@ class Upsert:
         file_rows = {"maxRecordsPerFile": str(math.ceil(self.compared.size / files))}
         with plan_once(log.spark, self.ranked is not None and self.ranked.size <= limits.SINGLE_TASK_MAX_RECORDS):
             return tables.replace(
-                self._add_progress(rows, files),
+                self._sort_and_add_progress(rows, files),
                 self.log.silver,
                 where,
                 user_metadata=self.after.to_commit_metadata(),

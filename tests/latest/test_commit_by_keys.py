@@ -14,6 +14,7 @@ from lakelog.latest import compare, upsert
 from lakelog.model.spark_functions import F
 from lakelog.storage import replace_on, statement, tables
 from lakelog.storage.statement import override_conf
+from tests.api.kafka.servers import wait_until
 from tests.interleaving import run_before_first_call
 from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to
@@ -67,13 +68,6 @@ def was_committed_by_keys(topic):
     return "replaceOnCond" in tables.read_history(topic.spark, topic.silver, 1)[0]["operationParameters"]
 
 
-def wait_for(is_ready):
-    deadline = time.monotonic() + 300
-    while not is_ready():
-        assert time.monotonic() < deadline
-        time.sleep(0.005)
-
-
 @pytest.mark.parametrize("topic", [PLACES[0], *mark_long(*PLACES[1:])], indirect=True)
 def test_the_condition_alone_detects_a_merge_before_the_transaction(topic, monkeypatch):
     monkeypatch.setattr(upsert, "guard_control_rows", lambda control, *_: control)
@@ -108,7 +102,7 @@ def test_a_merge_during_the_transaction_conflicts_without_a_lock(topic, monkeypa
     with ThreadPoolExecutor(1) as pool:
         slow = pool.submit(topic.merge)
         try:
-            wait_for(lambda: paused.exists() or slow.done())
+            wait_until(lambda: paused.exists() or slow.done(), lambda: "The merge did not pause.")
             assert paused.exists(), slow.result()
             overtake(topic)
         finally:
@@ -122,7 +116,11 @@ def test_a_kill_between_the_deletes_and_the_inserts_loses_no_row(topic):
     command = [sys.executable, "-c", MERGE_IN_ANOTHER_PROCESS, topic.log.root]
     victim = subprocess.Popen(command, env=build_environment(), start_new_session=True)
     try:
-        wait_for(lambda: any(Path(topic.silver.path).rglob("deletion_vector_*.bin")))
+        wait_until(
+            lambda: any(Path(topic.silver.path).rglob("deletion_vector_*.bin")),
+            lambda: "The merge wrote no deletion vector.",
+            interval=0.005,
+        )
     finally:
         kill(victim)
     assert read_rows(topic) == [(1, 1), (2, 1)]

@@ -16,11 +16,11 @@ AVRO_CONVERTER = "io.apicurio.registry.utils.converter.AvroConverter"
 JAVA = ["java", "-Xmx600m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 
 
-def wait_until(condition, describe, seconds=240):
+def wait_until(condition, describe, seconds=240, *, interval=0.5):
     deadline = time.monotonic() + seconds
     while not condition():
         assert time.monotonic() < deadline, describe()
-        time.sleep(0.5)
+        time.sleep(interval)
 
 
 @contextlib.contextmanager
