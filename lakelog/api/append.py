@@ -71,6 +71,7 @@ def append_records(
     rewrite: Rewrite | None = None,
     dump: tuple[str, ...] | None = None,
     judge_dump: bool = False,
+    on_no_commit: Callable[[], None] | None = None,
 ) -> Appended:
     """Prepare the topic for writing, and append records through its quality gate.
 
@@ -79,7 +80,7 @@ def append_records(
     context.prepare_write()
     if dump is not None and isinstance(token, SourceToken):
         token = replace(token, compared=token.compared or DUMP)
-    options = AppendOptions(expected_offset, token, epoch, problems, dump=dump)
+    options = AppendOptions(expected_offset, token, epoch, problems, dump=dump, on_no_commit=on_no_commit)
     expects_offset = any(offset >= 0 for offset in (expected_offset or {}).values())
     conditional = expects_offset and context.config.flag("check.expected.offsets")
     now = context.clock()
@@ -169,7 +170,10 @@ class _Append:
                 self.captured = append.capture_end(context.log, same_epoch, end)
             try:
                 with advise_on_renames(context.log, self.opened, self.mapping):
-                    return self._fit_if_invalid(context.clock())
+                    result = self._fit_if_invalid(context.clock())
+                if result.batch is None and self.options.on_no_commit is not None:
+                    self.options.on_no_commit()
+                return result
             except Conflict as error:
                 if error.name != LOG_MOVED or self.options.as_of is not None:
                     raise

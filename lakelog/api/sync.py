@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api import append
 from lakelog.api.context import TopicContext
 from lakelog.api.parsing import parse_input
-from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidRequest, Refused
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, detect_format, list_paths
@@ -21,7 +21,6 @@ from lakelog.ingest.request import Request
 from lakelog.latest import erased_keys, redelivery
 from lakelog.latest.sync import OUTCOMES, Difference, compare_dump
 from lakelog.log.append import AppendOptions
-from lakelog.log.append_conditions import LOG_MOVED
 from lakelog.log.ledger import SourceToken
 from lakelog.log.loads import Appends
 from lakelog.log.tokens import SyncToken, Token
@@ -90,11 +89,27 @@ def sync_dump(
             return _drop_repeated_rows(log, request, end)
         return request
 
+    agreement_version = None
+
+    def record_agreement() -> None:
+        nonlocal agreement_version
+        if comparer.end is not None and not comparer.counts["late"]:
+            agreement_version = _record_agreement(context, comparer.end, paths)
+
     result = append.append_records(
-        context, source, files, mapping, token=token, epoch=epoch, rewrite=rewrite, dump=paths, judge_dump=True
+        context,
+        source,
+        files,
+        mapping,
+        token=token,
+        epoch=epoch,
+        rewrite=rewrite,
+        dump=paths,
+        judge_dump=True,
+        on_no_commit=record_agreement,
     )
-    if result.batch is None and comparer.end is not None and not comparer.counts["late"]:
-        result = replace(result, version=_record_agreement(context, comparer.end, paths))
+    if agreement_version is not None:
+        result = replace(result, version=agreement_version)
     return Synced(context.name, result, dry_run, result.warnings, **comparer.counts)
 
 
@@ -119,7 +134,10 @@ def _record_agreement(context: TopicContext, end: LogEnd, paths: tuple[str, ...]
     """Record that a dump agreed with the loads up to ``end``, so that a revert of one of them keeps its rows.
 
     Returns:
-        The version of that commit. None if the sync only repeats the dump before it, or another load has followed.
+        The version of that commit. None if the sync only repeats the dump before it.
+
+    Raises:
+        Conflict: The log has changed since ``end``, so the dump must be compared again (LOG_MOVED).
     """
     appends = Appends(context.log, end.version)
     last = find_last_dump(appends)
@@ -130,12 +148,7 @@ def _record_agreement(context: TopicContext, end: LogEnd, paths: tuple[str, ...]
         return replace(request, is_whole_dump=True)
 
     options = AppendOptions(token=SyncToken(f"sync-{uuid.uuid4().hex}"), as_of=end, dump=paths)
-    try:
-        return append.append_prepared(context, [], FileOptions(), options, rewrite=mark_whole).version
-    except Conflict as error:
-        if error.name != LOG_MOVED:
-            raise
-        return None
+    return append.append_prepared(context, [], FileOptions(), options, rewrite=mark_whole).version
 
 
 def sync_rows(

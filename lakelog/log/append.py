@@ -89,6 +89,7 @@ class AppendOptions:
         as_of: A log end that must be unchanged, in offsets and state, in every partition.
         dump: Set if the records are the differences of a full dump, to the paths of its files.
         require_current: See `AppendConditions`.
+        on_no_commit: Called if there was nothing to commit. If it raises LOG_MOVED, the append starts again.
     """
 
     expected_offset: Mapping[int, int] | None = None
@@ -99,6 +100,7 @@ class AppendOptions:
     as_of: LogEnd | None = None
     dump: tuple[str, ...] | None = None
     require_current: Callable[[LogEnd], None] | None = None
+    on_no_commit: Callable[[], None] | None = None
 
     def __post_init__(self) -> None:
         """Raise `InvalidRequest` for an argument of the wrong type."""

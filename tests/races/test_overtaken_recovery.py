@@ -1,10 +1,11 @@
-"""Another writer comes between two steps of a revert, restore, erasure or truncation."""
+"""Another writer comes between two steps of a sync, revert, restore, erasure or truncation."""
 
 import re
 
 import pytest
 
 from lakelog import OffsetOutOfRange
+from lakelog.api import sync
 from lakelog.latest import erased, upsert
 from lakelog.latest.merge import MergeOptions, commit_merge, plan_merge
 from lakelog.log import state, truncation
@@ -55,6 +56,21 @@ def test_revert_keeps_the_rows_of_a_dump_that_precedes_its_intent(topic, other, 
     reverted = topic.revert(bad, publish=True)
     assert read_published(topic) == dump
     assert (reverted.kept, len(reverted.dumps), list_rows(topic.read())) == (1, 1, dump)
+
+
+@pytest.mark.parametrize(("late_email", "updated"), [("a", 0), ("other", 1)])
+def test_dump_that_agrees_is_compared_again_after_an_append(topic, monkeypatch, caplog, late_email, updated):
+    """The dump is an iterator, which would be empty if the second attempt opened it again."""
+    bad = append(topic, "agreed", 5)
+    dump = [*ROWS, (5, "agreed")]
+    run_before_first_call(monkeypatch, sync, "_record_agreement", lambda: append(topic, late_email, 1))
+    synced = topic.sync({"id": number, "email": email} for number, email in dump)
+    assert list_retries(caplog) == [SECOND_ATTEMPT]
+    assert (synced.updated, synced.unchanged, synced.deleted) == (updated, len(dump) - updated, 0)
+    assert synced.appended.version is not None
+    topic.merge()
+    assert topic.revert(bad, publish=True).kept == 1
+    assert read_published(topic) == dump
 
 
 @pytest.mark.parametrize("has_change_feed", [False, True])
