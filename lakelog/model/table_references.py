@@ -6,7 +6,6 @@ import re
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum, auto
-from itertools import accumulate
 from typing import NamedTuple
 
 from lakelog.errors import InvalidRequest
@@ -31,6 +30,8 @@ NO_ALIAS = re.compile(
     rf"{END_OF_TABLES.pattern}|(?:{AFTER_ALIAS}|(?:UN)?PIVOT (?:\(|INCLUDE|EXCLUDE)|(?:WHERE|HAVING)(?! [,);])"
     rf"|(?:LIMIT|OFFSET|QUALIFY)(?! (?:{AFTER_ALIAS}|WHERE|LIMIT|OFFSET) )) "
 )
+# What follows a name that WITH defines: optionally its columns, and then its query, with both parentheses emptied.
+DEFINITION = re.compile(r"(?:\(\))?AS\(\)")
 DUCKDB_JOINS = ("ASOF ", "POSITIONAL ")
 # The functions whose arguments can contain the word FROM.
 FUNCTIONS_WITH_FROM = ("EXTRACT", "TRIM", "SUBSTRING", "SUBSTR", "OVERLAY")
@@ -141,11 +142,20 @@ def is_defined_by_query(query: str, engine: str, reference: TableReference) -> b
     if len(reference.name) > 1:
         return False
     tokens = tokenize(query[: reference.start], engine)
-    for index, token in enumerate(tokens):
-        is_named = [part.lower() for part in token.path] == [reference.name[0].lower()]
-        if is_named and _read_ahead(tokens, index + 1).startswith("AS ( "):
-            return 0 in accumulate({"(": 1, ")": -1}.get(later.text, 0) for later in tokens[index + 2 :])
-    return False
+    # Drop the content of closed parentheses: a name that a subquery defines is unknown outside that subquery.
+    visible: list[Token] = []
+    starts: list[int] = []
+    for token in tokens:
+        if token.text == ")" and starts:
+            del visible[starts.pop() :]
+        visible.append(token)
+        if token.text == "(":
+            starts.append(len(visible))
+    return any(
+        [part.lower() for part in token.path] == [reference.name[0].lower()]
+        and DEFINITION.match("".join(later.word for later in visible[index + 1 :]))
+        for index, token in enumerate(visible)
+    )
 
 
 def replace_references(query: str, engine: str, replacements: Mapping[TableReference, str]) -> str:

@@ -64,9 +64,17 @@ def test_spark_resolves_the_rewritten_queries(spark):
         assert spark.sql(pin(template, "spark")).dtypes[0][1] == "int", template
 
 
-def test_with_name_is_defined_only_after_its_parenthesis():
-    query = "/* t AS () */ WITH t AS (SELECT ')' FROM t) SELECT * FROM t"
-    assert [is_defined_by_query(query, "spark", found) for found in find_references(query, "spark")] == [False, True]
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("/* t AS () */ WITH t AS (SELECT ')' FROM t) SELECT * FROM t", [False, True]),
+        ("WITH t (a, b) AS (SELECT abs(a), b FROM t) SELECT * FROM (FROM T)", [False, True]),
+        ("FROM (WITH t AS (SELECT 1) FROM t) a JOIN t", [True, False]),
+        ("WITH t AS (WITH t AS (FROM t) FROM t) FROM t", [False, True, True]),
+    ],
+)
+def test_with_name_is_defined_after_its_parenthesis_and_within_its_query(query, expected):
+    assert [is_defined_by_query(query, "spark", found) for found in find_references(query, "spark")] == expected
 
 
 @pytest.mark.parametrize("clause", ["now()", "'2020-01-02' - INTERVAL 1 DAY", "3"])
