@@ -76,7 +76,7 @@ class LakeContext:
             ) from error
         if topic.uuid != identity:
             create = command_hint("create_topic()", "topic create")
-            delete = command_hint("delete_topic()", "topic delete")
+            delete = command_hint("delete_topic()", "topic delete", name)
             raise TopicNotFound(
                 f"The topic {name} in {self.root} is being created or deleted, or that operation was interrupted.",
                 fix=f"Run {create} to complete the topic, or {delete} to remove it.",
@@ -117,7 +117,7 @@ class LakeContext:
 
     def build_missing_log_error(self, name: str) -> LakelogError:
         """Build the error for a registered topic whose log is corrupt or missing."""
-        delete = command_hint("delete_topic()", "topic delete")
+        delete = command_hint("delete_topic()", "topic delete", name)
         bronze = TableRef.of(self.root, name, "bronze")
         if self.session is not None and bronze.path is not None and table_properties.read(self.spark, bronze) is None:
             if list_directory(self.spark, f"{bronze.path}/_delta_log"):

@@ -70,7 +70,7 @@ def test_every_command_reports_missing_log(lake: Path, cli: Cli) -> None:
         answer = cli(f"--root {lake} {command}")
         assert answer.code == 5, (command, answer)
         assert "Error (UNKNOWN_TOPIC): The topic orders is listed in " in answer.err, command
-        advice = f"Restore it from a backup, or remove the topic with `lakelog --root {lake} topic delete`."
+        advice = f"Restore it from a backup, or remove the topic with `lakelog --root {lake} topic delete orders`."
         assert advice in answer.err, command
     for query in ("SELECT * FROM orders", "DESCRIBE orders_log"):
         answer = cli(["--root", str(lake), "sql", "--engine", "duckdb", query])
