@@ -12,7 +12,7 @@ from deltalake import DeltaTable
 from lakelog import InvalidRequest, Lake, Refused
 from lakelog.publishing import publish
 from tests.interleaving import run_before_first_call
-from tests.publishing.tables import put, read_published, summarize
+from tests.publishing.tables import describe, put, read_published, summarize
 
 
 @pytest.mark.long
@@ -25,19 +25,19 @@ def test_adopted_table_stays_as_it_is(lake, spark, tmp_path, cli):
     builder.addColumn("offset", "INT").addColumn("band", "INT", generatedAlwaysAs="offset % 2").execute()
     spark.sql(f"INSERT INTO delta.`{path}` (Value, ID, offset) VALUES ('a', 1, 4), (NULL, 2, NULL), ('c', 3, 4)")
 
-    def describe():
+    def read_state():
         table = DeltaTable(path)
         metadata = table.metadata()
         definition = json.loads(table.schema().to_json()), metadata.partition_columns, metadata.configuration
         return metadata.id, definition, table.protocol().min_writer_version, sorted(table.file_uris())
 
-    before = describe()
+    before = read_state()
     command = f"--root {lake.root} adopt customers {path} --key-columns id --order-by offset"
     assert "would adopt" in cli(f"{command} --dry-run").out
     assert not os.path.exists(lake.root)
     adopted = cli(command)
     assert "with 3 rows" in adopted.out and "not part of the topic: band" in adopted.out, adopted.err
-    assert describe() == before
+    assert read_state() == before
     assert DeltaTable(path).version() == 2
     customers = lake.topic("customers")
     assert customers.config.flag("deletion.vectors.auto")
@@ -54,6 +54,28 @@ def test_adopted_table_stays_as_it_is(lake, spark, tmp_path, cli):
     assert summarize(customers.publish()) == ("incremental", 1, 1, 0)
     rows = sorted(map(tuple, spark.read.format("delta").load(path).collect()), key=lambda row: row[1])
     assert rows == [("new", 1, 5, 1), (None, 2, None, None), ("c", 3, 4, 0), ("new", 4, 1, 1)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("history", ["new", "emptied"])
+def test_empty_table_is_adopted_and_keeps_its_definition(lake, spark, tmp_path, history):
+    path = str(tmp_path / "sales" / "customers")
+    table = f"delta.`{path}`"
+    spark.sql(
+        f"CREATE TABLE {table} (email STRING COMMENT 'at work', id BIGINT NOT NULL) USING delta"
+        " TBLPROPERTIES (owner.team = 'sales')"
+    )
+    if history == "emptied":
+        spark.sql(f"INSERT INTO {table} VALUES ('gone', 9)")
+        spark.sql(f"DELETE FROM {table}")
+    before = describe(spark, table)
+    assert lake.adopt("customers", path, key_columns="id").rows == 0
+    assert lake.adopt("customers", path, key_columns="id").resumed
+    customers = lake.topic("customers")
+    put(customers, k1="a", k2="b")
+    customers.publish()
+    assert read_published(customers) == [("a", 1), ("b", 2)]
+    assert describe(spark, table) == before
 
 
 @pytest.mark.long

@@ -142,6 +142,18 @@ def test_stored_versions_tell_the_position(shop):
     assert "NULL replaces" not in report and "deleted before the adoption" not in report
 
 
+@with_sources("folder", "catalog")
+def test_empty_table_gets_every_event(shop):
+    shop.lake.spark.sql(f"CREATE TABLE {shop.sql_name} (id INT, qty INT, rev INT, created STRING) USING delta")
+    shop.adopt()
+    report = shop.run()
+    assert shop.read() == {1: (11, None), 3: (32, None), 4: (40, None), 5: (50, None), 6: (60, None)}
+    assert "deleted before the adoption" not in report
+    shop.source.send(PENDING)
+    shop.run()
+    assert shop.read() == {1: (12, None), 3: (32, None), 5: (50, None), 6: (60, None), 7: (70, None)}
+
+
 @with_sources("table")
 def test_a_metadata_column_of_the_source_does_not_hide_the_times_of_its_files(shop):
     shop.create_table()
