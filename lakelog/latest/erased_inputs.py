@@ -9,14 +9,14 @@ positions that have advanced since the erasure before it.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, NamedTuple
 
 from lakelog.ingest.sharing import FileIndex
 from lakelog.latest import erased
-from lakelog.latest.erased import Note
+from lakelog.latest.erased import Erasure, Note
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.stored_rows import select_entries
@@ -65,15 +65,33 @@ def combine_positions(parts: Iterable[Mapping[str, int]]) -> Positions:
     return highest
 
 
-class _Load(NamedTuple):
-    taken_ms: int
-    positions: Positions
+class Load(NamedTuple):
+    """A ledger entry with its source."""
+
+    source: str
+    entry: LedgerEntry
+
+    @property
+    def positions(self) -> Positions:
+        """The positions after the load."""
+        return list_positions(self.source, self.entry)
+
+    @property
+    def starts(self) -> Positions:
+        """The positions before a load from Kafka or Delta, whose entry is named after them. Otherwise empty."""
+        name = self.entry.name
+        end = (self.entry.more or {}).get("to")
+        if end is None:
+            return {}
+        if isinstance(end, int):
+            return {_name(self.entry.content): int(name) + 1}
+        pairs = [pair.split(":") for pair in name.split(",") if ":" in pair]
+        return list_offsets(self.source, {partition: int(offset) for partition, offset in pairs})
 
 
-def _read_loads(log: TopicLog) -> list[_Load]:
+def _read_loads(log: TopicLog) -> list[Load]:
     """Read what the ledger has consumed, including the input that was reverted or that a restore removed."""
-    rows = select_entries(read_token_rows(log, "TRUE"))
-    return [_Load(row.taken_ms, list_positions(row.source, ledger.to_entry(row))) for row in rows]
+    return [Load(row.source, ledger.to_entry(row)) for row in select_entries(read_token_rows(log, "TRUE"))]
 
 
 def read_positions(log: TopicLog, end: LogEnd) -> Positions:
@@ -82,24 +100,63 @@ def read_positions(log: TopicLog, end: LogEnd) -> Positions:
     return combine_positions([mirrored, *(load.positions for load in _read_loads(log))])
 
 
-def reconstruct_limits(log: TopicLog, end: LogEnd, known: Sequence[Note]) -> list[Note]:
-    """Build the missing `erased.LIMITS` of erasures by earlier releases, from the times in the ledger."""
+def reconstruct_positions(loads: Iterable[Load], times: Iterable[int]) -> Iterator[tuple[Positions, bool]]:
+    """Yield, for each of some ascending times, the positions that have advanced and whether they are an estimate.
+
+    Maintenance may have trimmed the entries around a time. The source's next entry then starts beyond the known
+    position. The whole gap counts as consumed, because any part of it may hold erased values.
+    """
+    later = sorted(loads, key=lambda load: (load.entry.taken_ms, sum(load.starts.values())), reverse=True)
+    known: Positions = {}
+    for time in times:
+        parts = []
+        while later and later[-1].entry.taken_ms <= time:
+            parts.append(later.pop().positions)
+        known = combine_positions([known, *parts])
+        next_loads = {load.source: load for load in later}
+        starts = combine_positions(load.starts for load in next_loads.values())
+        gaps = {name: start for name, start in starts.items() if start > known.get(name, 0)}
+        yield combine_positions([*parts, gaps]), bool(gaps)
+
+
+def reconstruct_limits(log: TopicLog, end: LogEnd, erasures: Sequence[Erasure], known: Sequence[Note]) -> list[Note]:
+    """Build the missing `erased.LIMITS` of erasures by earlier releases, from the times in the ledger.
+
+    A copy inherits the ledger with its times, so this also works for an ancestor's erasures. The notes belong to
+    this topic, because the ancestor may have consumed other input since the copy.
+    """
     noted = {note.id for note in known}
-    missing = {item.id: item for item in erased.read_erasures(log.spark, log.root, log.uuid) if item.id not in noted}
-    loads = sorted(_read_loads(log), key=lambda load: -load.taken_ms) if missing else []
-    notes = []
-    for number, erasure in enumerate(missing.values(), start=-len(missing)):
-        parts = [list_offsets(end.tails[0].state.mirror, erasure.ends)]
-        while loads and loads[-1].taken_ms <= erasure.at:
-            parts.append(loads.pop().positions)
-        content = {"number": number, "positions": combine_positions(parts)}
+    missing = {item.id: item for item in erasures if item.id not in noted}.values()
+    if not missing:
+        return []
+    found = reconstruct_positions(_read_loads(log), [erasure.at for erasure in missing])
+    notes: list[Note] = []
+    for erasure, (positions, is_estimate) in zip(missing, found, strict=True):
+        # An ancestor's log offsets need not be Kafka offsets.
+        mirror = end.tails[0].state.mirror if erasure.uuid == log.uuid else None
+        content = {
+            "number": len(notes) - len(missing),
+            "positions": combine_positions([positions, list_offsets(mirror, erasure.ends)]),
+            "is_estimate": is_estimate,
+        }
         notes.append(Note(log.uuid, erased.LIMITS, erasure.id, content, erasure.at))
     return notes
 
 
-def save_reconstructed_limits(log: TopicLog, end: LogEnd) -> None:
-    """Store the result of `reconstruct_limits`, before the ledger is trimmed or deleted."""
-    erased.add(log.spark, log.root, reconstruct_limits(log, end, erased.read_notes(log, erased.LIMITS)))
+def save_reconstructed_limits(log: TopicLog, end: LogEnd, uuids: Sequence[str] = ()) -> None:
+    """Store the result of `reconstruct_limits`, before the ledger is trimmed or deleted.
+
+    ``uuids`` are the topics whose erasures to cover, by default only this topic.
+    """
+    erasures = erased.read_erasures(log.spark, log.root, *(uuids or [log.uuid]))
+    known = erased.read_notes(log, erased.LIMITS, uuids)
+    erased.add(log.spark, log.root, reconstruct_limits(log, end, erasures, known))
+
+
+def has_unrecorded_limits(log: TopicLog, uuids: Sequence[str]) -> bool:
+    """Return whether one of these topics has an erasure by an earlier release, which did not record its limits."""
+    recorded = {note.id for note in erased.read_notes(log, erased.LIMITS, uuids) if note.content["number"] >= 0}
+    return any(erasure.id not in recorded for erasure in erased.read_erasures(log.spark, log.root, *uuids))
 
 
 def settle_reload(log: TopicLog, uuids: Sequence[str]) -> None:
@@ -114,8 +171,15 @@ class Consumed:
     """The positions at each erasure of a topic and its ancestors."""
 
     def __init__(self, limits: Iterable[Note]) -> None:
-        self._limits = sorted(limits, key=lambda note: (note.content["number"] >= 0, note.content["number"], note.at))
+        # Reconstructed notes come first, by time: their negative numbers compare only within one reconstruction.
+        self._limits = sorted(
+            limits, key=lambda note: (max(note.content["number"], -1), note.at, note.content["number"])
+        )
         self._ranks = {note.id: rank for rank, note in enumerate(self._limits)}
+
+    def is_estimate(self, erasure: str) -> bool:
+        """Return whether the positions of an erasure may include input that was read after it."""
+        return erasure in self._ranks and bool(self._limits[self._ranks[erasure]].content.get("is_estimate"))
 
     def find_position(self, erasure: str, names: Sequence[str]) -> int:
         """Return how far an input, which has several names, was read before an erasure. 0 if it was not read."""

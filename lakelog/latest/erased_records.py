@@ -6,6 +6,8 @@ A source's record of an erased key is *old*, and stays out of the log and the qu
 - Its version is not newer than the erased version (`erased_versions`).
 
 Some input mixes consumed and new rows, such as a whole table. There, only a newer version shows that a record is new.
+If the erasure has no version, all of the key's records there stay out, with the warning `MAY_BE_NEW`. That includes a
+key that is live again: its source may still have the erased values, even with a higher version than the live row.
 
 Any other record, and any direct append, brings the key back with a warning. A source's later delete of the key is
 stored without the deleted row, which such a delete often carries.
@@ -39,7 +41,15 @@ from lakelog.storage import commit_cache, frames, tables
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
 
-LIMIT_COLUMNS = "e_key STRING, e_src STRING, e_is_live BOOLEAN, e_first_new BIGINT, e_versions STRING, e_mixed BOOLEAN"
+LIMIT_COLUMNS = (
+    "e_key STRING, e_src STRING, e_is_live BOOLEAN, e_first_new BIGINT, e_versions STRING, e_mixed BOOLEAN,"
+    " e_uncertain BOOLEAN"
+)
+MAY_BE_NEW = (
+    "Records that were left out as erased may be new: no version or position separates them from the erased values."
+    " If an erased key is in use again, its row may be outdated or missing. Send its current row or its delete again"
+    " in a new file, message or table version, or append it directly."
+)
 
 
 class _Limit(NamedTuple):
@@ -49,6 +59,7 @@ class _Limit(NamedTuple):
         first_new: The first ``line`` that had not been consumed.
         versions: The JSON list of the versions that a record must exceed.
         is_mixed: A record without a version is old.
+        is_uncertain: ``first_new`` is a precaution, and may also keep new records out.
     """
 
     digest: str
@@ -57,6 +68,7 @@ class _Limit(NamedTuple):
     first_new: int = 0
     versions: str = "[]"
     is_mixed: bool = False
+    is_uncertain: bool = False
 
 
 @dataclass(frozen=True)
@@ -109,11 +121,13 @@ class ErasureRule:
             counts = frames.sum_columns(
                 rows,
                 old=is_old.cast("int"),
+                uncertain=(is_old & F.col("e_uncertain")).cast("int"),
                 back=(is_stored & ~_select_is_delete()).cast("int"),
                 deletes=(is_stored & _select_is_delete()).cast("int"),
             )
         warnings = {
             OLD_RECORDS: counts["old"],
+            MAY_BE_NEW: counts["uncertain"],
             BROUGHT_BACK: counts["back"],
             DELETED_AGAIN: counts["deletes"] if source else 0,
         }
@@ -155,7 +169,7 @@ class ErasureRule:
         if source is None:
             return [_Limit(row["own"], row["src"], row["own"] in live) for row in found]
         notes = erased.read_notes(log, erased.LIMITS, erased_keys.list_lineage(log, self.properties))
-        consumed = Consumed([*notes, *reconstruct_limits(log, self.end, notes)])
+        consumed = Consumed([*notes, *reconstruct_limits(log, self.end, self.erasures, notes)])
         # Versions under another ordering rule do not compare.
         comparable = {note.id: note.content for note in notes if note.content.get("rule") == str(log.rule)}
 
@@ -179,10 +193,14 @@ class ErasureRule:
                 for item in compared
                 if source.may_repeat(src, consumed, item.id)
             ]
-            if not all(seen):
+            is_uncertain = any(consumed.is_estimate(item.id) for item in erasures)
+            if not all(seen) and first_new < LONG_MAX:
                 first_new = LONG_MAX
+                is_uncertain = True
             versions = json.dumps(list(filter(None, [*last, *seen])))
-            limits.append(_Limit(own, src, own in live, first_new, versions, is_mixed=bool(seen)))
+            limits.append(
+                _Limit(own, src, own in live, first_new, versions, is_mixed=bool(seen), is_uncertain=is_uncertain)
+            )
         return limits
 
     def _select_is_old(self) -> Column:

@@ -2,11 +2,12 @@
 
 import pytest
 
-from lakelog import Lake
+from lakelog import Lake, LakelogWarning
 from lakelog.latest import erased
 from lakelog.latest.erased import Note
-from lakelog.latest.erased_inputs import Consumed, SourceInput, list_positions
+from lakelog.latest.erased_inputs import Consumed, Load, SourceInput, list_positions, reconstruct_positions
 from lakelog.latest.erased_native import format_keys
+from lakelog.latest.erased_records import MAY_BE_NEW
 from lakelog.latest.key_filter import KeyFilter
 from lakelog.log import append as log_append
 from lakelog.log.ledger import LedgerEntry, SourceToken, Unpacked
@@ -27,6 +28,11 @@ pytestmark = pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
 def run(lake, config):
     (report,) = lake.run(config)
     return report
+
+
+def delete_notes(lake):
+    """Leave the erasures as release 0.6.0 stored them."""
+    lake.spark.sql(f"DELETE FROM delta.`{lake.root}/_lakelog/erased` WHERE uuid LIKE '%:%'")
 
 
 def play_late_rows_and_recovery(lake, folder):
@@ -110,14 +116,48 @@ def test_an_earlier_release_and_a_copy_keep_table_versions_out(lake, clock, tmp_
     commit((2, "secret"), (3, "three"))
     append_from(topic, [source])
     topic.erase(2)
-    # Release 0.6.0 stored no notes.
-    lake.spark.sql(f"DELETE FROM delta.`{lake.root}/_lakelog/erased` WHERE uuid LIKE '%:%'")
+    delete_notes(lake)
     clock.tick(1)
     topic.restore(version)
     commit((2, "new"))
     copy = lake.copy_topic("people", "copy")
     append_from(copy, [source])
     assert sorted(row["value"]["email"] for row in copy.read().collect()) == ["new", "one", "three"]
+
+
+@pytest.mark.long
+def test_a_copy_by_an_earlier_release_keeps_consumed_files_out_of_its_replacement(lake, clock, tmp_path):
+    folder = tmp_path / "in"
+    deliver(folder, "d1.csv", "1,one,1,I", "2,secret,1,I")
+    original = lake.create_topic("original", key="id BIGINT", value="email STRING, rev BIGINT, op STRING")
+    append_from(original, [DirectorySource(str(folder))])
+    original.erase(2)
+    clock.tick(1)
+    lake.copy_topic("original", "people")
+    delete_notes(lake)
+    with pytest.warns(LakelogWarning) as warned:
+        config = init_people(lake, folder, replace=True)
+    assert any("may bring their keys back" in str(warning.message) for warning in warned)
+    assert run(lake, config).counts["erased"] == 1
+    assert read_published(lake) == {1: "one"}
+
+
+@pytest.mark.long
+def test_a_whole_table_without_versions_warns_that_a_live_key_may_be_outdated(lake, tmp_path):
+    topic = lake.create_topic("people", key="id INT", value="email STRING")
+    source = TableSource(str(tmp_path / "events"))
+
+    def load(*rows):
+        lake.spark.createDataFrame(rows, "id INT, email STRING").write.format("delta").mode("append").save(source.table)
+        (taken,) = append_from(topic, [source])
+        return taken.batches[0].warnings
+
+    topic.append([{"id": 2, "email": "secret"}])
+    topic.erase(2)
+    topic.append([{"id": 2, "email": "back"}])
+    assert load((1, "one"), (2, "secret"))[MAY_BE_NEW] == 1
+    assert MAY_BE_NEW not in load((2, "current"))
+    assert sorted(row["value"]["email"] for row in topic.read().collect()) == ["back", "current", "one"]
 
 
 @pytest.mark.long
@@ -185,6 +225,39 @@ def test_input_that_mixes_old_and_new_rows(entry, has_grown, is_mixed):
     consumed = Consumed([Note("u", erased.LIMITS, "id", {"number": 0, "positions": list_positions("s", FILE)}, 0)])
     source = SourceInput("s", SourceToken("t", "s", (entry,), repeats_file=has_grown))
     assert source.may_repeat("", consumed, "id") == is_mixed
+
+
+def build_kafka_load(start, end):
+    name = f"0:{start},1:{start}" if start else "start"
+    return Load("s", LedgerEntry(name, 0, "", taken_ms=end, more={"to": {"0": end, "1": end}}))
+
+
+def build_delta_load(start, end):
+    return Load("s", LedgerEntry(str(start - 1), 0, "table-id", taken_ms=end, more={"to": end - 1}))
+
+
+@pytest.mark.parametrize("build_load", [build_kafka_load, build_delta_load])
+@pytest.mark.parametrize(
+    ("spans", "position", "is_estimate"),
+    [
+        pytest.param([(0, 10), (10, 20), (20, 30)], 20, False, id="complete"),
+        pytest.param([(0, 10), (30, 40), (40, 50)], 30, True, id="gap around the erasure"),
+        pytest.param([(30, 40)], 30, True, id="no earlier entry"),
+        pytest.param([(0, 20), (20, 30), (40, 50)], 20, False, id="later gap"),
+        pytest.param([(0, 30), (30, 40)], 0, False, id="later source"),
+    ],
+)
+def test_trimmed_entries_around_an_erasure_count_as_consumed(build_load, spans, position, is_estimate):
+    loads = [build_load(*span) for span in spans]
+    positions = build_load(0, position).positions if position else {}
+    assert list(reconstruct_positions(loads, [25])) == [(positions, is_estimate)]
+
+
+def test_limits_that_different_topics_reconstructed_are_ordered_by_time():
+    inherited = Note("parent", erased.LIMITS, "first", {"number": -1, "positions": {"input": 3}}, 10)
+    own = Note("copy", erased.LIMITS, "second", {"number": -2, "positions": {"input": 7}}, 20)
+    consumed = Consumed([own, inherited])
+    assert [consumed.find_position(name, ["input"]) for name in ("first", "second")] == [3, 7]
 
 
 @pytest.mark.long

@@ -22,7 +22,7 @@ from lakelog.job.config.lost_input import LostInput
 from lakelog.job.config.settings import Settings
 from lakelog.job.config.topic_setup import Dialog, SetupRequest
 from lakelog.latest import erased_keys
-from lakelog.latest.erased_inputs import save_reconstructed_limits
+from lakelog.latest.erased_inputs import has_unrecorded_limits, save_reconstructed_limits
 from lakelog.latest.views import find_reader_view
 from lakelog.metadata.pause import PAUSED, parse_pause
 from lakelog.model import config, data_limits
@@ -173,11 +173,8 @@ class Replacement:
         self._lost = lost
         for warning in lost.warnings:
             self._dialog.warn(warning)
-        if count := erased_keys.count_erased(self._topic.log, self.old.properties):
-            self._dialog.warn(
-                f"{self._name} has {format_count(count, 'erased key')}. Their old records stay out, unless the key"
-                " gets other columns. In that case, erase them again after the next run."
-            )
+        if warning := _describe_erased_keys(self._topic, self.old.properties):
+            self._dialog.warn(warning)
         return lost.files
 
     def _require_publishable(self, topic: Topic, declared: TopicDeclaration, texts: Mapping[str, str]) -> None:
@@ -222,6 +219,24 @@ def _describe(topic: Topic) -> Inheritance:
     return Inheritance(topic.uuid, topic.partitions, context.settings, context.comments, context.properties)
 
 
+def _describe_erased_keys(topic: Topic, properties: Mapping[str, str]) -> str | None:
+    """Return the warning about what a reload does to the topic's erased keys, or None if it has none."""
+    count = erased_keys.count_erased(topic.log, properties)
+    if not count:
+        return None
+    summary = f"{topic.name} has {format_count(count, 'erased key')}."
+    if has_unrecorded_limits(topic.log, erased_keys.list_lineage(topic.log, properties)):
+        return (
+            f"{summary} Erasures by release 0.6.0 or earlier did not record which input had been read, so the reload"
+            " may bring their keys back. Any erased key may return if the key gets other columns. Remove the keys"
+            " from the source first, or erase them again after the next run."
+        )
+    return (
+        f"{summary} Their old records stay out, unless the key gets other columns. In that case, erase them again"
+        " after the next run."
+    )
+
+
 def _pass_on(topic: Topic) -> dict[str, str]:
     """Return the properties that give a successor the topic's published table, pause and erased keys."""
     topic.refresh()
@@ -230,6 +245,6 @@ def _pass_on(topic: Topic) -> dict[str, str]:
         name: stored.get(name) for name in (PAUSED, ACCEPTED_ROOTS)
     }
     if erased_keys.count_erased(topic.log, stored):
-        save_reconstructed_limits(topic.log, topic._context.read_end())
+        save_reconstructed_limits(topic.log, topic._context.read_end(), erased_keys.list_lineage(topic.log, stored))
         properties |= erased_keys.build_ancestry(topic.uuid, stored)
     return {name: text for name, text in properties.items() if text is not None}

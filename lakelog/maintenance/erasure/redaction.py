@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.latest.erased import hash_key_text
 from lakelog.latest.erased_keys import LEFT_OUT
+from lakelog.latest.erased_records import MAY_BE_NEW
 from lakelog.metadata import verdicts
 from lakelog.model.names import TableRef
 from lakelog.model.records import as_datetime
@@ -39,7 +40,7 @@ COUNTS_ONLY = re.compile(
 )
 METRIC_CHECK = "expect_figure_to_be_between"
 # The warnings that an erasure itself causes. Any other may quote a record.
-KEPT_WARNINGS = (OLD_RECORDS, BROUGHT_BACK, DELETED_AGAIN, LEFT_OUT)
+KEPT_WARNINGS = (OLD_RECORDS, MAY_BE_NEW, BROUGHT_BACK, DELETED_AGAIN, LEFT_OUT)
 # Error fields that describe individual records.
 RECORD_FIELDS = ("problems", "key")
 
