@@ -11,6 +11,7 @@ from lakelog.api.merge import merge_topic
 from lakelog.api.retained_data import expire_quarantined
 from lakelog.errors import Conflict, Damaged
 from lakelog.latest.erased_inputs import save_reconstructed_limits
+from lakelog.latest.erased_keys import list_lineage
 from lakelog.maintenance import maintain
 from lakelog.maintenance.erasure import completion
 from lakelog.maintenance.small_files import combine_small_files
@@ -166,7 +167,7 @@ def maintain_topic(context: TopicContext) -> Maintained:
     end = context.prepare_write()
     expired_names = [snapshot.name or snapshot.id for snapshot in expire_snapshots(context, dry_run=False)]
     discarded = expire_quarantined(context)
-    save_reconstructed_limits(context.log, end)
+    save_reconstructed_limits(context.log, end, list_lineage(context.log, context.properties))
     result = maintain.maintain(context.log, end, expired_names, now=context.clock())
     erasures = completion.finish_due(context.log, context.properties, now=context.clock())
     result = replace(result, erasures=erasures, expired_records=discarded)
