@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from lakelog.latest import layout
 from lakelog.latest.compare import ChangeSet, add_null_stored_columns, collect_metrics
 from lakelog.latest.fold import RankedRange, add_ranks, read_with_versions
-from lakelog.latest.key_ranges import list_key_fields
+from lakelog.latest.key_ranges import INTEGER_SUFFIXES, list_key_fields
 from lakelog.metadata.progress import COUNTS
 from lakelog.model.limits import BROADCAST_MAX_ROWS, SINGLE_TASK_MAX_RECORDS
 from lakelog.model.spark_functions import F
@@ -48,20 +48,17 @@ def compute_initial_changes(log: TopicLog, start: Mapping[int, int], ends: Mappi
     size = sum(end - start[index] for index, end in ends.items())
     rows = read_with_versions(log, start, ends, at)
     with tables.translate_errors(log.silver):
-        by_hash = _aggregate_by_hash(rows)
-        with override_conf(log.spark, MANY_GROUPS_CONF):
-            totals = {row["partition"]: row.asDict() for row in _collect_totals(log, by_hash)}
-        repeated = sum(total["repeated"] for total in totals.values())
+        totals = _collect_totals(log, rows)
+        # A repeated key has a first record and at least one more, so this is an upper bound.
+        repeated = sum(min(total["hashes"], total["keyed"] - total["hashes"]) for total in totals.values())
         if repeated:
+            by_hash = _aggregate_by_hash(log, rows)
             ranking = _rank_repeated_keys(log, rows, by_hash, repeated, size)
-            for row in collect_metrics(log, ranking, add_null_stored_columns(ranking), ranking.is_winner()):
-                totals[row["partition"]] |= {
-                    name: totals[row["partition"]][name] + (row[name] or 0) for name in RANKED_COUNTS
-                }
+            _recount_ranked(log, ranking, totals)
             rows = _select_winners(rows, by_hash, ranking, totals)
         else:
             rows = rows.filter("key IS NOT NULL")
-    counts = {index: {name: int(total.get(name) or 0) for name in COUNTS} for index, total in totals.items()}
+    counts = {index: {name: total[name] for name in COUNTS} for index, total in totals.items()}
     return ChangeSet(
         rows, counts, list(range(log.config.number("silver.buckets"))), least=None, replaced=None, touched=[]
     )
@@ -93,43 +90,59 @@ def is_divided_by_key(log: TopicLog, compared: ChangeSet) -> bool:
     return len(ranges) > 1 and all(high < next_low for (_, high), (next_low, _) in pairwise(ranges))
 
 
-def _hash_key() -> Column:
-    """Hash the key, preserving NULL."""
-    return F.when(F.col("key").isNotNull(), F.xxhash64("key"))
+def _hash_key(log: TopicLog) -> Column:
+    """Hash the key, preserving NULL. An integer is its own hash, so that consecutive ids have consecutive hashes."""
+    integers = [
+        field.path for field in list_key_fields(log.types.key) if field.data_type.typeName() in INTEGER_SUFFIXES
+    ]
+    is_integer = len(integers) == 1 and integers == layout.list_key_order(log.types.key)
+    hashed = F.expr(f"coalesce(bigint({integers[0]}), 0)") if is_integer else F.xxhash64("key")
+    return F.when(F.col("key").isNotNull(), hashed).alias("hash")
 
 
-def _aggregate_by_hash(rows: DataFrame) -> DataFrame:
-    """Aggregate by partition and key hash: record count, any tombstone, last offset and invalid versions."""
-    invalid = F.col("invalid") if "invalid" in rows.columns else F.lit(False)
-    narrow = rows.select(
-        "partition", _hash_key().alias("hash"), "tombstone", "offset", invalid.cast("int").alias("invalid")
-    )
-    return narrow.groupBy("partition", "hash").agg(
-        F.count(F.lit(1)).alias("records"),
-        F.max("tombstone").alias("tombstone"),
-        F.max("offset").alias("offset"),
-        F.sum("invalid").alias("invalid"),
-    )
+def _collect_totals(log: TopicLog, rows: DataFrame) -> dict[int, dict[str, int]]:
+    """Collect each partition's counts as if no key repeated, its ``keyed`` records, and their distinct ``hashes``.
 
-
-def _collect_totals(log: TopicLog, by_hash: DataFrame) -> list[Any]:
-    """Collect each partition's totals, the outcomes of single-record keys, and the number of repeated keys."""
-    zero = F.lit(0).cast("bigint")
-    return (
-        by_hash.groupBy("partition")
+    The hashes are counted in bitmaps of 64 consecutive values. For dense ids, Spark then shuffles one row per 64 keys.
+    """
+    bitmaps = (
+        rows.select("*", _hash_key(log))
+        .groupBy("partition", F.expr("shiftright(hash, 6) AS word"))
         .agg(
-            F.sum("records").alias("records"),
-            F.coalesce(F.sum(F.expr("if(hash IS NULL, records, 0)")), zero).alias("unkeyed"),
-            F.sum("invalid").alias("invalid_versions")
-            if log.rule.strategy == "header"
-            else zero.alias("invalid_versions"),
-            F.expr(f"count_if({UNIQUE_KEY} AND NOT tombstone)").alias("inserted"),
-            F.expr(f"count_if({UNIQUE_KEY} AND tombstone)").alias("deleted"),
-            *[zero.alias(name) for name in RANKED_COUNTS[2:]],
-            F.expr(f"count_if({REPEATED_KEY})").alias("repeated"),
+            F.expr("count(*) AS records"),
+            F.expr("count_if(tombstone) AS tombstones"),
+            (F.count_if("invalid") if "invalid" in rows.columns else F.lit(0)).alias("invalid"),
+            F.expr("bit_or(shiftleft(1L, int(hash & 63))) AS bits"),
         )
-        .collect()
     )
+    sums = {
+        "records": "records",
+        "invalid_versions": "invalid",
+        "unkeyed": "if(word IS NULL, records, 0)",
+        "keyed": "if(word IS NULL, 0, records)",
+        "inserted": "if(word IS NULL, 0, records - tombstones)",
+        "deleted": "if(word IS NULL, 0, tombstones)",
+        "hashes": "if(word IS NULL, 0, bit_count(bits))",
+    }
+    totals = bitmaps.groupBy("partition").agg(*[F.expr(f"sum({term}) AS {name}") for name, term in sums.items()])
+    with override_conf(log.spark, MANY_GROUPS_CONF):
+        return {row["partition"]: dict.fromkeys(COUNTS, 0) | row.asDict() for row in totals.collect()}
+
+
+def _recount_ranked(log: TopicLog, ranking: RankedRange, totals: Mapping[int, dict[str, int]]) -> None:
+    """Correct ``totals``, in which each of the ranked records counts as a winner, with their real outcomes."""
+    tombstones = F.expr("count_if(tombstone) AS tombstones")
+    for row in collect_metrics(log, ranking, add_null_stored_columns(ranking), ranking.is_winner(), tombstones):
+        total = totals[row["partition"]]
+        total["inserted"] -= row["records"] - row["tombstones"]
+        total["deleted"] -= row["tombstones"]
+        for name in RANKED_COUNTS:
+            total[name] += row[name] or 0
+
+
+def _aggregate_by_hash(log: TopicLog, rows: DataFrame) -> DataFrame:
+    """Return the number of ``records`` and the last ``offset`` of each partition and key hash."""
+    return rows.groupBy("partition", _hash_key(log)).agg(F.expr("count(*) AS records"), F.max("offset").alias("offset"))
 
 
 def _rank_repeated_keys(log: TopicLog, rows: DataFrame, by_hash: DataFrame, repeated: int, size: int) -> RankedRange:
@@ -137,9 +150,7 @@ def _rank_repeated_keys(log: TopicLog, rows: DataFrame, by_hash: DataFrame, repe
     keys = by_hash.filter(REPEATED_KEY).select("partition", "hash")
     keys = F.broadcast(keys) if repeated <= BROADCAST_MAX_ROWS else keys
     invalid = ["invalid"] if "invalid" in rows.columns else []
-    narrow = rows.select(
-        "partition", "offset", "key", "tombstone", "version", "bucket", *invalid, _hash_key().alias("hash")
-    )
+    narrow = rows.select("partition", "offset", "key", "tombstone", "version", "bucket", *invalid, _hash_key(log))
     narrow = narrow.join(keys, ["partition", "hash"], "left_semi").drop("hash")
     return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, narrow), ordered=False), size)
 

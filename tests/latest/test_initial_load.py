@@ -85,6 +85,24 @@ def test_fast_path_matches_regular_merge(lake: Lake, monkeypatch: pytest.MonkeyP
         monkeypatch.undo()
 
 
+@pytest.mark.parametrize("key", keep_in_default(["BIGINT", "id BIGINT", "id BIGINT, flag BOOLEAN"], "id BIGINT"))
+def test_repeats_are_found_among_integer_keys(lake: Lake, key: str) -> None:
+    ids = [-(2**63), -65, -64, -1, 0, 1, 31, 32, 63, 64, 2**63 - 1]
+    repeats = [63, -1]
+    topic = lake.create_topic("t", key=key, value="STRING")
+    rest = {"flag": True} if "flag" in key else {}
+    keys = [number if key == "BIGINT" else {"id": number, **rest} for number in ids + repeats]
+    values = [None, *"a" * len(ids), None]
+    version = topic.append([{"key": key, "value": value} for key, value in zip(keys, values, strict=True)]).version
+
+    unique = initial_load.compute_initial_changes(topic.log, {0: 0}, {0: len(ids)}, version)
+    assert (unique.counts[0]["inserted"], unique.counts[0]["deleted"]) == (10, 1)
+    repeated = initial_load.compute_initial_changes(topic.log, {0: 0}, topic.ends(), version)
+    assert (repeated.counts[0]["inserted"], repeated.counts[0]["deleted"]) == (9, 2)
+    losers = set(range(len(keys))) - {row["offset"] for row in repeated.changes.collect()}
+    assert losers == set(map(ids.index, repeats))
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("vectors", [True, False])
 def test_fast_path_is_guarded_in_first_merge_and_rebuild(
