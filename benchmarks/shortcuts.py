@@ -52,7 +52,11 @@ def load_parquet(spark, folder: Path, *, keys: int, changes: int, is_in_catalog:
         write_next_file(folder / "in", next(files))
         return measure(lambda: Lake(spark, root).run(config), folder)
 
-    with mock.patch.dict(os.environ, {READER_VARIABLE: "spark"} if is_in_catalog else {}):
+    with (
+        mock.patch.dict(os.environ, {READER_VARIABLE: "spark"} if is_in_catalog else {}),
+        # The commit by offsets is needed where the commit by keys is not available, as on Databricks.
+        mock.patch("lakelog.storage.replace_on.is_supported", return_value=False),
+    ):
         config = Lake(spark, root).init("orders", folder / "in", key_columns="id", order_by="version")
         Lake(spark, root).run(config)
         yield run
@@ -75,6 +79,20 @@ def load_over_connect(spark, folder: Path, *, keeps_client: bool) -> Iterator[Ru
         yield run
 
 
+@contextlib.contextmanager
+def append_over_connect(spark, folder: Path) -> Iterator[Run]:
+    """Append a small CSV file in each call of one client, as a notebook or a service does."""
+    with serve(spark) as server, server.connect() as client:
+        orders = Orders(server, folder, keys=100)
+        topic = Lake(client, orders.schema).topic("orders")
+
+        def run() -> tuple[float, float]:
+            orders.deliver()
+            return measure(lambda: topic.append(orders.files[-1]), folder)
+
+        yield run
+
+
 def do_nothing(*arguments, **options) -> None:
     """Stand in for a function whose caller falls back when it gets None."""
 
@@ -86,6 +104,7 @@ class Workload(NamedTuple):
     switches: dict[str, object]
 
 
+NO_CLONE_REUSE = {"storage.workarounds.connect_clone.ClonePool._take_idle": do_nothing}
 WORKLOADS = {
     "small": Workload(
         partial(load_parquet, keys=1000, changes=100, is_in_catalog=False),
@@ -98,10 +117,8 @@ WORKLOADS = {
     "new-client": Workload(
         partial(load_over_connect, keeps_client=False), {"job.running.run.load_findings": do_nothing}
     ),
-    "one-client": Workload(
-        partial(load_over_connect, keeps_client=True),
-        {"storage.workarounds.connect_clone.ClonePool._take_idle": do_nothing},
-    ),
+    "one-client": Workload(partial(load_over_connect, keeps_client=True), NO_CLONE_REUSE),
+    "appends": Workload(append_over_connect, NO_CLONE_REUSE),
 }
 
 
