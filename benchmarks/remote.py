@@ -47,6 +47,8 @@ TUNED = {
     ADAPTIVE: "false",
     "spark.databricks.delta.merge.materializeSource": "none",
 }
+# A Connect server gives each session its own Python workers and class loader, but PySpark turns that off in its JVM.
+ISOLATED_SESSIONS = {"spark.sql.artifact.isolation.enabled": "true"}
 # The requests that a client waits for.
 ROUND_TRIPS = ("ExecutePlan", "AnalyzePlan", "Config", "CloneSession")
 
@@ -231,7 +233,7 @@ def main(rounds: int) -> None:
     # The workers that parse CSV need PyArrow, as a platform provides it.
     os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
     with tempfile.TemporaryDirectory(prefix="lakelog-bench-") as temporary:
-        spark = start_stock_session({"spark.sql.warehouse.dir": f"{temporary}/warehouse"})
+        spark = start_stock_session({"spark.sql.warehouse.dir": f"{temporary}/warehouse", **ISOLATED_SESSIONS})
         with serve(spark) as server:
             for number in range(1 + rounds):
                 for case, name, cost in measure_round(server, Path(temporary)):
