@@ -47,9 +47,9 @@ def test_a_merge_reads_the_table_twice_and_only_unsorted_input_is_shuffled(spark
             topic.merge()
         return count_passes(stages)
 
-    # The hashes of the keys are shuffled in any case, to find repeated keys.
+    # To find repeated keys, the hashes of texts are shuffled too. Integers share a few bitmaps.
     _, shuffled = merge(1, rev=1)
-    assert shuffled == (1 if key_type == "BIGINT" else 2)
+    assert shuffled == (0 if key_type == "BIGINT" else 2)
     paths = [path for path in DeltaTable(topic.silver.path).file_uris() if "bucket=0" in path]
     files = sorted([key["id"] for key in parquet.ParquetFile(path).read()["key"].to_pylist()] for path in paths)
     assert len(files) == ROWS // FILE_ROWS
