@@ -112,7 +112,7 @@ WORKLOADS = {
     ),
     "large": Workload(
         partial(load_parquet, keys=1_000_000, changes=10_000, is_in_catalog=True),
-        {"latest.handover.offer": do_nothing, "latest.upsert.MAX_PREDICATE_OFFSETS": -1},
+        {"latest.upsert.MAX_PREDICATE_OFFSETS": -1},
     ),
     "new-client": Workload(
         partial(load_over_connect, keeps_client=False), {"job.running.run.load_findings": do_nothing}

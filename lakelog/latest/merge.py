@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from lakelog.errors import Damaged, Refused, VersionMismatch
-from lakelog.latest import completeness, evolution, handover, rebuild, upsert
+from lakelog.latest import completeness, evolution, rebuild, upsert
 from lakelog.log import bronze
 from lakelog.log.state import require_complete_log, require_writable
 from lakelog.metadata.progress import (
@@ -182,7 +182,6 @@ def commit_merge(log: TopicLog, plan: MergePlan) -> Merged:
         raise StaleMerge
     if plan.winners is not None and not plan.winners.rebuild:
         commit_cache.inherit(log.silver, version)
-        handover.offer(log, plan.winners, version)
     step = plan.pending.step
     log_ends = plan.end.ends()
     counts: dict[str, Any] = {count: step.total(count) for count in COUNTS}

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Refused
-from lakelog.latest import erased, handover, silver
+from lakelog.latest import erased, silver
 from lakelog.latest.erased import Erasure
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.model.equality import build_comparable_sql
@@ -93,9 +93,7 @@ def require_unique_keys(log: TopicLog, version: int) -> None:
 
 def read_merged(log: TopicLog, version: int, since: Sequence[int], erasures: Sequence[Erasure]) -> DataFrame:
     """Read the rows that merges wrote from the given offsets on, as changes. File statistics skip the others."""
-    rows = handover.take(log, version, since)
-    if rows is None:
-        rows = read_stored(log, version, min(since)).filter(_is_merged_since(since))
+    rows = read_stored(log, version, min(since)).filter(_is_merged_since(since))
     rows = erased.mark_erased(rows, log.uuid, erasures)
     return rows.selectExpr(*columns.build_select_list(columns.select_types(log)), f"tombstone OR erased AS {DELETED}")
 

@@ -43,18 +43,6 @@ def open_scope(*, replicas: int, release: bool) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def take_over() -> Iterator[None]:
-    """Take the checkpoints that the current scope has so far, and free them after a block that may outlast it."""
-    scope = _current.get()
-    taken = []
-    if scope is not None:
-        taken = list(scope.checkpoints)
-        scope.checkpoints.clear()
-    with _release_afterwards(taken):
-        yield
-
-
-@contextlib.contextmanager
 def _release_afterwards(checkpoints: list[DataFrame]) -> Iterator[None]:
     """Free and remove the checkpoints that the list has when the block ends."""
     is_interrupted = False

@@ -33,9 +33,9 @@ def deliver(folder, version, keys):
 @pytest.mark.parametrize(
     ("is_remote", "table", "budget"),
     [
-        (False, "orders_published", 48),
+        (False, "orders_published", 53),
         pytest.param(False, "orders", 38, marks=pytest.mark.long),
-        pytest.param(True, "orders_published", 54, marks=pytest.mark.long),
+        pytest.param(True, "orders_published", 59, marks=pytest.mark.long),
     ],
 )
 def test_run_of_a_new_process_stays_within_its_budget(spark, tmp_path, monkeypatch, is_remote, table, budget):

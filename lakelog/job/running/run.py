@@ -29,7 +29,6 @@ from lakelog.job.running.engines import Engines
 from lakelog.job.running.paused import run_unless_paused
 from lakelog.job.running.provenance import get_versions, has_versions, hash_configuration, read_topic_state
 from lakelog.job.running.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext, StepResult
-from lakelog.latest.handover import keep_merged_rows
 from lakelog.latest.views import find_reader_view
 from lakelog.maintenance.cleaner.findings import load_findings
 from lakelog.model.hints import readdress_commands
@@ -144,7 +143,6 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
                 state.session_conf,
                 follow_retries(state.record_retry),
                 record_warnings(state.warnings),
-                keep_merged_rows(),
             ):
                 _run_steps(engines, request, state, signals)
         finally:
