@@ -173,8 +173,8 @@ class Replacement:
         self._lost = lost
         for warning in lost.warnings:
             self._dialog.warn(warning)
-        if warning := _describe_erased_keys(self._topic, self.old.properties):
-            self._dialog.warn(warning)
+        if erased_warning := _describe_erased_keys(self._topic, self.old.properties):
+            self._dialog.warn(erased_warning)
         return lost.files
 
     def _require_publishable(self, topic: Topic, declared: TopicDeclaration, texts: Mapping[str, str]) -> None:
