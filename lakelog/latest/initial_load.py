@@ -161,7 +161,7 @@ def _select_winners(
     """Drop the losing records: anti-join the losers, or semi-join the winners if only they can be broadcast."""
     join_keys = ["partition", "offset"]
     winner_count = sum(total["inserted"] + total["deleted"] for total in totals.values())
-    loser_count = sum(total["records"] - total["unkeyed"] for total in totals.values()) - winner_count
+    loser_count = sum(total["keyed"] for total in totals.values()) - winner_count
     if loser_count > BROADCAST_MAX_ROWS >= winner_count:
         winning = (
             by_hash.filter(UNIQUE_KEY)
