@@ -75,11 +75,10 @@ class LakeContext:
                 self.build_not_found_error(name) if identity is None else self.build_missing_log_error(name)
             ) from error
         if topic.uuid != identity:
-            create = command_hint("create_topic()", "topic create")
             delete = command_hint("delete_topic()", "topic delete", name)
             raise TopicNotFound(
                 f"The topic {name} in {self.root} is being created or deleted, or that operation was interrupted.",
-                fix=f"Run {create} to complete the topic, or {delete} to remove it.",
+                fix=f"Repeat its creation to complete the topic, or run {delete} to remove it.",
             )
         return topic
 

@@ -233,7 +233,7 @@ def build_unmanaged_error(log: TopicLog, table: TableRef, state: TableState) -> 
         problem = f"was published by another topic named {log.name}, which may have been deleted"
     else:
         problem = f"is the published table of the topic {state.cursor.topic}"
-    adopt = command_hint("lake.adopt()", "adopt")
+    adopt = command_hint("lake.adopt()", "adopt", "NEW", table, key_columns="COLUMNS")
     advice = f"To keep its rows, create a topic from it with {adopt}, which also resumes an interrupted adoption."
     if is_original(log, state):
         problem = "was published by the topic that this one was imported from"

@@ -128,7 +128,7 @@ def test_create_completes_unregistered_topic(lake: Lake) -> None:
     topic = lake.create_topic("t")
     lake._context.table.register_topic("t", None)
     assert lake.topics() == []
-    with pytest.raises(TopicNotFound, match=r"Run create_topic\(\) to complete the topic"):
+    with pytest.raises(TopicNotFound, match="Repeat its creation to complete the topic"):
         lake.topic("t")
     with pytest.raises(InvalidRequest, match="already exists"):
         lake.create_topic("t")

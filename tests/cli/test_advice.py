@@ -257,7 +257,7 @@ def test_advice_is_followed(here: Path, cli: Cli, spark: SparkSession) -> None:
     lake._context.table.register_topic("prices", None)
     unlisted = cli("read prices")
     assert unlisted.code == 5
-    assert "`lakelog topic create` to complete the topic, or `lakelog topic delete prices` to remove it" in unlisted.err
+    assert "its creation to complete the topic, or run `lakelog topic delete prices` to remove it" in unlisted.err
     assert cli("topic create prices --key STRING --value STRING").code == 2
     assert cli("read prices").code == 0
 

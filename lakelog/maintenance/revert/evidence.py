@@ -308,10 +308,11 @@ def _settle(log: TopicLog, state: TopicState, target: Target, cause: str, settin
         with tables.translate_errors(log.silver):
             if rows.filter(target.contains()).isEmpty():
                 return Evidence(None, target.firsts, settled=True)
+    listing = command_hint("snapshots()", "snapshot list", log.name)
     raise LogIncomplete(
         f"{log.name}: the table without this load cannot be computed: {cause}, and time travel no longer reaches them.",
         effect="Nothing was changed.",
-        fix=f"Append corrected records, or use {command_hint('restore()', 'restore')} with an earlier"
-        f" snapshot. To keep loads revertible, set {setting} and snapshot.retention.ms to at least the age up to which"
-        " you may need to revert one.",
+        fix=f"Append corrected records, or restore one of the earlier snapshots that {listing} shows. To keep loads"
+        f" revertible, set {setting} and snapshot.retention.ms to at least the age up to which you may need to revert"
+        " one.",
     )

@@ -19,7 +19,7 @@ from lakelog.ingest.files.tasks import get_codec
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import flatten_types
 from lakelog.ingest.sharing import MustSplit
-from lakelog.model.hints import cli_hint, locate_source_option
+from lakelog.model.hints import cli_hint, copy_hint, locate_source_option
 from lakelog.model.mapping import find_references
 from lakelog.model.problems import MISMATCH
 from lakelog.model.text import choose_hint, drop_subject, format_count
@@ -114,7 +114,7 @@ def explain_stop(
         edit_message(error, lambda text: drop_subject(text, topic))
         extend_message(error, before=f"{topic}: {source.directory}/{delivery.name}:")
     if isinstance(error, InvalidRecords) and error.problems and error.problems[0].get("kind") == MISMATCH:
-        extend_message(error, after=_advise_type_change())
+        extend_message(error, after=_advise_type_change(topic))
     stop = f"The source stops here, with {format_count(waiting, 'new file')}, until that file is corrected."
     exclude = advice.list_exclude(delivery.name)
     # A database's exclude names tables.
@@ -123,11 +123,11 @@ def explain_stop(
     extend_message(error, after=stop)
 
 
-def _advise_type_change() -> str:
+def _advise_type_change(topic: str) -> str:
     """Say how to load a valid file whose values have outgrown a column's type."""
     return choose_hint(
         "If the file is right, widen the column with configure(), or change its type with lake.copy_topic().",
-        f"If the file is right, widen the column with {cli_hint('topic configure')}. For another type, use"
-        f" {cli_hint('topic copy')}, or, if the directory still has all files, repeat {cli_hint('init')} with"
-        " --replace and --types.",
+        f"If the file is right, widen the column with {cli_hint('topic configure', topic, value='COLUMNS')}. For"
+        f" another type, use {copy_hint(topic, value='COLUMNS')}, or, if the directory still has all files, repeat"
+        " the topic's init command with --replace and --types.",
     )
