@@ -48,6 +48,12 @@ class Clock:
 # and using one shuffle partition saves another fifth. The JVM's C2 compiler stays on: it pays off after four minutes,
 # and the conformance cases take 50% longer without it. LAKELOG_TEST_CODE=generated turns this tuning off.
 QUICK_JAVA = "-XX:ReservedCodeCacheSize=256m"
+# For the shared session. Spark serializes Hadoop's settings for each scan. Two thirds of them are the defaults of YARN
+# and MapReduce, which the empty files in data/hadoop hide.
+SHARED_JAVA = (
+    f"{QUICK_JAVA} -XX:+IgnoreUnrecognizedVMOptions -XX:+UseTransparentHugePages"
+    f' "-Xbootclasspath/a:{Path(__file__).parent / "data" / "hadoop"}"'
+)
 # Without cached bytecode, every subprocess would recompile its imports.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 # Some tests install tools such as Airflow in separate environments, to which CI's pinned versions do not apply.
@@ -55,6 +61,7 @@ os.environ.pop("PIP_CONSTRAINT", None)
 QUICK_SPARK = {
     "spark.sql.codegen.wholeStage": "false",
     "spark.sql.codegen.factoryMode": "NO_CODEGEN",
+    "spark.sql.subexpressionElimination.enabled": "false",
     "spark.sql.adaptive.enabled": "false",
     "spark.sql.shuffle.partitions": "1",
 }
@@ -130,7 +137,7 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
         return
     with pytest.MonkeyPatch.context() as patch:
         if QUICK:
-            patch.setenv("JDK_JAVA_OPTIONS", QUICK_JAVA, prepend=" ")
+            patch.setenv("JDK_JAVA_OPTIONS", SHARED_JAVA, prepend=" ")
         session = local_session(
             "lakelog-tests",
             master="local[2]",
@@ -192,7 +199,7 @@ def _start_connect_session(warehouse: str) -> Iterator[SparkSession]:
         builder = builder.config(name, value)
     with warnings.catch_warnings(), pytest.MonkeyPatch.context() as patch:
         if QUICK:
-            patch.setenv("JDK_JAVA_OPTIONS", QUICK_JAVA, prepend=" ")
+            patch.setenv("JDK_JAVA_OPTIONS", SHARED_JAVA, prepend=" ")
         # The client warns that it cannot change static settings such as the jars. The server already has them.
         warnings.simplefilter("ignore")
         session = builder.getOrCreate()
