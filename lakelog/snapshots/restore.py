@@ -325,19 +325,25 @@ def _restore_silver(
         "Try again; the next write will resume the restore.",
         reason="the latest table changed during the restore",
     )
+    has_overwritten = False
     while attempts.start_next():
         # Read silver's version before the intent. If the intent is still open, every write that follows the
         # finished restore has a later version.
         version = _read_silver_version(log)
         end = read_log_end(log, known=known)
-        if _read_restore_id(log) == intent.id or end.intent is None or end.intent.id != intent.id:
-            return end
+        is_finished = _read_restore_id(log) == intent.id or end.intent is None or end.intent.id != intent.id
         try:
+            if is_finished:
+                if has_overwritten:
+                    # An erasure may have followed the other process's restore, and the rollback may have undone it.
+                    erased.purge_restored(log, intent.id, now=now)
+                return end
             target_progress = target or read_progress_from(log, StateLocation(plan.version, copy))
             rewrite = plan.copy is None and not retention.is_delta_restore_safe(log, plan.version, now=now)
             # A rewrite keeps silver's current retention, which an interrupted RESTORE may have shortened.
             if rewrite and retention.extend_retention(log, now=now):
                 continue
+            has_overwritten = True
             if not confirm_or_roll_back(log, version, _overwrite(log, plan.version, copy, rewrite=rewrite), now=now):
                 continue
             erased.purge_restored(log, intent.id, now=now)

@@ -115,6 +115,26 @@ def test_restore_undoes_a_merge_that_commits_before_its_fence(topic, other, monk
     assert read_published(topic) == [*ROWS, (5, "new")]
 
 
+def test_rollback_of_a_slow_restore_keeps_an_erasure(topic, other, monkeypatch):
+    """A commit that changes no rows comes between the late RESTORE and its rollback, which is then undone too."""
+    topic.snapshot("good")
+    append(topic, "bad", 2)
+    topic.merge()
+
+    def set_property():
+        topic.log.spark.sql(f"ALTER TABLE {topic.silver.sql()} SET TBLPROPERTIES ('team' = 'orders')")
+
+    def finish_and_erase():
+        other.erase({"id": 1})
+        run_before_first_call(monkeypatch, restore.retention, "is_delta_restore_safe", set_property)
+
+    run_before_first_call(monkeypatch, restore, "_overwrite", finish_and_erase)
+    topic.restore("good")
+    assert list_rows(tables.read(topic.log.spark, topic.silver).filter("bucket >= 0")) == ROWS[1:]
+    topic.publish()
+    assert (read_published(topic), topic.verify().problems) == (ROWS[1:], [])
+
+
 def test_slow_erasure_spares_a_key_that_was_published_again(topic, other, monkeypatch):
     def finish_and_publish():
         other.merge()
