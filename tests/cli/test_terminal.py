@@ -101,7 +101,8 @@ class Tmux:
     def __init__(self, socket: Path, command: list[str], variables: dict[str, str]) -> None:
         self._socket = str(socket)
         assignments = [word for name, value in variables.items() for word in ("-e", f"{name}={value}")]
-        self("-f", "/dev/null", "new-session", "-d", "-s", "t", "-x", "130", "-y", "60", *assignments, *command)
+        # Wide enough for a message whose command names the temporary directory.
+        self("-f", "/dev/null", "new-session", "-d", "-s", "t", "-x", "300", "-y", "60", *assignments, *command)
 
     def __call__(self, *words: str) -> str:
         return subprocess.run(["tmux", "-S", self._socket, *words], capture_output=True, text=True, check=True).stdout
