@@ -366,18 +366,22 @@ def test_kills_an_outage_and_a_revert_end_with_the_right_tables(spark, tmp_path,
         printed = len(service.log.read_text())
         service.start()
         service.wait_for(lambda: is_current({"a": "x", "b": "x"}))
-        # Let the cycle end. Spark then dies between two cycles, and the next one cannot start.
+        # Let the cycle end. Spark then dies before or during the next one, so either topic or both can fail.
         service.wait_for(lambda: re.search(r"stream: .*published.* s\)", service.log.read_text()[printed:]))
 
         # Without Spark, the process ends with a retryable code.
+        announced = len(receiver.list_events())
         service.kill_spark()
         write(tmp_path / "in", "4.ndjson", "d")
         assert service.process.wait(120) == 75, service.log.read_text()
         assert "SPARK_CRASHED" in service.log.read_text()
 
         # The next run, in another process, announces the recovery.
-        lake.run(tmp_path / "lakelog.toml", topic="files")
-        assert receiver.list_events()[-1] == ("files", "recovered")
+        failed = sorted(name for name, event in receiver.list_events()[announced:] if event == "failed")
+        assert failed
+        announced = len(receiver.list_events())
+        lake.run(tmp_path / "lakelog.toml")
+        assert sorted(receiver.list_events()[announced:]) == [(name, "recovered") for name in failed]
 
     assert is_current({"a": "x", "b": "x", "d": "x"})
     assert [lake.topic(name).verify().problems for name in ("files", "stream")] == [[], []]
