@@ -234,7 +234,7 @@ def build_unmanaged_error(log: TopicLog, table: TableRef, state: TableState) -> 
     else:
         problem = f"is the published table of the topic {state.cursor.topic}"
     adopt = command_hint("lake.adopt()", "adopt", "NEW", table, key_columns="COLUMNS")
-    advice = f"To keep its rows, create a topic from it with {adopt}, which also resumes an interrupted adoption."
+    advice = f"To keep its rows, create a topic from it with {adopt}. To resume an interrupted adoption, repeat it."
     if is_original(log, state):
         problem = "was published by the topic that this one was imported from"
         advice = f"If that topic is no longer in use, take the table over with {format_overwrite_hint(log.name)}."
