@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import uuid
 from typing import Any
 
 from pyspark.sql import SparkSession
@@ -26,7 +27,8 @@ def count_jobs(spark: SparkSession, run: Any) -> tuple[int, Any]:
     """Return a call's Spark job count and result. The count is 0 on Spark Connect, which has no status tracker."""
     if CONNECT:
         return 0, run()
-    context, group = spark.sparkContext, f"g{id(run)}"
+    context = spark.sparkContext
+    group = uuid.uuid4().hex
     context.setJobGroup(group, "counted")
     try:
         result = run()
