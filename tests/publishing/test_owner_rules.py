@@ -1,5 +1,7 @@
 """A published table keeps its owner's layout, and its constraints name the row that they reject."""
 
+import itertools
+
 import pytest
 from deltalake import DeltaTable
 
@@ -13,11 +15,15 @@ from tests.publishing.tables import create_customers, create_published, get_name
 ORDERS = "SELECT id, int(id % 30) AS day, md5(string(id)) AS note FROM range(0, 9000, 1, 2)"
 
 
-def count_files(path, day):
-    """Count the files that a query for one day reads, and all files."""
+def count_files(path):
+    return len(DeltaTable(path).file_uris())
+
+
+def is_ordered_by_day(path):
+    """Return whether neighboring files share at most one day. A Z-order ends its files at sampled rows."""
     files = DeltaTable(path).get_add_actions(flatten=True)
-    spans = list(zip(files["min.day"].to_pylist(), files["max.day"].to_pylist(), strict=True))
-    return sum(low <= day <= high for low, high in spans), len(spans)
+    spans = sorted(zip(files["min.day"].to_pylist(), files["max.day"].to_pylist(), strict=True))
+    return all(high <= low for (_, high), (low, _) in itertools.pairwise(spans))
 
 
 def test_maintenance_repeats_a_z_order_once_files_have_changed(lake, spark, tmp_path):
@@ -26,15 +32,14 @@ def test_maintenance_repeats_a_z_order_once_files_have_changed(lake, spark, tmp_
     table = target.locate(topic.log)
     spark.sql(ORDERS).write.format("delta").save(path)
     history.optimize(spark, table, z_order=["day"], conf={owner_layout.MAX_FILE_SIZE: "70000"})
-    by_owner = count_files(path, 3)
-    assert by_owner[0] == 1 < by_owner[1]
+    by_owner = count_files(path)
+    assert is_ordered_by_day(path) and by_owner > 1
     assert cluster_published_table(topic.log, table) == (0, 0)
     spark.sql(ORDERS).write.format("delta").mode("overwrite").save(path)
-    assert count_files(path, 3) == (2, 2)
+    assert not is_ordered_by_day(path) and count_files(path) == 2
     cluster_published_table(topic.log, table)
     # Delta chooses the number of files by the bytes that it reads, and these were compressed less.
-    read, files = count_files(path, 3)
-    assert read == 1 and by_owner[1] <= files <= 2 * by_owner[1]
+    assert is_ordered_by_day(path) and by_owner <= count_files(path) <= 2 * by_owner
 
 
 @pytest.mark.long
@@ -44,15 +49,15 @@ def test_an_adopted_table_keeps_its_layout(lake, spark, tmp_path, monkeypatch):
     lake.adopt("orders", path, key_columns="id")
     topic = lake.topic("orders")
     topic.maintain()
-    assert count_files(path, 3) == (1, 4)
+    assert is_ordered_by_day(path) and count_files(path) == 4
 
     history.optimize(spark, target.locate(topic.log), z_order=["day"], conf={owner_layout.MAX_FILE_SIZE: "70000"})
-    _, files = count_files(path, 3)
+    files = count_files(path)
     topic.append(spark.sql(ORDERS).filter("id < 30").selectExpr("id", "day", "'new' AS note"))
     topic.merge()
     assert topic.publish().updated == 30
     topic.maintain()
-    assert count_files(path, 3) == (1, files)
+    assert is_ordered_by_day(path) and count_files(path) == files
     assert topic.publish().version is None
 
     monkeypatch.setattr(owner_layout, "MAX_COMMITS", 1)
