@@ -22,7 +22,7 @@ from lakelog.log.append import AppendOptions
 from lakelog.metadata.takeover import Takeover
 from lakelog.model.column_settings import select_columns
 from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS, TopicConfig
-from lakelog.model.databases import ERASED, MISTAKE, UNEXPLAINED, ComparedWithTable
+from lakelog.model.databases import ERASED, MISTAKE, NOT_LOADED, UNEXPLAINED, ComparedWithTable
 from lakelog.model.hints import replace_hint
 from lakelog.model.names import TableRef
 from lakelog.model.records import format_ddl
@@ -34,7 +34,7 @@ from lakelog.model.widening import add_fields, order_fields, plan_type_changes
 from lakelog.publishing import columns, publish, state, target
 from lakelog.publishing.adoption import ExistingTable
 from lakelog.publishing.difference_report import report_differences
-from lakelog.publishing.differences import SWITCH_LOAD_PREFIX, classify_differences
+from lakelog.publishing.differences import SWITCH_LOAD_PREFIX, Differences, classify_differences
 from lakelog.publishing.reconciliation import reconcile
 from lakelog.publishing.switch import publish_over, require_unchanged
 from lakelog.storage import filesystem, frames, table_properties, tables
@@ -45,6 +45,8 @@ if TYPE_CHECKING:
 UNCHANGED = "The table is unchanged, and the trial goes on."
 # The log's property with the columns that the table has gained during the trial, until the switch is complete.
 GAINED_COLUMNS = f"{table_properties.PREFIX}topic.gained.columns"
+# Returns warnings about the settings of the sources that may have caused differences.
+Explain = Callable[[Differences], list[str]]
 
 
 class Switched(NamedTuple):
@@ -57,11 +59,34 @@ class Switched(NamedTuple):
     notes: Sequence[str] = ()
 
 
-def preview(topic: Topic, existing: ExistingTable, volatile: Collection[str]) -> ComparedWithTable:
+def preview(topic: Topic, existing: ExistingTable, volatile: Collection[str], explain: Explain) -> ComparedWithTable:
     """Compare the table with what the trial has loaded so far. Writes nothing."""
     ignored = _list_own_columns(topic.log, volatile)
     found = classify_differences(topic.log, existing.table, version=existing.version, ignored=ignored, is_loaded=False)
-    return report_differences(topic.log, found)
+    return report_differences(topic.log, found, [*explain(found), *_count_deletes(found).announce()])
+
+
+class _Deletes(NamedTuple):
+    """How many of the table's rows a switch deletes in any case, and how many if it corrects the mistakes."""
+
+    certain: int
+    if_corrected: int
+
+    def announce(self) -> list[str]:
+        """Return a sentence with the numbers, unless no row is at stake."""
+        if not self.if_corrected:
+            return []
+        sentence = f"The switch will delete {format_count(self.if_corrected, 'row')} from the table"
+        if self.certain != self.if_corrected:
+            sentence += f" if it corrects the mistakes, and otherwise {self.certain:,}"
+        return [f"{sentence}."]
+
+
+def _count_deletes(found: Differences) -> _Deletes:
+    missing = found.rows.filter(f"difference = 'missing' AND cause != '{NOT_LOADED}'")
+    counts = [F.count_if(~_select_kept(corrects=corrects)) for corrects in (False, True)]
+    with tables.translate_errors(found.table):
+        return _Deletes(*missing.agg(*counts).collect()[0])
 
 
 def switch(
@@ -71,6 +96,7 @@ def switch(
     load: Callable[[], object],
     confirm: Callable[[ComparedWithTable], bool],
     volatile: Collection[str] = (),
+    explain: Explain = lambda differences: [],
 ) -> Switched:
     """Publish a topic to the table that its trial started from.
 
@@ -92,7 +118,7 @@ def switch(
         _follow_columns(topic, existing)
         publish.require_publishable(_plan_log(topic, table), table)
         load()
-        result = _keep_differences(topic, existing, confirm, volatile)
+        result = _keep_differences(topic, existing, confirm, volatile, explain)
         merge.merge_all(topic._context)
         publish_over(_plan_log(topic, table), table, read=existing.version, version=require_audit(topic._context))
     _release_gained_columns(topic)
@@ -173,7 +199,11 @@ def _release_gained_columns(topic: Topic) -> None:
 
 
 def _keep_differences(
-    topic: Topic, existing: ExistingTable, confirm: Callable[[ComparedWithTable], bool], volatile: Collection[str]
+    topic: Topic,
+    existing: ExistingTable,
+    confirm: Callable[[ComparedWithTable], bool],
+    volatile: Collection[str],
+    explain: Explain,
 ) -> Switched:
     """Append the table's own columns, and the rows that the switch must not change."""
     context = topic._context
@@ -183,7 +213,9 @@ def _keep_differences(
     updated = set(map(str.lower, volatile)) - set(map(str.lower, select_columns(log, INSERT_ONLY_COLUMNS)))
     stamped = [name for name in own_columns if name.lower() in updated]
     found = classify_differences(log, existing.table, version=existing.version, ignored=own_columns)
-    compared = report_differences(log, found)
+    doubts = explain(found)
+    deletes = _count_deletes(found)
+    compared = report_differences(log, found, [*doubts, *deletes.announce()])
     corrects = bool(compared.mistakes) and confirm(compared)
     is_kept = _select_kept(corrects=corrects)
     with tables.translate_errors(log.name):
@@ -211,7 +243,11 @@ def _keep_differences(
         # The trial's snapshots lack what the table keeps, so none of them may be the newest.
         topic.snapshot(note=f"switch to {existing.table}")
     corrected = compared.mistakes if corrects else 0
-    notes = []
+    notes = list(doubts)
+    if deleted := deletes.if_corrected if corrects else deletes.certain:
+        notes.append(
+            f"The switch deleted {format_count(deleted, 'row')} that version {existing.version} of the table has."
+        )
     if absent:
         notes.append(f"The table stays without {format_count(absent, 'key')} that the trial had a row for.")
     if erased:

@@ -11,6 +11,8 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.storage import table_properties
 
 TAKEOVER = f"{table_properties.PREFIX}topic.takeover"
+# The table that ``adopt --from`` started the topic from. While the topic publishes elsewhere, it is a trial.
+ADOPTED_TABLE = f"{table_properties.PREFIX}topic.adopted.table"
 
 
 @dataclass(frozen=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.latest.erased_keys import describe_erased
@@ -22,7 +23,7 @@ SHOWN_COLUMNS = 3
 SHOWN_CHARACTERS = 60
 
 
-def report_differences(log: TopicLog, differences: Differences) -> ComparedWithTable:
+def report_differences(log: TopicLog, differences: Differences, warnings: Sequence[str] = ()) -> ComparedWithTable:
     """Count the differences by kind, cause and column, with examples of each cause. Cost: up to three Spark queries."""
     rows = differences.rows
     causes = Counter[str]()
@@ -49,7 +50,7 @@ def report_differences(log: TopicLog, differences: Differences) -> ComparedWithT
         in_flight=causes[PENDING] + causes[NOT_LOADED],
         examples=[_describe(log, differences, row) for row in examples],
         skipped_columns=differences.skipped_columns,
-        warnings=[f"It {describe_erased(causes[ERASED])}"] if causes[ERASED] else [],
+        warnings=[f"It {describe_erased(causes[ERASED])}", *warnings] if causes[ERASED] else list(warnings),
         erased=causes[ERASED],
         mistakes=causes[MISTAKE],
         unexplained=causes[UNEXPLAINED],

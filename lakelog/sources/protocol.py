@@ -6,13 +6,14 @@ command parses lakelog.toml, so a source's module imports what is slow to load o
 
 from __future__ import annotations
 
+import contextlib
 import os
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import Field, asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.model.results import Appended, Taken, TakenBatch
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from lakelog.api.topic import Topic
     from lakelog.log.stored_rows import LedgerRow
     from lakelog.model.topic_log import TopicLog
+    from lakelog.publishing.differences import Differences
     from lakelog.sources.replay import Replay
     from lakelog.sources.sample import Sampler
 
@@ -126,6 +128,14 @@ class Source(ABC):
             f"A topic cannot be derived from {self}.", effect=NOTHING_WRITTEN, fix="Declare it in lakelog.toml."
         )
 
+    def record_setup(self, given: Collection[str], *, is_repeated: bool) -> dict[str, str]:
+        """Return properties of the log that tell later runs which settings were ``given``, and which were guessed."""
+        return {}
+
+    def explain_differences(self, topic: Topic, differences: Differences) -> list[str]:
+        """Return a warning for each setting that may be why the topic differs from another job's table."""
+        return []
+
     def open_replay(self, topic: Topic) -> Replay | None:
         """Return the source's past events for an adopted topic, or None if the source has only current rows."""
         return None
@@ -190,6 +200,15 @@ class Source(ABC):
         Raises:
             LakelogError: Earlier batches stay in the log, and ``details["taken"]`` lists them.
         """
+
+
+def explain_differences(topic: Topic, sources: Sequence[Source], differences: Differences) -> list[str]:
+    """Collect `Source.explain_differences`. A comparison needs no source, so one that cannot be read is left out."""
+    warnings = []
+    for source in sources:
+        with contextlib.suppress(LakelogError):
+            warnings += source.explain_differences(topic, differences)
+    return warnings
 
 
 def build_batch(names: Sequence[str], result: Appended, size_bytes: int = 0) -> TakenBatch:

@@ -14,6 +14,7 @@ from lakelog.ingest.inputs.json_lines import JsonLines
 from lakelog.ingest.inputs.tabular import TabularInput, flatten_type
 from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.ingest.options import ValueFormats
+from lakelog.model.names import TableRef
 from lakelog.model.widening import build_struct
 
 if TYPE_CHECKING:
@@ -77,12 +78,14 @@ class Chosen:
         order: The ordering columns.
         by_arrival: The user has declined an ordering column.
         source_table: The source's table for lakelog.toml so far.
+        adopted_table: The table that the topic adopts, which an old job has maintained from this source.
     """
 
     keys: Sequence[str]
     order: Sequence[str]
     by_arrival: bool
     source_table: Mapping[str, Any]
+    adopted_table: TableRef | None = None
 
 
 @dataclass(frozen=True)

@@ -13,7 +13,7 @@ from pyspark.sql import functions as F
 from lakelog import InvalidRecords, Lake, types_like
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types
-from lakelog.sources.table.changes import Changes, build_records
+from lakelog.sources.table.changes import Changes, build_records, find_tombstones
 
 KEY = "order_id BIGINT"
 VALUE = "customer STRING, amount DECIMAL(12,2), quantity INT, paid BOOLEAN, order_date DATE, updated_at TIMESTAMP"
@@ -200,7 +200,8 @@ def test_key_column_named_key(lake, write_file):
 def test_change_feed_deletes_a_row_with_a_column_named_key(spark, parse_rows, mapping):
     removed, added = (spark.sql(f"SELECT {number} AS id, 'OPS' AS key") for number in (1, 2))
     types = Types(added.select("id").schema, added.select("key").schema)
-    records = build_records(Changes(removed, added), added, types, RowMapping.of(**mapping))
+    changes = Changes(removed, added)
+    records = build_records(changes, find_tombstones(changes, added, types, RowMapping.of(**mapping)))
     rows = parse_rows(records, "id INT", "key STRING", policy="ignore", mapping=mapping)
     assert rows.select("key.id", "tombstone").collect() == [(1, True), (2, False)]
 

@@ -16,6 +16,7 @@ from lakelog.job.config.settings import Settings
 from lakelog.job.running.databases import prepare_databases
 from lakelog.job.running.engines import Engines
 from lakelog.log import ledger
+from lakelog.model.databases import ComparedWithTable
 from lakelog.model.hints import name_option
 from lakelog.model.names import resolve_root
 from lakelog.model.text import choose_hint, format_count, hints_for_topic
@@ -24,6 +25,7 @@ from lakelog.publishing.differences import classify_differences
 from lakelog.sources.append import append_from
 from lakelog.sources.jdbc.comparison import Comparison
 from lakelog.sources.jdbc.source import JdbcSource
+from lakelog.sources.protocol import explain_differences
 from lakelog.sources.table import TableSource
 from lakelog.storage import own_session
 from lakelog.storage.lost_executors import repeat_if_lost
@@ -111,12 +113,13 @@ class _Comparer:
             ignored = [
                 column for source in settings.sources.get(name, ()) for column in source.mapping.volatile_columns
             ]
-            result = repeat_if_lost(
-                name,
-                lambda _: report_differences(
-                    log, classify_differences(log, table, version=version, ignored=ignored, is_loaded=is_loaded)
-                ),
-            )
+
+            def report(_: object) -> ComparedWithTable:
+                found = classify_differences(log, table, version=version, ignored=ignored, is_loaded=is_loaded)
+                doubts = explain_differences(self._lake.topic(name), settings.sources.get(name, ()), found)
+                return report_differences(log, found, doubts)
+
+            result = repeat_if_lost(name, report)
             self._outcomes.results.append(replace(result, warnings=[*self._warnings.get(name, []), *result.warnings]))
             if result.failure is not None:
                 raise result.failure

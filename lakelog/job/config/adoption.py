@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
@@ -20,7 +21,7 @@ from lakelog.job.config.settings import Settings
 from lakelog.job.config.setup_plan import Course, Section, Store
 from lakelog.job.config.topic_setup import Dialog, SetupRequest
 from lakelog.latest import erased_keys
-from lakelog.metadata.takeover import Takeover
+from lakelog.metadata.takeover import ADOPTED_TABLE, Takeover
 from lakelog.model import config
 from lakelog.model.databases import ComparedWithTable
 from lakelog.model.hints import command_hint, configure_hint, name_invocation, name_option, replace_hint, spell_option
@@ -36,6 +37,7 @@ from lakelog.publishing import target
 from lakelog.publishing.adoption import ExistingTable, count_rows, examine, list_notes
 from lakelog.publishing.conversion import to_topic_name, to_topic_type
 from lakelog.sources.append import append_from
+from lakelog.sources.protocol import explain_differences
 from lakelog.sources.takeover import take_over
 from lakelog.storage import frames, table_properties, tables
 
@@ -43,8 +45,6 @@ if TYPE_CHECKING:
     from lakelog.api.topic import Topic
     from lakelog.sources.protocol import Source
 
-# The log's property with the table that the topic started from. While the topic publishes elsewhere, it is a trial.
-ADOPTED_TABLE = f"{table_properties.PREFIX}topic.adopted.table"
 # An adoption adds to these settings. Only the topic stores them, because applying a declaration would undo that.
 COLUMN_LISTS = (config.KEPT_COLUMNS, config.INSERT_ONLY_COLUMNS, config.UNPUBLISHED_COLUMNS)
 
@@ -132,7 +132,7 @@ class Adoption(Course):
     def _sample(self, request: SetupRequest) -> Section:
         schema = self._existing.definition.schema
         columns = {to_topic_name(column.name): to_topic_type(column.dataType) for column in schema}
-        return self.derive(replace(request, adopted_columns=build_struct(columns)))
+        return self.derive(replace(request, adopted_columns=build_struct(columns), adopted_table=self._table))
 
     def _derive_section(self) -> Section:
         derived = self._sample(self._request)
@@ -203,9 +203,9 @@ class Adoption(Course):
         if self._topic is not None and self.is_repeated:
             result = self._describe(self._topic)
             if not (self._options.trial or self._is_switched()):
-                result = replace(
-                    result, compared=switch.preview(self._topic, self._existing, self._list_volatile(settings))
-                )
+                explain = functools.partial(explain_differences, self._topic, settings.sources[result.topic])
+                compared = switch.preview(self._topic, self._existing, self._list_volatile(settings), explain)
+                result = replace(result, compared=compared, notes=compared.warnings)
         elif self._topic is not None and self._request.start_over:
             result = replace(self._describe(self._topic), notes=["This topic would be deleted and created again."])
         else:
@@ -291,6 +291,7 @@ class Adoption(Course):
             self._existing,
             load=lambda: self._load(topic, settings.sources[topic.name]),
             confirm=self._confirm,
+            explain=functools.partial(explain_differences, topic, settings.sources[topic.name]),
             volatile=self._list_volatile(settings),
         )
         filled = topic.config.names(config.INSERT_ONLY_COLUMNS)
@@ -325,7 +326,7 @@ class Adoption(Course):
             return self._options.correct
         if self._request.accept:
             return True
-        self.dialog.inform("\n".join(compared.describe()))
+        self.dialog.inform("\n".join([*compared.describe(), *compared.warnings]))
         problem = f"The log shows that {self._table} is wrong for {format_count(compared.mistakes, 'key')}."
         answer = self.dialog.choose(
             f"{problem} What should the switch do?", ["Correct them", "Keep them"], default=None

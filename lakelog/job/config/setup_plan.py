@@ -14,10 +14,12 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api.declarations import apply_declarations
 from lakelog.errors import InvalidRequest
+from lakelog.job.config import kept_options
 from lakelog.job.config.replacement import Replacement
 from lakelog.job.config.settings import Settings
 from lakelog.job.config.topic_setup import Dialog, SetupRequest, derive_section
 from lakelog.model.config import ALL_VECTORS
+from lakelog.sources.configured import parse_source
 from lakelog.sources.locations import correct_kind
 from lakelog.storage import table_properties
 
@@ -170,6 +172,9 @@ def plan_setup(request: SetupRequest, course: Course) -> SetupPlan:
             raise
         return plan_setup(replace(request, source_table=source_table), course)
     settings = course.store.declare(request, section, is_repeated=course.is_repeated)
+    if table := kept_options.find_source(request, kept_options.list_sources(section)):
+        source = parse_source(table, "init", request.folder)
+        course.properties |= source.record_setup(request.source_table, is_repeated=course.is_repeated)
     return SetupPlan(request, course, section, settings, course.review(settings))
 
 

@@ -19,6 +19,7 @@ from lakelog.job.config.value_formats import select_formats, settle_formats
 from lakelog.model.config import ALL_VECTORS, AUTO_VECTORS
 from lakelog.model.hints import name_invocation, name_option, replace_hint, spell_option, spell_options
 from lakelog.model.mapping import find_references
+from lakelog.model.names import TableRef
 from lakelog.model.records import format_ddl
 from lakelog.model.toml_tables import flatten_table
 from lakelog.sources.configured import parse_source
@@ -49,6 +50,7 @@ class SetupRequest:
         keeps_arrival: It exists without an ordering column, so none is proposed.
         in_catalog: The lake is a catalog schema, where the topic gets views.
         adopted_columns: The columns of the table that the topic adopts, whose types replace the sampled types.
+        adopted_table: That table.
     """
 
     topic: str
@@ -65,6 +67,7 @@ class SetupRequest:
     keeps_arrival: bool = False
     in_catalog: bool = False
     adopted_columns: StructType | None = None
+    adopted_table: TableRef | None = None
 
     @property
     def source(self) -> Source:
@@ -169,6 +172,7 @@ def derive_section(
         needs_spark |= init.has_unknown_names(sample, choices.delete_when, request.source_table.get("where"))
     spark = start_spark() if needs_spark else None
     chosen = init.resolve_choices(sample, request.choices, request.source_table)
+    chosen = replace(chosen, adopted_table=request.adopted_table)
 
     def declare() -> Additions:
         additions = open_sampler(replace(request, source_table=chosen.source_table)).declare(sample, chosen)

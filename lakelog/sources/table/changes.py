@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from lakelog.api.append import read_current_rows
@@ -28,15 +27,13 @@ ROW = "source_row"
 KEY = "record_key"
 
 
-def build_records(
-    changes: Changes,
-    table: DataFrame,
-    types: Types,
-    mapping: RowMapping,
-    *,
-    check_tombstones: Callable[[DataFrame], None] = lambda tombstones: None,
-) -> DataFrame:
-    """Return the added rows, preceded by a tombstone for each removed row whose key has left the table.
+def build_records(changes: Changes, tombstones: DataFrame | None) -> DataFrame:
+    """Return the added rows, preceded by the result of `find_tombstones`."""
+    return changes.added if tombstones is None else tombstones.unionByName(changes.added, allowMissingColumns=True)
+
+
+def find_tombstones(changes: Changes, table: DataFrame, types: Types, mapping: RowMapping) -> DataFrame | None:
+    """Return a tombstone for each removed row whose key has left the table, or None if every key was added back.
 
     Comparing keys after the mapping covers a delete, an update of the key, an update that makes a row fail ``where``,
     and an overwrite alike. It also keeps a key live when only an older row of it is deleted from a table of events.
@@ -45,10 +42,8 @@ def build_records(
     Args:
         table: The whole table after the change.
         mapping: The source's mapping. It is used to find keys; the append applies it to the result.
-        check_tombstones: Receives the tombstones, unless every removed key was added back. They may still be empty.
 
-    Cost: One Spark job that joins the removed and added keys. If some are not added back, the append also scans the
-    table.
+    Cost: One Spark job that joins the removed and added keys. If some are not added back, the result scans the table.
     """
     added = changes.added
     flag = "_tombstone" if has_flat_columns(added, types, mapped=mapping.transforms) else "tombstone"
@@ -56,14 +51,11 @@ def build_records(
     candidates = _pair_with_keys(removed, types, mapping).join(_pair_with_keys(added, types, mapping), KEY, "left_anti")
     with translate_mapping_errors(mapping):
         if candidates.isEmpty():
-            return added
+            return None
     # In this order the small side of both joins can be broadcast.
     table_keys = _pair_with_keys(_align_columns(table, added), types, mapping).select(KEY)
     remaining = table_keys.join(candidates, KEY, "left_semi")
-    tombstones = candidates.join(remaining, KEY, "left_anti").select(f"{ROW}.*")
-    with translate_mapping_errors(mapping):
-        check_tombstones(tombstones)
-    return tombstones.unionByName(added, allowMissingColumns=True)
+    return candidates.join(remaining, KEY, "left_anti").select(f"{ROW}.*")
 
 
 def select_new_rows(changes: Changes) -> DataFrame:

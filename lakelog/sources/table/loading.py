@@ -13,6 +13,7 @@ from lakelog.sources.files import bad_files
 from lakelog.sources.files.batches import split_batch
 from lakelog.sources.protocol import ProgressCallback, build_batch, ignore_progress
 from lakelog.sources.table.commits import are_due_to_pass
+from lakelog.sources.table.guesses import find_due_warning
 from lakelog.sources.table.position import find_position, report_versions
 from lakelog.sources.table.reading import Records, VersionReader
 from lakelog.sources.table.restores import Restore, explain_restore, find_restores
@@ -32,7 +33,7 @@ def ingest(topic: Topic, source: TableSettings, *, on_progress: ProgressCallback
         LakelogError: See `find_position` and `Topic.append`. Versions before the failing one stay in the log.
 
     Cost: `find_position`, one append for each series of appends (see `read_appends`), and one for each other version
-    (see `build_records`).
+    (see `find_tombstones`).
     """
     done: list[TakenBatch] = []
     loader = _Loader(topic, source, done, on_progress)
@@ -61,12 +62,13 @@ class _Loader:
         self._position = find_position(topic, source)
         self._reader = VersionReader(topic, source, self._position)
         self._restores = find_restores(topic, source, self._position)
+        self._warned = set(self._position.warned)
         self.consumed = self._position.taken
 
     def load_pending(self) -> bool:
         """Append the pending versions, or record old commits without records as read."""
         position = self._position
-        if are_due_to_pass(self._source, position.commits.values()):
+        if not position.versions and are_due_to_pass(self._source, position.commits.values()):
             return self._commit(Records(None, [max(position.commits)])) is not None
         withdrawals = [restore for restore in self._restores.values() if restore.only_takes_back]
         versions = [version for version in position.versions if not any(item.undoes(version) for item in withdrawals)]
@@ -95,7 +97,8 @@ class _Loader:
             records = Records(None, versions)
             result = self._commit(records)
         else:
-            with self._reader.open(versions) as records:
+            due = find_due_warning(self._source, self._topic._context.properties, self._warned)
+            with replace(self._reader, due_warning=due if restore is None else None).open(versions) as records:
                 result = self._commit(records)
         if result is None:
             return False
@@ -112,7 +115,8 @@ class _Loader:
 
     def _commit(self, records: Records) -> Appended | None:
         source = self._source
-        token = build_token(source, self._position.identity, self.consumed, records.versions)
+        warned = self._warned | {records.warns_of} if records.warns_of else self._warned
+        token = build_token(source, self._position.identity, self.consumed, records.versions, warned=warned)
         if records.rows is None:
             result = try_record(self._topic, replace(token, paths=(), own_tokens=()), self._position.epoch)
         else:
@@ -120,6 +124,7 @@ class _Loader:
             result = try_append(self._topic, rows, token, self._position.epoch, **source.mapping.arguments())
         if result is not None:
             self.consumed = records.versions[-1]
+            self._warned = warned
         return result
 
     def _may_leave_changes(self, restore: Restore) -> bool:

@@ -15,7 +15,8 @@ from lakelog.model.hints import spell_option
 from lakelog.model.results import Taken, TakenBatch
 from lakelog.sources.moved import require_unmoved
 from lakelog.sources.protocol import build_result
-from lakelog.sources.table.commits import is_append, is_unlabeled, needs_load
+from lakelog.sources.table.commits import is_append, is_removal, is_unlabeled, needs_load
+from lakelog.sources.table.guesses import KEPT_KEYS, find_due_warning
 from lakelog.sources.table.settings import TableSettings
 from lakelog.storage import tables
 from lakelog.storage.session_conf import run_foreign_query
@@ -43,6 +44,7 @@ class TablePosition:
         unlabeled: Those among ``rewrites`` whose writer did not say whether it appended.
         commits: The rows of the history after ``taken``, by version.
         detail: The result of ``DESCRIBE DETAIL``.
+        warned: What the source has warned of so far. See `guesses`.
     """
 
     identity: str
@@ -53,6 +55,7 @@ class TablePosition:
     unlabeled: Collection[int] = ()
     commits: Mapping[int, Row] = field(default_factory=dict)
     detail: Mapping[str, Any] = field(default_factory=dict)
+    warned: Collection[str] = ()
 
     def is_whole_read(self, version: int) -> bool:
         """Return whether a pending version is loaded by reading all rows of the table."""
@@ -119,11 +122,26 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
             name="SOURCE_EXPIRED",
             source=str(source),
         )
-    versions = [version for version in wanted if needs_load(source, commits[version])]
+    versions = select_pending(topic, source, last, [commits[version] for version in wanted])
     rewrites = {version: describe_commit(commits[version]) for version in versions if not is_append(commits[version])}
     unlabeled = [version for version in rewrites if is_unlabeled(commits[version])]
     later = {version: commits[version] for version in wanted}
-    return TablePosition(identity, consumed, versions, end.epoch, rewrites, unlabeled, later, detail.asDict())
+    return TablePosition(
+        identity, consumed, versions, end.epoch, rewrites, unlabeled, later, detail.asDict(), _get_warned(last)
+    )
+
+
+def select_pending(topic: Topic, source: TableSettings, last: LedgerEntry | None, commits: Sequence[Row]) -> list[int]:
+    """Select the versions that may have records, and the first ignored removal if a warning is due for it."""
+    versions = {commit["version"] for commit in commits if needs_load(source, commit)}
+    removals = [commit["version"] for commit in commits if is_removal(commit)]
+    if removals and find_due_warning(source, topic._context.properties, _get_warned(last)) == KEPT_KEYS:
+        versions.add(min(removals))
+    return sorted(versions)
+
+
+def _get_warned(entry: LedgerEntry | None) -> Collection[str]:
+    return () if entry is None else (entry.more or {}).get("warned", ())
 
 
 def advise_reload() -> str:

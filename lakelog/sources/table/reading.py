@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.errors import LakelogError, NotFound, Refused
+from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.metadata.commit_effects import read_effect
 from lakelog.metadata.commit_metadata import is_restore
 from lakelog.model.hints import locate_source_option
@@ -18,10 +19,17 @@ from lakelog.sources.table.appends import (
     list_file_names,
     read_appends,
 )
-from lakelog.sources.table.changes import build_records, drop_erased, has_repeated_keys, select_new_rows
+from lakelog.sources.table.changes import (
+    build_records,
+    drop_erased,
+    find_tombstones,
+    has_repeated_keys,
+    select_new_rows,
+)
 from lakelog.sources.table.commits import is_overwrite, is_removal
+from lakelog.sources.table.guesses import KEPT_KEYS, REWRITTEN_ROWS
 from lakelog.sources.table.position import TablePosition, advise_reload
-from lakelog.sources.table.removals import check_deletes, describe_current_rows, list_signs
+from lakelog.sources.table.removals import check_deletes, describe_current_rows, describe_kept_keys, list_signs
 from lakelog.sources.table.settings import IGNORE, TableSettings
 from lakelog.storage import change_feed, history, tables
 from lakelog.storage.change_feed import Changes
@@ -39,20 +47,23 @@ class Records(NamedTuple):
     Attributes:
         rows: The records, or None if no row changed. Unlike an empty batch, None cannot fail a quality suite.
         versions: The versions that name the records. A reload covers all pending versions, and names the last.
+        warns_of: The due warning, if it is among the ``warnings``.
     """
 
     rows: DataFrame | None
     versions: Sequence[int]
     warnings: Sequence[str] = ()
+    warns_of: str | None = None
 
 
 @dataclass(frozen=True)
 class VersionReader:
-    """Reads the versions after a position."""
+    """Reads the versions after a position. ``due_warning`` is the result of `guesses.find_due_warning`."""
 
     topic: Topic
     source: TableSettings
     position: TablePosition
+    due_warning: str | None = None
 
     @contextlib.contextmanager
     def open(self, versions: Sequence[int]) -> Iterator[Records]:
@@ -99,6 +110,11 @@ class VersionReader:
     def _read_rewrite(self, version: int) -> Records:
         source = self.source
         commit = self.position.commits[version]
+        if source.removed_rows == IGNORE and is_removal(commit):
+            is_due = self.due_warning == KEPT_KEYS
+            return self._add_warnings(
+                None, version, [describe_kept_keys(self.topic, source, version)] if is_due else []
+            )
         if version in self.position.unlabeled:
             if (added := find_appended(self._read_pinned(version), self._read_pinned(version - 1))) is not None:
                 return Records(self._add_later_columns(added, version), [version])
@@ -120,23 +136,39 @@ class VersionReader:
     def _convert(self, changes: Changes, *, before: int, after: int) -> Records:
         """Turn the changes between two versions into records, as ``removed_rows`` says."""
         source = self.source
-        if source.removed_rows == IGNORE:
-            doubts = [] if self.has_repeated_keys(before) else [describe_current_rows(source, after)]
-            return Records(select_new_rows(changes), [after], doubts)
         warnings: list[str] = []
+        if source.removed_rows == IGNORE:
+            if self.due_warning == REWRITTEN_ROWS and not self.has_repeated_keys(before):
+                warnings = [describe_current_rows(source, after)]
+            elif self.due_warning == KEPT_KEYS and self._has_any(self._find_tombstones(changes, after)):
+                warnings = [describe_kept_keys(self.topic, source, after)]
+            return self._add_warnings(select_new_rows(changes), after, warnings)
+        tombstones = self._find_tombstones(changes, after)
+        if tombstones is not None:
+            signs = self._list_signs(before)
+            if (signs or self.due_warning) and self._has_any(tombstones):
+                warnings = [check_deletes(self.topic, source, after, signs)]
+        return self._add_warnings(build_records(changes, tombstones), after, warnings)
 
-        def check(tombstones: DataFrame) -> None:
-            if source.removed_rows is not None and not is_removal(self.position.commits[before + 1]):
-                return
-            is_repeated = self.has_repeated_keys(before)
-            # ``init`` chooses ``delete`` for a young table of events, whose keys do not repeat yet.
-            has_sign = source.removed_rows is None and list_signs(source, has_repeated_keys=False)
-            if (is_repeated or has_sign) and not tombstones.isEmpty():
-                warnings.extend(check_deletes(self.topic.name, source, after, has_repeated_keys=is_repeated))
+    def _has_any(self, tombstones: DataFrame | None) -> bool:
+        with translate_mapping_errors(self.source.mapping):
+            return tombstones is not None and not tombstones.isEmpty()
 
-        table = self._read_pinned(after)
-        rows = build_records(changes, table, self.topic.types, source.mapping, check_tombstones=check)
-        return Records(rows, [after], warnings)
+    def _find_tombstones(self, changes: Changes, version: int) -> DataFrame | None:
+        return find_tombstones(changes, self._read_pinned(version), self.topic.types, self.source.mapping)
+
+    def _add_warnings(self, rows: DataFrame | None, version: int, warnings: Sequence[str]) -> Records:
+        return Records(rows, [version], warnings, warns_of=self.due_warning if warnings else None)
+
+    def _list_signs(self, before: int) -> list[str]:
+        """List the signs of events that speak against deleting keys in the version after ``before``."""
+        source = self.source
+        if source.removed_rows is None:
+            return list_signs(source, has_repeated_keys=self.has_repeated_keys(before))
+        # ``init`` chooses ``delete`` for a young table of events, whose keys do not repeat yet.
+        if is_removal(self.position.commits[before + 1]) and self.has_repeated_keys(before):
+            return list_signs(source, has_repeated_keys=True)
+        return []
 
     def _build_rewritten_error(self, version: int) -> Refused:
         source = self.source

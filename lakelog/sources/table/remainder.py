@@ -37,7 +37,7 @@ def find_table_remainder(topic: Topic, source: TableSettings) -> Remainder:
             f" run. To load its current rows instead, remove {locate_source_option('starting_version')}."
         )
     return Remainder(
-        has_all_rows=source.removed_rows != IGNORE, read_records=lambda: _read_records(topic, source), warnings=warnings
+        has_all_rows=source.removed_rows != IGNORE, read_records=lambda: read_records(topic, source), warnings=warnings
     )
 
 
@@ -51,7 +51,7 @@ def _can_repeat_from(topic: Topic, source: TableSettings, first: int) -> bool:
     return select_expired_versions(topic.spark, source, [whole]) == []
 
 
-def _read_records(topic: Topic, source: TableSettings) -> DataFrame:
+def read_records(topic: Topic, source: TableSettings) -> DataFrame:
     """Return the table's rows as records."""
     rows = open_input(topic.spark, tables.read(topic.spark, source.ref), FileOptions(), topic.types)
     return parse_known_columns(rows, source.mapping, topic.types)

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.errors import Refused
 from lakelog.metadata.commit_metadata import is_restore
-from lakelog.model.hints import locate_source_option, spell_command, spell_source_option
-from lakelog.model.text import choose_hint
+from lakelog.metadata.takeover import ADOPTED_TABLE
+from lakelog.model.hints import locate_source_option, spell_command, spell_option, spell_source_option
+from lakelog.model.text import choose_hint, choose_source_hint
 from lakelog.sources.table.commits import changes_rows, is_append, is_removal
+from lakelog.sources.table.guesses import needs_confirmation
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
 from lakelog.storage import tables
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
+
+    from lakelog.api.topic import Topic
 
 EXAMINED_COMMITS = 1000
 
@@ -62,33 +67,56 @@ def choose_removed_rows(spark: SparkSession, source: TableSettings, *, has_repea
     )
 
 
-def check_deletes(topic: str, source: TableSettings, version: int, *, has_repeated_keys: bool) -> list[str]:
-    """Return the warnings for a version that deletes keys from what may be a table of events.
+def check_deletes(topic: Topic, source: TableSettings, version: int, signs: Sequence[str]) -> str:
+    """Return the warning for a version that deletes keys, which the user may not intend. See `list_signs`.
 
     Raises:
         Refused: The table has both signs of events, and ``removed_rows`` is not set (SOURCE_REWRITTEN).
     """
-    signs = list_signs(source, has_repeated_keys=has_repeated_keys)
-    if not signs:
-        return []
-    doubt = f"but the table looks like events, because it has {' and '.join(signs)}"
-    advice = f"If old events were trimmed, set {locate_source_option('removed_rows', IGNORE)}"
+    doubt = f", but the table looks like events, because it has {' and '.join(signs)}" if signs else ""
+    advice = f"If those keys should stay, set {locate_choice(topic, IGNORE)}"
     alternative = f"If removed rows are deletes, set {spell_source_option('removed_rows', DELETE)}."
     if len(signs) > 1 and source.removed_rows is None:
         raise Refused(
-            f"{topic}: version {version} of {source} would delete the keys whose last rows it removed, {doubt}.",
+            f"{topic.name}: version {version} of {source} would delete the keys whose last rows it removed{doubt}.",
             effect="This version was not written.",
             fix=f"{advice}. {alternative}",
             name="SOURCE_REWRITTEN",
             source=str(source),
             version=version,
         )
-    revert = spell_revert(topic, source.name_version(version))
+    revert = spell_revert(topic.name, source.name_version(version))
     warning = (
-        f"Version {version} of {source} deleted the keys whose last rows it removed, {doubt}. {advice}, and bring the"
+        f"Version {version} of {source} deleted the keys whose last rows it removed{doubt}. {advice}, and bring the"
         f" keys back with `{revert}`."
     )
-    return [f"{warning} {alternative}" if source.removed_rows is None else warning]
+    if source.removed_rows is None:
+        return f"{warning} {alternative}"
+    if needs_confirmation(source, topic._context.properties):
+        return f"{warning} If removed rows are deletes, repeat your last adopt with {spell_choice(DELETE)} to confirm."
+    return warning if signs else f"{warning} Later removals delete their keys without a warning."
+
+
+def describe_kept_keys(topic: Topic, source: TableSettings, version: int) -> str:
+    """Return the warning for the first removal under a guessed ``ignore``."""
+    return (
+        f"Version {version} of {source} removed rows. Their keys stay in the topic, because its setup chose"
+        f" {spell_source_option('removed_rows', IGNORE)}. If a removed row is a delete, set"
+        f" {locate_choice(topic, DELETE)}, which applies to later versions. This warning is not repeated."
+    )
+
+
+def spell_choice(value: str) -> str:
+    """Return a value of ``removed_rows`` as an option of ``init`` and ``adopt``."""
+    return choose_hint(spell_option("removed_rows", value), spell_option("source_option", f"removed_rows={value}"))
+
+
+def locate_choice(topic: Topic, value: str) -> str:
+    """Return a value of ``removed_rows``, followed by where the topic's user sets it."""
+    located = locate_source_option("removed_rows", value)
+    if ADOPTED_TABLE in topic._context.properties:
+        return choose_source_hint(f"{spell_source_option('removed_rows', value)} in lake.adopt()", located)
+    return located
 
 
 def describe_current_rows(source: TableSettings, version: int) -> str:

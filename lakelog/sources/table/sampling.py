@@ -22,9 +22,10 @@ from lakelog.model.text import choose_hint
 from lakelog.model.widening import build_struct
 from lakelog.publishing.state import read_table_state
 from lakelog.sources.sample import Additions, Chosen, Sample, Sampler
-from lakelog.sources.table.removals import choose_removed_rows
+from lakelog.sources.table.old_job import choose_for_adoption
+from lakelog.sources.table.removals import choose_removed_rows, spell_choice
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
-from lakelog.storage import frames, tables
+from lakelog.storage import frames, history, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -73,6 +74,14 @@ class TableSampler(Sampler[TableSettings]):
             return Additions()
         choice = choose_removed_rows(self.start_spark(), self.source, has_repeated_keys=self._repeats(chosen.keys))
         if given is None:
+            if choice.value == DELETE and chosen.adopted_table is not None:
+                choice = choose_for_adoption(
+                    self.start_spark(),
+                    self.source,
+                    chosen.adopted_table,
+                    keys=chosen.keys,
+                    read_keys=lambda version: self._read_keys(chosen.keys, version),
+                )
             other = _locate_choice(DELETE if choice.value == IGNORE else IGNORE)
             return Additions(
                 source={"removed_rows": choice.value}, notes=[f"{choice.reason} If that is wrong, set {other}."]
@@ -94,12 +103,9 @@ class TableSampler(Sampler[TableSettings]):
         mapping = self.source.mapping
         has_events = mapping.delete_when or mapping.preset or self.source.removed_rows == IGNORE
         if isinstance(sample, Sample) and not sample.rows and not has_events:
-            option = choose_hint(
-                spell_option("removed_rows", IGNORE), spell_option("source_option", "removed_rows=ignore")
-            )
             return [
                 f"{self.source} has no rows yet, so it does not show whether it holds events or how it marks deletes."
-                f" For events, {replace_hint()}, {name_option('delete_when')} and {option}."
+                f" For events, {replace_hint()}, {name_option('delete_when')} and {spell_choice(IGNORE)}."
             ]
         return ()
 
@@ -124,17 +130,23 @@ class TableSampler(Sampler[TableSettings]):
 
     def _repeats(self, keys: Sequence[str]) -> bool:
         """Return whether several of the rows that the source loads have the same key."""
+        with tables.translate_errors(self.source.ref), translate_mapping_errors(self.source.mapping):
+            rows = self._read_keys(keys)
+            return not rows.groupBy(rows.columns).count().filter("`count` > 1").isEmpty()
+
+    def _read_keys(self, keys: Sequence[str], version: int | None = None) -> DataFrame:
+        """Return the key columns of the rows that the source loads. A version that lacks one has no keys."""
         mapping = self.source.mapping
-        with tables.translate_errors(self.source.ref), translate_mapping_errors(mapping):
-            rows = self._read_table()
+        rows = history.read_pinned(self.start_spark(), self.source.ref, version)
+        with translate_mapping_errors(mapping):
             if mapping.where:
                 rows = rows.filter(f"CAST(({mapping.where}\n) AS BOOLEAN)")
             # A selected column replaces the table's column of the same name, so the columns go by position.
             rows = rows.selectExpr("*", *(item for item in mapping.select if not item.startswith("*")))
             places = {fold_name(name): f"c{index}" for index, name in enumerate(rows.columns)}
             rows = rows.toDF(*(f"c{index}" for index in range(len(rows.columns))))
-            names = [places[fold_name(name)] for name in keys]
-            return not rows.select(names).dropna().groupBy(names).count().filter("`count` > 1").isEmpty()
+            columns = [f"{places.get(fold_name(name), 'NULL')} AS key{index}" for index, name in enumerate(keys)]
+            return rows.selectExpr(*columns).dropna()
 
 
 def _locate_choice(value: str) -> str:

@@ -45,14 +45,18 @@ class VersionsToken(SourceToken):
         return self
 
 
-def build_token(source: TableSettings, table_id: str, consumed: int | None, versions: Sequence[int]) -> VersionsToken:
+def build_token(
+    source: TableSettings, table_id: str, consumed: int | None, versions: Sequence[int], *, warned: Collection[str] = ()
+) -> VersionsToken:
     """Build the token that moves the position from ``consumed`` to the last of ``versions``."""
     steps = itertools.pairwise([NO_VERSION if consumed is None else consumed, *versions])
     singles = [LedgerEntry(str(previous), 0, table_id, more={"to": version}) for previous, version in steps]
-    entry = singles[0]
+    state: dict[str, object] = {"to": versions[-1]}
     if len(versions) > 1:
-        label = f"versions {versions[0]} to {versions[-1]}"
-        entry = LedgerEntry(entry.name, 0, table_id, more={"to": versions[-1], "label": label})
+        state["label"] = f"versions {versions[0]} to {versions[-1]}"
+    if warned:
+        state["warned"] = sorted(warned)
+    entry = LedgerEntry(singles[0].name, 0, table_id, more=state)
     return VersionsToken(
         SourceToken.of(source.identity, singles).text,
         source=source.identity,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -13,13 +13,15 @@ from lakelog.model.results import Taken
 from lakelog.model.topic_log import TopicLog
 from lakelog.sources.protocol import Backlog, ProgressCallback, ignore_progress
 from lakelog.sources.remainder import Remainder
-from lakelog.sources.table.commits import are_due_to_pass, needs_load
+from lakelog.sources.table import guesses
+from lakelog.sources.table.commits import are_due_to_pass
 from lakelog.sources.table.position import (
     find_consumed_version,
     find_position,
     get_version,
     read_last_entry,
     report_versions,
+    select_pending,
 )
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
 from lakelog.storage import tables
@@ -31,6 +33,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.topic import Topic
+    from lakelog.publishing.differences import Differences
     from lakelog.sources.replay import Replay
     from lakelog.sources.sample import Sampler
 
@@ -60,6 +63,18 @@ class TableSource(TableSettings):
         """The table."""
         return self.ref
 
+    def record_setup(self, given: Collection[str], *, is_repeated: bool) -> dict[str, str]:
+        """Record who chose ``removed_rows``. Giving it in a repeated setup confirms it."""
+        if "removed_rows" in given:
+            return guesses.record_origin(self, guesses.CONFIRMED)
+        return {} if is_repeated else guesses.record_origin(self, guesses.GUESSED)
+
+    def explain_differences(self, topic: Topic, differences: Differences) -> list[str]:
+        """Name ``removed_rows`` if the differing keys have left the table."""
+        from lakelog.sources.table.old_job import explain_removed_keys
+
+        return explain_removed_keys(topic, self, differences.table, differences.rows)
+
     def open_replay(self, topic: Topic) -> Replay:
         """Return the table's versions."""
         from lakelog.sources.table.replay import TableReplay
@@ -80,7 +95,7 @@ class TableSource(TableSettings):
         later: list[Any] = table.history(count) if count > 0 else []
         if len(later) != count or are_due_to_pass(self, later):
             return None
-        pending = sum(needs_load(self, commit) for commit in later)
+        pending = len(select_pending(topic, self, last, later))
         return Backlog(pending, None, report_versions(topic.name, self, [], get_version(last)))
 
     def find_remainder(self, topic: Topic) -> Remainder:

@@ -1,0 +1,128 @@
+"""Find out from an adopted table what its old job does with the keys that leave a Delta source."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+from lakelog.errors import Invalid, NotFound
+from lakelog.ingest.columns import fold_name
+from lakelog.ingest.inputs.mapping import translate_mapping_errors
+from lakelog.model.databases import ERASED
+from lakelog.model.hints import spell_option, spell_source_option
+from lakelog.model.names import TableRef, quote_identifier
+from lakelog.model.spark_functions import F
+from lakelog.model.text import format_count
+from lakelog.publishing.conversion import to_topic_name
+from lakelog.sources.table.commits import changes_rows, is_append
+from lakelog.sources.table.guesses import CONFIRMED, find_origin
+from lakelog.sources.table.remainder import read_records
+from lakelog.sources.table.removals import EXAMINED_COMMITS, Choice, spell_choice
+from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
+from lakelog.storage import change_feed, history, tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, Row, SparkSession
+
+    from lakelog.api.topic import Topic
+
+
+def choose_for_adoption(
+    spark: SparkSession,
+    source: TableSettings,
+    table: TableRef,
+    *,
+    keys: Sequence[str],
+    read_keys: Callable[[int], DataFrame],
+) -> Choice:
+    """Choose ``delete`` if the table has lost keys that left the source, and has kept none. Otherwise ``ignore``.
+
+    A key that the table never had proves nothing: the job may have filtered it out, or started later.
+
+    Args:
+        read_keys: Returns the ``keys`` columns of a version of the source, in that order.
+
+    Cost: for up to three removals, a join of the keys of both tables.
+    """
+    writes = list(filter(changes_rows, tables.read_history(spark, table, EXAMINED_COMMITS)))
+    commits = tables.read_history(spark, source.ref, EXAMINED_COMMITS)
+    # The job cannot have seen what the source did after the table's last change.
+    seen = [commit for commit in commits if writes and commit["timestamp"] <= writes[0]["timestamp"]]
+    removals = [commit for commit in seen if _may_remove_rows(commit) and commit["timestamp"] > writes[-1]["timestamp"]]
+    current = _select_keys(tables.read(spark, table), keys)
+    left = 0
+    kept = 0
+    for removal in _select_spread(removals):
+        before = next(write["version"] for write in writes if write["timestamp"] < removal["timestamp"])
+        # A version may have expired, or lack a column that the mapping needs.
+        with contextlib.suppress(NotFound, Invalid), change_feed.translate_missing_files(source.ref):
+            gone = _cast_like(read_keys(removal["version"] - 1), current)
+            gone = gone.subtract(_cast_like(read_keys(seen[0]["version"]), current))
+            gone = gone.intersect(_cast_like(_select_keys(history.read_pinned(spark, table, before), keys), current))
+            pairs = gone.join(current.withColumn("is_kept", F.lit(True)), current.columns, "left")
+            (counts,) = pairs.selectExpr("count(*) AS gone", "count(is_kept) AS kept").collect()
+            left += counts["gone"]
+            kept += counts["kept"]
+    if left and not kept:
+        return Choice(
+            DELETE,
+            f"{table} has lost the keys that left {source}, so the source counts as a table of current rows: removing"
+            f" a row from it deletes its key ({spell_source_option('removed_rows', DELETE)}).",
+        )
+    evidence = f"{table} has kept keys that left" if kept else f"Nothing shows that {table} loses the keys that leave"
+    return Choice(
+        IGNORE,
+        f"{evidence} {source}, so the source counts as a table of events: removing rows from it deletes no key"
+        f" ({spell_source_option('removed_rows', IGNORE)}).",
+    )
+
+
+def _may_remove_rows(commit: Row) -> bool:
+    return changes_rows(commit) and not is_append(commit)
+
+
+def _select_spread(commits: Sequence[Row]) -> Sequence[Row]:
+    """Select the newest, the middle and the oldest commit. An older one shows more, but may no longer be readable."""
+    return commits if len(commits) <= 3 else [commits[0], commits[len(commits) // 2], commits[-1]]
+
+
+def _select_keys(rows: DataFrame, keys: Sequence[str]) -> DataFrame:
+    """Select the key columns of the adopted table. One that had another name in this version is NULL."""
+    columns = {fold_name(to_topic_name(name)): quote_identifier(name) for name in rows.columns}
+    return rows.selectExpr(*(f"{columns.get(fold_name(name), 'NULL')} AS key{n}" for n, name in enumerate(keys)))
+
+
+def _cast_like(keys: DataFrame, target: DataFrame) -> DataFrame:
+    columns = [F.col(field.name).try_cast(field.dataType).alias(field.name) for field in target.schema]
+    return keys.toDF(*target.columns).select(columns).dropna()
+
+
+def explain_removed_keys(topic: Topic, source: TableSettings, table: TableRef, differences: DataFrame) -> list[str]:
+    """Return a warning if the table treats keys that left the source differently than ``removed_rows`` does."""
+    keeps_keys = source.removed_rows == IGNORE
+    if keeps_keys:
+        suspects = differences.filter("difference = 'extra'")
+    else:
+        suspects = differences.filter(f"difference = 'missing' AND ours.tombstone AND cause != '{ERASED}'")
+    if keeps_keys or find_origin(source, topic._context.properties) == CONFIRMED:
+        suspects = suspects.filter("NOT is_pending")
+    if suspects.isEmpty():
+        return []
+    if not any(map(_may_remove_rows, tables.read_history(topic.spark, source.ref, EXAMINED_COMMITS))):
+        return []
+    with tables.translate_errors(source.ref), translate_mapping_errors(source.mapping):
+        count = suspects.join(read_records(topic, source).select("key"), "key", "left_anti").count()
+    if not count:
+        return []
+    removed = f"{format_count(count, 'key')} that {source} no longer has"
+    restart = f"start the trial again with {spell_option('replace')} and"
+    if keeps_keys:
+        return [
+            f"{table} lacks {removed}. The topic keeps such keys ({spell_source_option('removed_rows', IGNORE)})."
+            f" If the old job deletes them, {restart} {spell_choice(DELETE)}."
+        ]
+    return [
+        f"{table} still has {removed}. The topic deletes such keys ({spell_source_option('removed_rows', DELETE)})."
+        f" If the old job is right to keep them, {restart} {spell_choice(IGNORE)}."
+    ]
