@@ -39,10 +39,9 @@ if TYPE_CHECKING:
         VersionMismatch,
     )
     from lakelog.ingest.inputs.inference import types_like
-    from lakelog.job.lake import Lake
+    from lakelog.lake.lake import Lake
     from lakelog.latest.bootstrap import Bootstrap
     from lakelog.log.read import Fetched
-    from lakelog.model.databases import Compared, ComparedWithTable, DatabaseReport
     from lakelog.model.declarations import Applied, TopicChange
     from lakelog.model.loads import Load, Reverted
     from lakelog.model.ordering import OrderingRule
@@ -104,6 +103,7 @@ if TYPE_CHECKING:
         Verified,
         WhatIf,
     )
+    from lakelog.model.results.databases import Compared, ComparedWithTable, DatabaseReport
     from lakelog.sources.streaming import BatchAppender
     from lakelog.storage.deltars.rows import Rows
     from lakelog.storage.session import local_session
@@ -114,11 +114,11 @@ _HOMES = {
     "BatchAppender": "sources.streaming",
     "Bootstrap": "latest.bootstrap",
     "CommitLog": "api.commit_log",
-    "Compared": "model.databases",
-    "ComparedWithTable": "model.databases",
-    "DatabaseReport": "model.databases",
+    "Compared": "model.results.databases",
+    "ComparedWithTable": "model.results.databases",
+    "DatabaseReport": "model.results.databases",
     "Fetched": "log.read",
-    "Lake": "job.lake",
+    "Lake": "lake.lake",
     "Load": "model.loads",
     "OrderingRule": "model.ordering",
     "Reverted": "model.loads",

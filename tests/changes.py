@@ -11,8 +11,8 @@ ELSEWHERE = {
     "lakelog/sources": ["tests/api/sources"],
     "lakelog/ingest/messages": ["tests/api/kafka", "tests/ingest/debezium", "tests/ingest/change_formats"],
     "lakelog/job/config": ["tests/cli/test_init", "tests/job/test_python_init", "tests/job/test_replace"],
-    "lakelog/maintenance/erasure": ["tests/maintenance/test_eras"],
-    "lakelog/maintenance/revert": ["tests/maintenance/revert"],
+    "lakelog/erasure": ["tests/maintenance/test_eras"],
+    "lakelog/recovery/revert": ["tests/maintenance/revert"],
     "lakelog/api": ["tests/api/test_"],
 }
 

@@ -1,1 +1,1 @@
-"""`Lake`, `Topic` and `CommitLog`, and the functions that carry out their operations step by step."""
+"""The public classes `BaseLake`, `Topic` and `CommitLog`. They check their arguments and call `operations`."""

@@ -10,10 +10,13 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api import adoption, copying, lake_settings, lake_snapshots, lifecycle, sql
-from lakelog.api.context import ContextAttribute
-from lakelog.api.lake_context import LakeContext
-from lakelog.api.operations import operation
+from lakelog.api.binding.context import ContextAttribute
+from lakelog.api.binding.decorator import operation
+from lakelog.api.binding.lake_context import LakeContext
+from lakelog.api.operations import adoption
+from lakelog.api.operations.queries import sql
+from lakelog.api.operations.recovery import lake_snapshots
+from lakelog.api.operations.topics import copying, lake_settings, lifecycle
 from lakelog.errors import InvalidRequest
 from lakelog.model.arguments import validate_settings
 from lakelog.model.display import render_html_table
@@ -22,8 +25,8 @@ from lakelog.model.ordering import add_order_by
 from lakelog.model.point_in_time import At
 from lakelog.model.results import Adopted, Restored, ResultList, Snapshot, TopicDeleted, Upgraded
 from lakelog.model.snapshot_id import Keep
+from lakelog.recovery.restore.plan import TRUNCATE
 from lakelog.snapshots import time_travel
-from lakelog.snapshots.plan import TRUNCATE
 from lakelog.storage.deltars.stores import require_native
 from lakelog.storage.versions import require_supported_client, require_supported_spark
 from lakelog.storage.workarounds.query_errors import hide_own_query_errors

@@ -13,8 +13,8 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
-from lakelog.api.append import append_prepared, create_append_gate
-from lakelog.api.inspection import list_snapshot_positions
+from lakelog.api.operations.appending.append import append_prepared, create_append_gate
+from lakelog.api.operations.inspection import list_snapshot_positions
 from lakelog.api.topic import Topic
 from lakelog.errors import NOTHING_WRITTEN, ExpectedOffsetMismatch, FencedEpoch, InvalidRequest
 from lakelog.ingest.columns import list_known_names, match_names

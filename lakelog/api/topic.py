@@ -10,37 +10,31 @@ from dataclasses import replace
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, cast, overload
 
-from lakelog.api import (
-    append,
-    bulk_load,
-    cleaning,
-    configuration,
+from lakelog.api.binding import spark_backend
+from lakelog.api.binding.context import ContextAttribute, TopicContext
+from lakelog.api.binding.decorator import operation
+from lakelog.api.binding.discovery import Discoverable
+from lakelog.api.binding.native_backend import NativeBackend
+from lakelog.api.binding.warning_log import Method, log_warnings
+from lakelog.api.operations import (
     consumers,
     erasure,
-    explain,
     inspection,
-    integrity,
     merge,
     pausing,
     publishing,
     quality,
     quarantine,
-    republishing,
-    restore,
     retained_data,
-    reverted_inputs,
     snapshots,
-    spark_backend,
     state_transfer,
     storage_use,
-    sync,
-    truncation,
 )
-from lakelog.api.context import ContextAttribute, TopicContext
-from lakelog.api.discovery import Discoverable
-from lakelog.api.native_backend import NativeBackend
-from lakelog.api.operations import operation
-from lakelog.api.warning_log import Method, log_warnings
+from lakelog.api.operations.appending import append, bulk_load, sync
+from lakelog.api.operations.compaction import cleaning, explain, truncation
+from lakelog.api.operations.recovery import integrity, republishing, restore, reverted_inputs
+from lakelog.api.operations.topics import configuration
+from lakelog.compaction.roll import roll
 from lakelog.errors import InvalidRequest, build_needs_spark_error
 from lakelog.ingest.identity import InputIdentity
 from lakelog.ingest.inputs.opening import FileOptions
@@ -51,7 +45,6 @@ from lakelog.log import loads, read, validate_position
 from lakelog.log.append import AppendOptions
 from lakelog.log.read import Fetched
 from lakelog.log.tokens import Token
-from lakelog.maintenance.cleaner.roll import roll
 from lakelog.metadata import positions, verdicts
 from lakelog.metadata.status import read_lag, read_status
 from lakelog.metadata.tail import read_log_end
@@ -105,9 +98,9 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.quality import pages
 from lakelog.quality.requeue import Correction
 from lakelog.quality.selection import Fix, Selection
+from lakelog.recovery.restore.plan import KEEP, TRUNCATE
+from lakelog.recovery.restore.removed_inputs import find_lost_files
 from lakelog.snapshots import change_feed, time_travel, timeline
-from lakelog.snapshots.plan import KEEP, TRUNCATE
-from lakelog.snapshots.removed_inputs import find_lost_files
 from lakelog.snapshots.time_travel import Point
 from lakelog.storage import own_session
 

@@ -84,11 +84,11 @@ def adopt(
     --from takes a source with the options of init, and adds it to lakelog.toml. With --trial, the old job keeps
     running. To switch, stop that job, and repeat the command without --trial.
     """
-    from lakelog.job.config import keywords
-    from lakelog.job.config.adoption import Adoption, AdoptionOptions
-    from lakelog.job.config.draft import ConfigDraft
-    from lakelog.job.config.init import Choices
-    from lakelog.job.config.topic_setup import SetupRequest
+    from lakelog.adoption.adoption import Adoption, AdoptionOptions
+    from lakelog.setup import keywords
+    from lakelog.setup.draft import ConfigDraft
+    from lakelog.setup.init import Choices
+    from lakelog.setup.topic_setup import SetupRequest
     from lakelog.sources.locations import describe_source
 
     check_topic_name(topic)

@@ -16,8 +16,8 @@ from lakelog.cli.topics import DeletionVectors
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import CompareFlags
 from lakelog.model.config import ALL_VECTORS
-from lakelog.model.databases import Compared, ComparedWithTable
 from lakelog.model.hints import cli_hint
+from lakelog.model.results.databases import Compared, ComparedWithTable
 from lakelog.model.text import format_count
 
 commands = typer.Typer()
@@ -60,10 +60,10 @@ def replicate(
     """
     from lakelog.cli.console import root
     from lakelog.cli.console.run_progress import TerminalCaller
-    from lakelog.job.config.replicate import Draft, build_section, choose_name
     from lakelog.job.running.databases import apply_settings
     from lakelog.job.running.preparation import RunOptions
     from lakelog.job.running.start import list_runs, start_run
+    from lakelog.setup.replicate import Draft, build_section, choose_name
     from lakelog.sources.jdbc.catalog import list_tables
 
     given = {"user": user, "password": password, "driver": driver, "include": include, "exclude": exclude}

@@ -61,13 +61,13 @@ def init(
 
     In a catalog, --set publish.table=false leaves out the published table, and readers query the topic's view.
     """
-    from lakelog.job.config import keywords
-    from lakelog.job.config.draft import ConfigDraft
-    from lakelog.job.config.init import Choices
-    from lakelog.job.config.setup_plan import Initialization
-    from lakelog.job.config.topic_setup import SetupRequest
     from lakelog.latest.views import find_reader_view
     from lakelog.publishing import target
+    from lakelog.setup import keywords
+    from lakelog.setup.draft import ConfigDraft
+    from lakelog.setup.init import Choices
+    from lakelog.setup.setup_plan import Initialization
+    from lakelog.setup.topic_setup import SetupRequest
     from lakelog.sources.locations import describe_source
 
     check_topic_name(topic)

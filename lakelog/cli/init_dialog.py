@@ -11,8 +11,8 @@ import typer
 
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext
-from lakelog.job.config.init import NONE, Choices
-from lakelog.job.config.topic_setup import Dialog, SetupRequest, format_columns
+from lakelog.setup.init import NONE, Choices
+from lakelog.setup.topic_setup import Dialog, SetupRequest, format_columns
 from lakelog.sources.sample import Sample
 
 QUESTIONS = {

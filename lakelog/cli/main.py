@@ -16,7 +16,7 @@ from typing import Annotated
 
 import typer
 
-from lakelog.api.warning_log import print_warnings
+from lakelog.api.binding.warning_log import print_warnings
 from lakelog.cli import (
     adoption,
     apply,

@@ -18,9 +18,9 @@ from lakelog.job.commands.flags import Flags, flag
 from lakelog.model.names import to_local_path
 
 if TYPE_CHECKING:
-    from lakelog.job.config.draft import ConfigDraft
-    from lakelog.job.config.setup_plan import Course, SetupPlan, Store
-    from lakelog.job.config.topic_setup import Dialog, SetupRequest
+    from lakelog.setup.draft import ConfigDraft
+    from lakelog.setup.setup_plan import Course, SetupPlan, Store
+    from lakelog.setup.topic_setup import Dialog, SetupRequest
 
 DeleteWhen = Annotated[
     str | None, typer.Option(metavar="SQL", help="The condition that marks a row as deleted, or none.")
@@ -57,8 +57,8 @@ class SourceFlags(Flags):
 
 def parse_source_options(flags: SourceFlags, inputs: Inputs, *assignments: str, **own: object) -> dict[str, Any]:
     """Return the settings of a source. A command can add ``NAME=VALUE`` assignments, and its ``own`` options."""
-    from lakelog.job.config import keywords
     from lakelog.job.config.settings import to_toml_types
+    from lakelog.setup import keywords
 
     assigned = parse_settings([*(flags.source_option or ()), *assignments], "--source-option")
     given = {
@@ -85,8 +85,8 @@ def set_up(
     """Plan a setup, and apply it unless it is a dry run. Spark starts once it is needed, and can read ``tables``."""
     from lakelog.cli.console import root
     from lakelog.cli.init_dialog import TerminalDialog
-    from lakelog.job.config.file_store import FileStore
-    from lakelog.job.config.setup_plan import apply_setup, plan_setup
+    from lakelog.setup.file_store import FileStore
+    from lakelog.setup.setup_plan import apply_setup, plan_setup
     from lakelog.storage.offered_session import offer_session
     from lakelog.storage.session import has_launcher
 

@@ -44,7 +44,7 @@ def create(
     all: Annotated[bool, typer.Option("--all", help="Snapshot every topic under the same name.")] = False,
 ) -> None:
     """Merge, then take a snapshot of the latest table."""
-    from lakelog.api import lake_snapshots
+    from lakelog.api.operations.recovery import lake_snapshots
 
     if all == (topic is not None):
         raise InvalidRequest("Specify either one topic or --all.")
@@ -197,7 +197,7 @@ def restore(
     stay in the log and the next merge replays them. A topic with a published table is then audited and published, as
     in a run.
     """
-    from lakelog.api import lake_snapshots
+    from lakelog.api.operations.recovery import lake_snapshots
 
     if all == (topic is not None):
         raise InvalidRequest("Specify either one topic or --all.")

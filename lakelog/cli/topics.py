@@ -80,7 +80,7 @@ def create(
 
     For a directory or a Kafka topic, `lakelog init` also sets up the source and a published table.
     """
-    from lakelog.api.lifecycle import omit_setting_warnings
+    from lakelog.api.operations.topics.lifecycle import omit_setting_warnings
     from lakelog.ingest.inputs.inference import combine_settings, infer_topic
 
     check_topic_name(topic)
@@ -174,7 +174,7 @@ def copy(
 
     The copy keeps record versions, deletes, settings and source positions. If the command is interrupted, repeat it.
     """
-    from lakelog.api.lifecycle import omit_setting_warnings
+    from lakelog.api.operations.topics.lifecycle import omit_setting_warnings
 
     check_topic_name(new)
     settings = parse(parse_settings(setting))

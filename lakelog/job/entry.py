@@ -8,7 +8,7 @@ import os
 import sys
 from collections.abc import Sequence
 
-from lakelog.api.warning_log import print_warnings
+from lakelog.api.binding.warning_log import print_warnings
 from lakelog.errors import LakelogError
 from lakelog.job.commands.commands import Outcome, build_failure, run_command
 from lakelog.job.commands.parameters import HelpShown, parse

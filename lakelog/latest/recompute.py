@@ -13,7 +13,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig
-from lakelog.latest import erased, silver
+from lakelog.latest import silver
+from lakelog.latest.erasure import erased
 from lakelog.log import bronze
 from lakelog.metadata.log_rows import filter_spans
 from lakelog.metadata.progress import Progress

@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Damaged, NotFound
-from lakelog.latest import erased, evolution, merge, recompute, silver
-from lakelog.latest.erased import Erasure
+from lakelog.latest import evolution, merge, recompute, silver
+from lakelog.latest.erasure import erased
+from lakelog.latest.erasure.erased import Erasure
 from lakelog.latest.recompute import SnapshotBase
 from lakelog.metadata import inspection
 from lakelog.metadata.commit_effects import find_harmful_commits

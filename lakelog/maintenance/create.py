@@ -23,7 +23,7 @@ from lakelog.model.records import Types
 from lakelog.model.retry import MAX_ATTEMPTS, Attempts, raise_if_locked
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import target
-from lakelog.snapshots import restore
+from lakelog.snapshots import rollback
 from lakelog.storage import history, table_properties, tables
 from lakelog.storage.errors import NOT_DELTA_CONDITIONS, get_condition
 from lakelog.storage.filesystem import contains_files
@@ -166,8 +166,8 @@ def recover_latest_table(log: TopicLog, *, now: int) -> bool:
         try:
             committed = history.restore(log.spark, log.silver, own_version)
             # Another process may have restored it first, and merged since.
-            if restore.confirm_or_roll_back(log, newest, committed, now=now):
-                restore.mark_own_restores(log, [committed], now=now)
+            if rollback.confirm_or_roll_back(log, newest, committed, now=now):
+                rollback.mark_own_restores(log, [committed], now=now)
         except NotFound:
             return False
         except Conflict as error:

@@ -13,7 +13,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Conflict, Damaged, NotFound
-from lakelog.latest import erased, silver
+from lakelog.latest import silver
+from lakelog.latest.erasure import erased
 from lakelog.log.tokens import TOKEN_PARTITION
 from lakelog.maintenance.clustering import cluster_latest_table, cluster_published_table
 from lakelog.maintenance.ledger_trimming import trim_ledger

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from lakelog.model.databases import DatabaseReport
 from lakelog.model.results import Result
+from lakelog.model.results.databases import DatabaseReport
 
 CREATE = "create"
 UPDATE = "update"

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from lakelog.latest.erased import Erasure
+from lakelog.latest.erasure.erased import Erasure
 from lakelog.model import limits
 from lakelog.model.names import TableRef
 from lakelog.model.topic_log import TopicLog

@@ -12,7 +12,8 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 from lakelog.errors import Conflict, NotFound, Refused
-from lakelog.latest import erased, evolution
+from lakelog.latest import evolution
+from lakelog.latest.erasure import erased
 from lakelog.model.names import TableRef
 from lakelog.model.results import Published
 from lakelog.model.retry import Attempts, raise_if_locked

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from lakelog.latest import erased
-from lakelog.latest.erased import Erasure
+from lakelog.latest.erasure import erased
+from lakelog.latest.erasure.erased import Erasure
 from lakelog.metadata import progress
 from lakelog.metadata.commit_metadata import get_metadata, is_restore
 from lakelog.model import limits

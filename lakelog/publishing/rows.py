@@ -9,8 +9,9 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Refused
-from lakelog.latest import erased, silver
-from lakelog.latest.erased import Erasure
+from lakelog.latest import silver
+from lakelog.latest.erasure import erased
+from lakelog.latest.erasure.erased import Erasure
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import format_json_key, quote_identifier

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Damaged, InvalidConfig, NotFound
-from lakelog.latest import erased
+from lakelog.latest.erasure import erased
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.text import format_count

@@ -7,7 +7,7 @@ import re
 from typing import Any
 
 from lakelog.errors import LakelogError, Refused
-from lakelog.latest import erased
+from lakelog.latest.erasure import erased
 from lakelog.log.loads import Appends
 from lakelog.model.hints import spell_command
 from lakelog.model.loads import find_origin

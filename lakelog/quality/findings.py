@@ -30,7 +30,7 @@ def build_row_finding(check: Check, *, checked: int, failing: int, aside: bool) 
     share = (checked - failing) / checked if checked else 1.0
     passed = failing == 0 or (check.mostly < 1 and share >= check.mostly)
     outcome = PASSED if passed else QUARANTINED if aside and check.splits else FAILED
-    # This text is stored, and erasure recognizes it by its wording (see `maintenance.erasure.redaction`).
+    # This text is stored, and erasure recognizes it by its wording (see `erasure.redaction`).
     observed = f"{failing} of {checked} break it" if failing else ""
     if failing and check.mostly < 1:
         observed += f": {share:.4%} satisfy it, {check.mostly:.4%} must"

@@ -345,7 +345,7 @@ class AppendGate:
         ]
         if screened.invalid:
             description = "every record is readable, has a key and matches the topic's schema"
-            # This text is stored, and erasure recognizes it by its wording (see `maintenance.erasure.redaction`).
+            # This text is stored, and erasure recognizes it by its wording (see `erasure.redaction`).
             observed = f"{screened.invalid} of {screened.records} are invalid"
             findings.append(
                 Finding(

@@ -13,7 +13,7 @@ from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging.invalid_records import read_line_numbers
 from lakelog.ingest.staging.screening import Screening
-from lakelog.latest.erased import HASH_JSON_OPTIONS
+from lakelog.latest.erasure.erased import HASH_JSON_OPTIONS
 from lakelog.model.config import QUARANTINE_RAW
 from lakelog.model.hints import configure_hint
 from lakelog.model.mapping import RowMapping

@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
+from lakelog.checks.partial import list_null_fields
 from lakelog.errors import (
     NOTHING_WRITTEN,
     Conflict,
@@ -27,8 +28,7 @@ from lakelog.errors import (
 from lakelog.ingest.inputs.opening import FileOptions, mark_partial, open_input
 from lakelog.ingest.inputs.tabular import get_column
 from lakelog.ingest.staging import spark as staging
-from lakelog.latest import erased
-from lakelog.latest.partial import list_null_fields
+from lakelog.latest.erasure import erased
 from lakelog.log import tokens
 from lakelog.log.append import AppendOptions
 from lakelog.log.append_conditions import LOG_MOVED

@@ -1,1 +1,1 @@
-"""Snapshots of the latest table (KIP-630): taking, retaining, reading and restoring them."""
+"""Snapshots of the latest table (KIP-630): taking, retaining and reading them."""

@@ -14,7 +14,8 @@ from itertools import groupby
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Damaged, InvalidConfig, InvalidRequest
-from lakelog.latest import erased, silver, views
+from lakelog.latest import silver, views
+from lakelog.latest.erasure import erased
 from lakelog.latest.fresh import SAME_KEY
 from lakelog.metadata import progress
 from lakelog.metadata.commit_metadata import get_metadata, preserves_data

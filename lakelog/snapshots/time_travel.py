@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
 from lakelog.errors import Damaged, LakelogError, NotFound
-from lakelog.latest import erased, silver
+from lakelog.latest import silver
+from lakelog.latest.erasure import erased
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.control_rows import collect_control_rows, read_last_merge_time
 from lakelog.metadata.retained_versions import find_retained_version, iterate_commits, keeps_live_rows, read_retained

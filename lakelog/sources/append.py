@@ -31,8 +31,8 @@ def append_from(
         Refused: The topic is paused (TOPIC_PAUSED), or it was adopted and needs a position (POSITION_UNKNOWN).
         LakelogError: A source failed. Earlier batches stay in the log; ``details["sources"]`` lists finished sources.
     """
-    from lakelog.api.reloading import finish_if_loaded
-    from lakelog.sources.takeover import take_over
+    from lakelog.api.operations.topics.reloading import finish_if_loaded
+    from lakelog.sources.adoption import take_over
 
     if not sources:
         raise InvalidRequest(
@@ -98,7 +98,7 @@ def try_append(
 
 def try_record(topic: Topic, token: SourceToken, epoch: int) -> Appended | None:
     """Commit ledger entries without records, and so without a quality check. The result is that of `try_append`."""
-    from lakelog.api.append import append_prepared
+    from lakelog.api.operations.appending.append import append_prepared
     from lakelog.ingest.inputs.opening import FileOptions
     from lakelog.log.append import AppendOptions
 

@@ -9,9 +9,9 @@ import logging
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api.context import TopicContext
-from lakelog.api.lake_table import LakeTable
-from lakelog.api.native_writer import NativeWriter
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.lake_table import LakeTable
+from lakelog.api.operations.appending.native_writer import NativeWriter
 from lakelog.errors import LakelogError
 from lakelog.ingest.columns import list_names
 from lakelog.ingest.inputs.opening import list_paths

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from lakelog.api.topic import Topic
     from lakelog.log.stored_rows import LedgerRow
     from lakelog.model.topic_log import TopicLog
-    from lakelog.publishing.differences import Differences
+    from lakelog.publishing.comparison.differences import Differences
     from lakelog.sources.replay import Replay
     from lakelog.sources.sample import Sampler
 

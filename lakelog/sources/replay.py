@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
     from lakelog.ingest.inputs.opening import FileOptions
 
-# The first place to load in each source partition. See `latest.applied_events` for both terms.
+# The first place to load in each source partition. See `sources.adoption.applied_events` for both terms.
 Position = Mapping[int, int]
 # The source partition of a directory or a Delta table.
 ONLY_PARTITION = 0

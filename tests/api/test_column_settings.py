@@ -5,7 +5,7 @@ import uuid
 import pytest
 
 from lakelog import InvalidConfig, Lake, NotReady
-from lakelog.latest import late_updates
+from lakelog.checks import late_updates
 from lakelog.model.table_comments import FORMER_HISTORY, SIGNATURE, is_derived_comment
 
 

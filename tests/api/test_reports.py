@@ -9,7 +9,7 @@ import pytest
 from deltalake import CommitProperties, DeltaTable
 
 from lakelog import InvalidRequest, Lake
-from lakelog.api.warning_log import print_warnings
+from lakelog.api.binding.warning_log import print_warnings
 from lakelog.errors import Damaged
 from tests.compatibility.release_8a4dbb1 import ARCHIVE, list_sources
 from tests.tables import unpack_lake

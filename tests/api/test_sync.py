@@ -6,7 +6,7 @@ import pytest
 from pyspark.sql import functions as F
 
 from lakelog import InvalidRecords, Lake, Refused
-from lakelog.latest.sync import encode_version
+from lakelog.checks.sync import encode_version
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.ordering import OrderingRule
 from tests.printed import run_printed

@@ -13,7 +13,7 @@ import pytest
 
 from lakelog import InvalidRequest, Lake
 from lakelog.cli.console.context import CommandContext
-from lakelog.job.config.value_formats import select_formats
+from lakelog.setup.value_formats import select_formats
 from lakelog.sources.files.sampling import reading as sampling
 from lakelog.sources.files.sampling import repeated_keys
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from lakelog import InvalidConfig, Lake, LakelogError, LakelogWarning
-from lakelog.job.config.keywords import parse_source_assignments
 from lakelog.job.config.settings import load
+from lakelog.setup.keywords import parse_source_assignments
 from tests.api.kafka.broker import running
 from tests.api.kafka.topics import Message, create, produce
 

@@ -14,7 +14,7 @@ import pytest
 from pyspark.sql import SparkSession
 
 from lakelog import Conflict, Lake
-from lakelog.api import merge
+from lakelog.api.operations import merge
 from lakelog.cli.console.output import print_rows
 from lakelog.cli.console.progress import show_progress
 from tests.conftest import CliResult

@@ -9,7 +9,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Lake, Refused
-from lakelog.maintenance.erasure.progress import UNCHECKED
+from lakelog.erasure.progress import UNCHECKED
 from tests.compatibility.write_release_5fa898eb import NOW, write_changes
 from tests.compatibility.write_release_c4261baf import ERASED_KEY, MINUTE_MS, write_events
 from tests.tables import unpack_lake

@@ -4,8 +4,8 @@ import pytest
 
 from lakelog.errors import InvalidConfig
 from lakelog.ingest.messages.events import TableName
-from lakelog.job.config.replicate import Draft, build_section, choose_name
 from lakelog.job.config.settings import load
+from lakelog.setup.replicate import Draft, build_section, choose_name
 
 URL = 'jdbc = "jdbc:postgresql://127.0.0.1/shop"\n'
 KAFKA = 'kafka = "shop.*"\nbootstrap_servers = "127.0.0.1:1"\n'

@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from lakelog import Lake
-from lakelog.api import lifecycle
+from lakelog.api.operations.topics import lifecycle
 from lakelog.errors import NotReady
 from tests.databases.replicas import assert_equal, run
 

@@ -8,7 +8,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Lake
-from lakelog.api import copying
+from lakelog.api.operations.topics import copying
 from lakelog.errors import Conflict, InvalidRecords, InvalidRequest
 from lakelog.job.config.settings import load
 from lakelog.job.running.databases import prepare_databases

@@ -7,7 +7,7 @@ import threading
 import pytest
 
 from lakelog import Lake
-from lakelog.api import sync
+from lakelog.api.operations.appending import sync
 from lakelog.sources.configured import parse_source
 from lakelog.storage import frames
 from tests.databases.replicas import LOGIN, assert_equal, list_appended, read_rows, run, run_json

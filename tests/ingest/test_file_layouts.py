@@ -8,11 +8,11 @@ from deltalake import DeltaTable, write_deltalake
 from pyarrow import parquet
 
 from lakelog import InvalidRequest
+from lakelog.checks.key_updates import UNKNOWN_KEYS
 from lakelog.ingest.files import parquet as parquet_files
 from lakelog.ingest.files.detection import HeaderError, detect_csv_layout
 from lakelog.ingest.files.partitions import find_partitions
 from lakelog.ingest.inputs.opening import FileOptions, build_csv_settings
-from lakelog.latest.key_updates import UNKNOWN_KEYS
 from lakelog.model.mapping import RowMapping
 from lakelog.sources.append import append_from
 from lakelog.sources.files.directory import DirectorySource, sort_names

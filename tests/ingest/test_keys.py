@@ -10,9 +10,9 @@ import pytest
 from pyspark.sql import functions as F
 
 from lakelog import Lake
+from lakelog.erasure.targets import KeyDigests
 from lakelog.ingest.inputs import keys
-from lakelog.latest import erased
-from lakelog.maintenance.erasure.targets import KeyDigests
+from lakelog.latest.erasure import erased
 from lakelog.model.records import Types, format_ddl, parse_declared_type
 
 # (type, SQL literal, NDJSON value) for every key type.

@@ -10,7 +10,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Conflict, Lake
-from lakelog.api.lake_table import NEW_LAKE_DEFAULTS
+from lakelog.api.binding.lake_table import NEW_LAKE_DEFAULTS
 from lakelog.job.leases import lease, runs_table
 from lakelog.job.running.run import build_unstarted
 from lakelog.maintenance import small_files

@@ -21,7 +21,7 @@ from lakelog.job.leases import runs_table
 from lakelog.job.leases.holder import LeaseHolder
 from lakelog.job.reporting.cycles import parse_interval_ms
 from lakelog.job.reporting.freshness import read_freshness
-from lakelog.job.running import continuous, held_leases, recovery, steps
+from lakelog.job.running import continuous, held_leases, restarts, steps
 from lakelog.job.running.continuous import ContinuousRun
 from lakelog.job.running.preparation import Caller, RunOptions
 from lakelog.job.running.start import start_run
@@ -310,22 +310,22 @@ def attempt(loop, seconds=continuous.MAX_BACKOFF_SECONDS):
 @pytest.mark.parametrize("error", [OSError("gone"), Damaged("expired", name="OUTCOME_UNKNOWN"), NotReady("denied")])
 def test_process_that_has_worked_ends_and_its_successor_waits_an_hour(loop, monkeypatch, error):
     fail_with(monkeypatch, error)
-    *earlier, last = (attempt(loop) for _ in range(recovery.SUSPECT_ATTEMPTS))
+    *earlier, last = (attempt(loop) for _ in range(restarts.SUSPECT_ATTEMPTS))
     assert not any(earlier)
     assert (last.name, last.exit_code) == ("RESTART_NEEDED", 75)
     successor = Loop(loop.folder, monkeypatch)
-    assert not any(attempt(successor) for _ in range(2 * recovery.SUSPECT_ATTEMPTS))
-    assert attempt(successor, recovery.MAX_FAILING_SECONDS).name == "RESTART_NEEDED"
+    assert not any(attempt(successor) for _ in range(2 * restarts.SUSPECT_ATTEMPTS))
+    assert attempt(successor, restarts.MAX_FAILING_SECONDS).name == "RESTART_NEEDED"
 
 
 def test_failure_with_an_outside_cause_ends_the_process_after_an_hour_in_a_row(loop):
     (loop.folder / "in").rmdir()
-    assert not any(attempt(loop) for _ in range(2 * recovery.SUSPECT_ATTEMPTS))
+    assert not any(attempt(loop) for _ in range(2 * restarts.SUSPECT_ATTEMPTS))
     (loop.folder / "in").mkdir()
     assert attempt(loop) is None
     (loop.folder / "in").rmdir()
-    assert attempt(loop, recovery.MAX_FAILING_SECONDS) is None
-    assert "prices has failed 2 times" in str(attempt(loop, recovery.MAX_FAILING_SECONDS))
+    assert attempt(loop, restarts.MAX_FAILING_SECONDS) is None
+    assert "prices has failed 2 times" in str(attempt(loop, restarts.MAX_FAILING_SECONDS))
 
 
 @pytest.mark.parametrize(
@@ -339,7 +339,7 @@ def test_failure_with_an_outside_cause_ends_the_process_after_an_hour_in_a_row(l
 )
 def test_bad_data_never_ends_the_process(loop, monkeypatch, error):
     fail_with(monkeypatch, error)
-    assert not any(attempt(loop, recovery.MAX_FAILING_SECONDS) for _ in range(2 * recovery.SUSPECT_ATTEMPTS))
+    assert not any(attempt(loop, restarts.MAX_FAILING_SECONDS) for _ in range(2 * restarts.SUSPECT_ATTEMPTS))
     assert loop.read_report()["error"]["error"] == error.name
 
 

@@ -3,8 +3,8 @@
 import pytest
 
 from lakelog import InvalidConfig
-from lakelog.job.config.draft import ConfigDraft
 from lakelog.job.config.settings import load
+from lakelog.setup.draft import ConfigDraft
 
 BEFORE = """# Our lake
 root = "./lake"

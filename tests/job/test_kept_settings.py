@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from lakelog.api.inheritance import Inheritance
-from lakelog.job.config.init import Choices
-from lakelog.job.config.kept_settings import keep_settings
-from lakelog.job.config.topic_setup import SetupRequest
+from lakelog.api.operations.topics.inheritance import Inheritance
+from lakelog.setup.init import Choices
+from lakelog.setup.kept_settings import keep_settings
+from lakelog.setup.topic_setup import SetupRequest
 
 REQUEST = SetupRequest(
     topic="orders",

@@ -6,11 +6,11 @@ import pyarrow
 import pytest
 from deltalake import DeltaTable, write_deltalake
 
-from lakelog.api.expired_input import check_removals
+from lakelog.api.operations.recovery.expired_input import check_removals
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.maintenance import create, delete
 from lakelog.model.results import RemovedInput
-from lakelog.snapshots.removed_inputs import Removal
+from lakelog.recovery.restore.removed_inputs import Removal
 from tests.databases.replicas import read_rows, run, run_json
 from tests.job.incidents import INIT, deliver
 from tests.job.kills import Killed, die_after

@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from lakelog import InvalidRecords, Lake, LakelogWarning, Refused
-from lakelog.api import inheritance
-from lakelog.api.lake_table import LakeTable
-from lakelog.job.config.draft import ConfigDraft
+from lakelog.api.binding.lake_table import LakeTable
+from lakelog.api.operations.topics import inheritance
 from lakelog.maintenance import create, delete
+from lakelog.setup.draft import ConfigDraft
 from tests.databases.replicas import read_rows, run
 from tests.job.catalogs import create_schema
 from tests.job.incidents import CHOICES, INIT, deliver, open_published

@@ -289,7 +289,7 @@ def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyP
 
 @pytest.mark.long
 def test_snapshot_and_clean_failures(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    from lakelog.maintenance.cleaner import rewrite
+    from lakelog.compaction import rewrite
     from lakelog.metadata import snapshot_registry
     from lakelog.snapshots import take
 

@@ -13,9 +13,9 @@ import pytest
 from lakelog.errors import Conflict, Damaged, LogIncomplete, VersionMismatch
 from lakelog.latest import merge, rebuild, upsert
 from lakelog.log import bronze, guard
-from lakelog.maintenance import repair
 from lakelog.metadata.progress import read_progress, read_stored_progress
 from lakelog.publishing import publish
+from lakelog.recovery.repair import repair
 from tests.table_sizes import set_table_size
 
 if TYPE_CHECKING:

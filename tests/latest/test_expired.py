@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from lakelog.maintenance.cleaner.tombstones import TombstoneUpdate
+from lakelog.compaction.tombstones import TombstoneUpdate
 from tests.latest.topics import CLEANED, append_records, read_live
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from lakelog import InvalidRequest, Lake
-from lakelog.latest.revivals import SKIPPED, UNKNOWN_VERSION
+from lakelog.checks.revivals import SKIPPED, UNKNOWN_VERSION
 from lakelog.sources.append import append_from
 from lakelog.sources.files.directory import DirectorySource
 from tests.printed import run_printed

@@ -15,7 +15,7 @@ from lakelog.latest.verify import _check_partition
 from lakelog.metadata import inspection
 from lakelog.model.log_state import PartitionState
 from lakelog.model.segments import Tail
-from lakelog.snapshots import restore
+from lakelog.recovery.restore import restore
 from tests.storage.deltars.damages import UNREADABLE, append_external_row, delete_rows
 
 if TYPE_CHECKING:

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from lakelog import Damaged, InvalidConfig, NotFound, Position
+from lakelog.compaction.truncate import LogDependents, compute_new_starts, find_blockers
 from lakelog.maintenance.transfer import manifest
 from lakelog.maintenance.transfer.manifest import File, Manifest
-from lakelog.maintenance.truncate import LogDependents, compute_new_starts, find_blockers
 from lakelog.metadata.positions import Registration
 from lakelog.model.positions import SnapshotPosition
 from tests.metadata.states import make_state

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from lakelog.api import context
+from lakelog.api.binding import context
 from lakelog.errors import Conflict, Damaged, InvalidRecords
 from lakelog.ingest.staging import spark as staging
 from lakelog.log import guard

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from lakelog.api import quarantine as api_quarantine
+from lakelog.api.operations import quarantine as api_quarantine
 from lakelog.errors import OUTCOME_UNKNOWN, Conflict, Damaged, NotReady
 from lakelog.log import guard
 from lakelog.storage import tables

@@ -10,10 +10,10 @@ from pyspark.sql import functions as F
 
 from lakelog.errors import Conflict, Damaged, FencedEpoch
 from lakelog.log import guard
-from lakelog.maintenance import repair
 from lakelog.metadata import commit_metadata
 from lakelog.metadata.commit_metadata import describe_reverted_appends, filter_unreverted, find_destructive_restore
-from lakelog.snapshots import restore
+from lakelog.recovery.repair import repair
+from lakelog.recovery.restore import restore
 from tests.interleaving import run_before_first_call
 from tests.tables import read_versions
 

@@ -6,8 +6,8 @@ from unittest.mock import Mock
 import pytest
 
 from lakelog import Damaged
-from lakelog.maintenance import missing_records, repair
 from lakelog.metadata import inspection
+from lakelog.recovery.repair import missing_records, repair
 
 HEALTHY = {
     "partition": 0,

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from lakelog import Lake
+from lakelog.compaction import rewrite as cleaner_rewrite
 from lakelog.errors import Conflict
-from lakelog.maintenance.cleaner import rewrite as cleaner_rewrite
 from tests.conftest import Clock
 from tests.maintenance.topics import AT_ONCE, DAY
 from tests.storage.deltars.damages import list_data_files

@@ -11,9 +11,9 @@ import pytest
 
 from jobs.clean import main
 from lakelog import Lake, Merged, Topic
-from lakelog.api import merge
+from lakelog.api.operations import merge
+from lakelog.compaction import rewrite
 from lakelog.errors import LogIncomplete, OffsetOutOfRange
-from lakelog.maintenance.cleaner import rewrite
 from tests.conftest import NOON, CliResult, Clock
 from tests.maintenance.topics import AT_ONCE, DAY, read_latest
 from tests.tables import read_versions

@@ -6,11 +6,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from lakelog.api import truncation
+from lakelog.api.operations.compaction import truncation
+from lakelog.compaction import clean, retention, truncate
 from lakelog.errors import Conflict
 from lakelog.log import state
-from lakelog.maintenance import truncate
-from lakelog.maintenance.cleaner import clean, retention
 from tests.interleaving import run_before_first_call
 
 if TYPE_CHECKING:

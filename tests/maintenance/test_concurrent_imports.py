@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import Conflict, Damaged, InvalidRequest, Lake
-from lakelog.api import lifecycle
+from lakelog.api.operations.topics import lifecycle
 from lakelog.maintenance.transfer import load
 from lakelog.metadata.progress import read_progress
 from lakelog.storage import table_properties

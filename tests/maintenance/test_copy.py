@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from lakelog import InvalidConfig, InvalidRecords, InvalidRequest, Lake, Topic
-from lakelog.api import publishing
-from lakelog.api.lake_table import LakeTable
+from lakelog.api.binding.lake_table import LakeTable
+from lakelog.api.operations import publishing
 from lakelog.errors import IncompleteHistoryWarning
 from lakelog.maintenance import create
 from lakelog.sources.files.directory import DirectorySource

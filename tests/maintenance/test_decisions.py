@@ -8,9 +8,8 @@ from typing import Any
 
 import pytest
 
+from lakelog.compaction import retention, truncate
 from lakelog.log import state, validate_position
-from lakelog.maintenance import truncate
-from lakelog.maintenance.cleaner import retention
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.log_state import TRUNCATE, PartitionState
 from lakelog.model.positions import SNAPSHOT, VALID

@@ -12,9 +12,9 @@ import pytest
 from pyspark.sql.types import StringType
 
 from lakelog import Lake, Topic
+from lakelog.erasure import redaction
 from lakelog.errors import GateFailed, InvalidRequest, OffsetOutOfRange, Refused
-from lakelog.latest import erased
-from lakelog.maintenance.erasure import redaction
+from lakelog.latest.erasure import erased
 from lakelog.model.names import TableRef
 from lakelog.storage import tables
 from tests.conftest import Clock

@@ -11,7 +11,7 @@ import pyarrow.parquet
 import pytest
 
 from lakelog import Conflict, Damaged, Lake, OffsetOutOfRange, Position, Topic
-from lakelog.latest.erased import build_key_digest_sql
+from lakelog.latest.erasure.erased import build_key_digest_sql
 from lakelog.maintenance.transfer import export_registry, manifest
 from tests.interleaving import run_before_first_call
 from tests.maintenance.topics import append, read_people

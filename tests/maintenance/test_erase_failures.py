@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
+from lakelog.erasure import erase
 from lakelog.errors import LakelogError
-from lakelog.maintenance.erasure import erase
 from lakelog.snapshots import time_travel
 from lakelog.storage import tables
 from tests.interleaving import run_before_first_call

@@ -6,11 +6,11 @@ import re
 import pytest
 from pyspark.sql.types import LongType, StringType
 
+from lakelog.erasure import erase
 from lakelog.errors import InvalidRequest, NotFound
 from lakelog.ingest.inputs.key_lists import list_keys
 from lakelog.job.commands.commands import run_command
 from lakelog.job.commands.parameters import parse
-from lakelog.maintenance.erasure import erase
 from lakelog.model.widening import build_struct
 from tests.maintenance.people import deliver, find_files_with, init_people, let_days_pass, read_published
 from tests.printed import run_printed

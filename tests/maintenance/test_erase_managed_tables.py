@@ -9,9 +9,9 @@ import pytest
 
 from lakelog import Lake
 from lakelog.cli.console.erasure import print_erased
+from lakelog.erasure import commit_files, erase, old_files, receipt
 from lakelog.ingest.inputs.keys import parse_key
-from lakelog.latest import erased
-from lakelog.maintenance.erasure import commit_files, erase, old_files, receipt
+from lakelog.latest.erasure import erased
 from lakelog.model.names import TableRef, strip_file_scheme
 from lakelog.model.records import as_datetime
 from lakelog.quality import quarantine

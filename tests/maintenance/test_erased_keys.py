@@ -5,7 +5,7 @@ import contextlib
 import pytest
 
 from lakelog import Lake, LakelogWarning
-from lakelog.latest.erased_keys import LEFT_OUT
+from lakelog.latest.erasure.erased_keys import LEFT_OUT
 from lakelog.model.results.erasure import BROUGHT_BACK, OLD_RECORDS
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource

@@ -3,11 +3,11 @@
 import pytest
 
 from lakelog import Lake, LakelogWarning
-from lakelog.latest import erased
-from lakelog.latest.erased import Note
-from lakelog.latest.erased_inputs import Consumed, Load, SourceInput, list_positions, reconstruct_positions
-from lakelog.latest.erased_native import format_keys
-from lakelog.latest.erased_records import MAY_BE_NEW
+from lakelog.checks.erased_native import format_keys
+from lakelog.checks.erased_records import MAY_BE_NEW
+from lakelog.latest.erasure import erased
+from lakelog.latest.erasure.erased import Note
+from lakelog.latest.erasure.erased_inputs import Consumed, Load, SourceInput, list_positions, reconstruct_positions
 from lakelog.latest.key_filter import KeyFilter
 from lakelog.log import append as log_append
 from lakelog.log.ledger import LedgerEntry, SourceToken, Unpacked

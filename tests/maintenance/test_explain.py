@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from lakelog import Lake
+from lakelog.compaction.ranking import Candidate, rank_records
 from lakelog.errors import InvalidConfig, InvalidRequest
-from lakelog.maintenance.cleaner.ranking import Candidate, rank_records
 from tests.conftest import NOON, Clock
 from tests.oracle import Model, Rule
 from tests.strategies import CODES, decode_record

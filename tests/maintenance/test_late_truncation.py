@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from lakelog.maintenance import truncate
+from lakelog.compaction import truncate
 from tests.interleaving import run_before_first_call
 from tests.log.topics import append_records, collect_records, create_orders
 

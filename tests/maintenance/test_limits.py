@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from lakelog import Lake, Topic
+from lakelog.compaction import clean, version_retention
+from lakelog.compaction import rewrite as cleaner_rewrite
 from lakelog.errors import Conflict
-from lakelog.maintenance.cleaner import clean, version_retention
-from lakelog.maintenance.cleaner import rewrite as cleaner_rewrite
 from lakelog.model.results import CleaningStatus
 from lakelog.storage import tables
 from tests.conftest import Clock

@@ -73,7 +73,7 @@ def test_requeue_dry_run_skips_erased_keys_and_finishes_nothing(lake, monkeypatc
     topic.append([{"key": key, "value": 1} for key in "ab"])
     topic.restore(0)
     # The erasure is registered, but its key is still in the quarantine.
-    monkeypatch.setattr("lakelog.maintenance.erasure.erase._erase_from_other_tables", lambda *args, **options: None)
+    monkeypatch.setattr("lakelog.erasure.erase._erase_from_other_tables", lambda *args, **options: None)
     topic.erase("a")
     assert (topic.quarantined().count(), topic.requeue(dry_run=True).records) == (2, 1)
 

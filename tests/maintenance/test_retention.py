@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from lakelog import Lake
+from lakelog.compaction import truncate
 from lakelog.errors import InvalidRequest, OffsetOutOfRange, Refused
 from lakelog.log import state
-from lakelog.maintenance import truncate
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.log_state import TRUNCATE, Intent
 from lakelog.storage import table_properties

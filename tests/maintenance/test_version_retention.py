@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from lakelog import Lake
+from lakelog.compaction.tombstones import TombstoneUpdate
 from lakelog.latest.silver import REMEMBERED
-from lakelog.maintenance.cleaner.tombstones import TombstoneUpdate
 from lakelog.storage import tables
 from tests.conftest import Clock
 

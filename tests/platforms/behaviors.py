@@ -19,8 +19,8 @@ import pytest
 
 from lakelog import InvalidRequest, Lake, NotFound
 from lakelog.cli.main import main as run_command
+from lakelog.erasure.receipt import RESTRICTED_REMEDY
 from lakelog.job.config.settings import load
-from lakelog.maintenance.erasure.receipt import RESTRICTED_REMEDY
 from lakelog.model.retry import retry_on_conflict
 from lakelog.storage import tables
 from lakelog.storage.statement import override_conf

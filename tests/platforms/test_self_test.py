@@ -6,10 +6,10 @@ from unittest.mock import MagicMock
 import pytest
 
 from lakelog import NotFound, NotReady
+from lakelog.erasure.receipt import RESTRICTED_REMEDY
 from lakelog.job import entry
 from lakelog.job.commands.self_test import FIRST_ROWS, SelfTest, Skipped, run_self_test
 from lakelog.job.config.settings import Settings
-from lakelog.maintenance.erasure.receipt import RESTRICTED_REMEDY
 from lakelog.model.config import SETTINGS
 from lakelog.model.results import Holder
 from lakelog.storage.catalog import Restriction, skip_if_restricted

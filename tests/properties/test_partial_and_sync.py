@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from lakelog.latest import late_updates
+from lakelog.checks import late_updates
 from tests.conftest import NOON
 
 HEADER = {"compaction.strategy": "header", "compaction.strategy.header": "seq", "compaction.header.encoding": "text"}

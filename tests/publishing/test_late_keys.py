@@ -7,7 +7,7 @@ import datetime
 import pytest
 
 from lakelog import InvalidRecords, Lake
-from lakelog.latest.adopted_keys import WARNING
+from lakelog.checks.adopted_keys import WARNING
 
 pytestmark = pytest.mark.long
 NEWEST = datetime.datetime(2026, 5, 6, 12, 0, 0, 123456, tzinfo=datetime.timezone.utc)

@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from lakelog import InvalidConfig, InvalidRequest, Lake, LakelogError
-from lakelog.latest import applied_events
+from lakelog.sources.adoption import applied_events
 from tests.api.kafka import topics as kafka
 from tests.api.kafka.broker import running
 
@@ -213,7 +213,7 @@ def test_a_repeated_adoption_reads_the_rows_that_the_old_job_has_written_meanwhi
     options = {"source": shop.source.path, "key_columns": "id", "order_by": "rev", "delete_when": "op = 'D'"}
     with pytest.raises(InvalidRequest, match="lacks created, which is NOT NULL"):
         shop.lake.adopt("orders", shop.table, **options)
-    with patch("lakelog.job.config.adoption.take_over", side_effect=SystemExit), pytest.raises(SystemExit):
+    with patch("lakelog.adoption.adoption.take_over", side_effect=SystemExit), pytest.raises(SystemExit):
         shop.lake.adopt("orders", shop.table, **options)
     rows = ", ".join(str((key, qty, "old")) for key, qty, _ in ROWS)
     spark.sql(f"INSERT OVERWRITE {shop.sql_name} VALUES {rows}")

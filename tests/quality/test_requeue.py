@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import GateFailed, InvalidRequest, Refused
-from lakelog.api.quarantine import append_requeued
+from lakelog.api.operations.quarantine import append_requeued
 from lakelog.log.append import AppendOptions
 from lakelog.quality import quarantine, requeue
 from tests.conftest import Clock

@@ -7,8 +7,8 @@ import pyarrow.parquet
 import pytest
 
 from lakelog import Conflict
-from lakelog.api.publishing import publish_topic
-from lakelog.maintenance.erasure.targets import KeyDigests
+from lakelog.api.operations.publishing import publish_topic
+from lakelog.erasure.targets import KeyDigests
 from lakelog.maintenance.transfer import export, export_registry, manifest
 from lakelog.publishing import state, writing
 from tests.interleaving import conflict_once, list_retries, run_before_first_call

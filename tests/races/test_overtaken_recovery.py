@@ -5,13 +5,14 @@ import re
 import pytest
 
 from lakelog import OffsetOutOfRange
-from lakelog.api import sync
-from lakelog.latest import erased, upsert
+from lakelog.api.operations.appending import sync
+from lakelog.erasure import erase, published
+from lakelog.latest import upsert
+from lakelog.latest.erasure import erased
 from lakelog.latest.merge import MergeOptions, commit_merge, plan_merge
 from lakelog.log import state, truncation
-from lakelog.maintenance.erasure import erase, published
-from lakelog.maintenance.revert import changes, steps
-from lakelog.snapshots import restore
+from lakelog.recovery.restore import restore
+from lakelog.recovery.revert import changes, steps
 from lakelog.storage import tables
 from tests.interleaving import conflict_once, list_retries, run_before_first_call
 from tests.maintenance.revert.lakes import without_spark

@@ -21,8 +21,8 @@ from pathlib import Path
 from typing import Any
 
 from lakelog import Lake, local_session
+from lakelog.compaction import clean
 from lakelog.maintenance import delete, maintain
-from lakelog.maintenance.cleaner import clean
 from lakelog.maintenance.transfer import manifest
 from lakelog.storage import statement
 from tests.conftest import NOON, QUICK_SPARK

@@ -8,12 +8,12 @@ import uuid
 import pytest
 
 from lakelog import Conflict, Damaged, FencedEpoch, Lake
+from lakelog.compaction import rewrite
 from lakelog.log import append, bronze, guard
-from lakelog.maintenance.cleaner import rewrite
-from lakelog.maintenance.revert import changes
 from lakelog.model import limits
 from lakelog.quality import engine
 from lakelog.quality.merge_gate import MergeGate
+from lakelog.recovery.revert import changes
 from lakelog.storage import checkpoint_scope, lost_executors
 from tests.interleaving import run_before_first_call
 from tests.platforms.connect_server import connect_to

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog.metadata.progress import read_progress
-from lakelog.snapshots import restore
+from lakelog.recovery.restore import restore
 from lakelog.storage import tables
 from tests.interleaving import run_before_first_call
 from tests.snapshots.topics import append_records, create_topic, read_live

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from lakelog.erasure import erase
 from lakelog.errors import Damaged, FencedEpoch, NotFound
-from lakelog.maintenance.erasure import erase
 from lakelog.storage import tables
 from tests.snapshots.topics import DAY, append_records, create_topic, read_live
 from tests.tables import read_versions

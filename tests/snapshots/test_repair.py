@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog.errors import Damaged, LogIncomplete, NotFound
-from lakelog.snapshots import restore
+from lakelog.recovery.restore import restore
 from tests.conftest import NOON
 from tests.snapshots.topics import (
     DAY,

@@ -10,7 +10,7 @@ import pytest
 
 from lakelog import Lake, Position
 from lakelog.errors import Conflict, Damaged, FencedEpoch, InvalidRequest, LogIncomplete, NotFound, Refused
-from lakelog.snapshots import restore
+from lakelog.recovery.restore import restore
 from lakelog.storage import table_properties
 from tests.snapshots.topics import DAY, append_records, create_topic, read_live
 from tests.tables import read_versions

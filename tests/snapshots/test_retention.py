@@ -22,7 +22,7 @@ from lakelog.metadata.snapshot_registry import SnapshotEntry
 from lakelog.model.config import TopicConfig
 from lakelog.model.durations import parse_delta_interval_ms
 from lakelog.model.snapshot_id import SnapshotId
-from lakelog.snapshots import restore
+from lakelog.recovery.restore import restore
 from lakelog.snapshots.retention import SLACK_MS, compute_retention_ms
 from lakelog.storage import table_properties, tables
 from tests.snapshots.topics import DAY, append_records, copy_backdated, create_topic, read_live

@@ -11,7 +11,7 @@ import pytest
 from lakelog import Lake
 from lakelog.errors import Damaged, InvalidRequest, LakelogWarning, NotFound
 from lakelog.job import entry
-from lakelog.snapshots import restore
+from lakelog.recovery.restore import restore
 from lakelog.sources.append import append_from
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.table import TableSource

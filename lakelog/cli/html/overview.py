@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from lakelog.api.base_lake import BaseLake
-from lakelog.api.inspection import read_snapshot_entries
+from lakelog.api.operations.inspection import read_snapshot_entries
 from lakelog.api.topic import Topic
 from lakelog.cli.html import activity, growth
 from lakelog.cli.html.growth import Series

@@ -206,7 +206,7 @@ def _merge(work: JobContext) -> Outcome:
 
 
 def _snapshot(work: JobContext) -> Outcome:
-    from lakelog.api.lake_snapshots import snapshot_lake
+    from lakelog.api.operations.recovery.lake_snapshots import snapshot_lake
 
     args = work.given
     skipped = dict[str, str]()
@@ -221,7 +221,7 @@ def _snapshot(work: JobContext) -> Outcome:
 
 
 def _restore(work: JobContext) -> Outcome:
-    from lakelog.api.lake_snapshots import restore_lake
+    from lakelog.api.operations.recovery.lake_snapshots import restore_lake
 
     args = work.given
     skipped = dict[str, str]()

@@ -16,12 +16,12 @@ from lakelog.job.config.settings import Settings
 from lakelog.job.running.databases import prepare_databases
 from lakelog.job.running.engines import Engines
 from lakelog.log import ledger
-from lakelog.model.databases import ComparedWithTable
 from lakelog.model.hints import name_option
 from lakelog.model.names import resolve_root
+from lakelog.model.results.databases import ComparedWithTable
 from lakelog.model.text import choose_hint, format_count, hints_for_topic
-from lakelog.publishing.difference_report import report_differences
-from lakelog.publishing.differences import classify_differences
+from lakelog.publishing.comparison.difference_report import report_differences
+from lakelog.publishing.comparison.differences import classify_differences
 from lakelog.sources.append import append_from
 from lakelog.sources.jdbc.comparison import Comparison
 from lakelog.sources.jdbc.source import JdbcSource

@@ -37,7 +37,7 @@ class Republished:
 
 def republish(lake: BaseLake, change: Reverted | Restored) -> Republished:
     """Bring the topic's published table up to date, if it has one. An error is returned, because the change stands."""
-    from lakelog.api.republishing import publish_change
+    from lakelog.api.operations.recovery.republishing import publish_change
 
     try:
         with hints_for_topic(change.topic), translate_crashes():

@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.base_lake import BaseLake
+from lakelog.erasure.receipt import RESTRICTED_REMEDY
 from lakelog.errors import UNSUPPORTED_FEATURE, ExpectedOffsetMismatch, LakelogError, NotFound, NotReady
 from lakelog.job.config.settings import Settings
 from lakelog.job.interrupt import Interrupted
 from lakelog.job.running.preparation import RunOptions
 from lakelog.job.running.start import list_runs, start_run
-from lakelog.maintenance.erasure.receipt import RESTRICTED_REMEDY
 from lakelog.model.checks import Check
 from lakelog.model.config import SETTINGS
 from lakelog.model.hints import cli_hint

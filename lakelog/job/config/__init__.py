@@ -1,1 +1,1 @@
-"""``lakelog.toml``: reading it, and drafting it for ``init`` and ``replicate``."""
+"""Read ``lakelog.toml``, and combine it with a command's options."""

@@ -21,7 +21,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.base_lake import BaseLake
-from lakelog.api.lake_table import RUNS_SCHEMA
+from lakelog.api.binding.lake_table import RUNS_SCHEMA
 from lakelog.errors import Conflict
 from lakelog.job.leases import runs_table
 from lakelog.job.leases.holder import LeaseHolder

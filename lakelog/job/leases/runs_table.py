@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
-from lakelog.api.lake_table import RUNS_SCHEMA
+from lakelog.api.binding.lake_table import RUNS_SCHEMA
 from lakelog.errors import Conflict, NotReady
 from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.records import as_datetime

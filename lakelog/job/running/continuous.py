@@ -23,7 +23,7 @@ from lakelog.job.reporting.cycles import Cycle, parse_interval_ms
 from lakelog.job.running.engines import Engines
 from lakelog.job.running.held_leases import HeldLeases
 from lakelog.job.running.preparation import Caller, PreparedRun, RunOptions, add_databases, prepare_run
-from lakelog.job.running.recovery import FailureWatch, notify_watchdog
+from lakelog.job.running.restarts import FailureWatch, notify_watchdog
 from lakelog.job.running.run import RunRequest, Watcher, build_unstarted, write_files
 from lakelog.job.running.run_all import RunSummary, run_all, summarize
 from lakelog.model.hints import configure_hint

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection
 from dataclasses import replace
 
 from lakelog.api.base_lake import BaseLake
-from lakelog.api.declarations import apply_declarations
+from lakelog.api.operations.topics.declarations import apply_declarations
 from lakelog.errors import InvalidConfig
 from lakelog.job.config.settings import Settings
 from lakelog.job.running.engines import Engines

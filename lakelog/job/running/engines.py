@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import TypeVar
 
 from lakelog.api.base_lake import BaseLake
-from lakelog.api.lake_table import LakeTable
+from lakelog.api.binding.lake_table import LakeTable
 from lakelog.api.topic import Topic
 from lakelog.errors import LakelogError, TopicNotFound
 from lakelog.job.interrupt import SHUTDOWN_TIMEOUT_SECONDS

@@ -19,6 +19,7 @@ from typing import Any
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.topic import Topic
+from lakelog.compaction.findings import load_findings
 from lakelog.errors import Damaged, LakelogError, NotReady
 from lakelog.job.interrupt import Interrupted, Signals
 from lakelog.job.leases import heartbeat, lease, runs_table
@@ -30,7 +31,6 @@ from lakelog.job.running.paused import run_unless_paused
 from lakelog.job.running.provenance import get_versions, has_versions, hash_configuration, read_topic_state
 from lakelog.job.running.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext, StepResult
 from lakelog.latest.views import find_reader_view
-from lakelog.maintenance.cleaner.findings import load_findings
 from lakelog.model.hints import readdress_commands
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, Pause, Result, Run, Step

@@ -14,9 +14,9 @@ from lakelog.job.interrupt import Interrupted, Signals
 from lakelog.job.leases import lease
 from lakelog.job.running.engines import Engines
 from lakelog.job.running.run import RunRequest, build_unstarted, execute, record
-from lakelog.model.databases import DatabaseReport
 from lakelog.model.names import TableRef
 from lakelog.model.results import INTERRUPTED, Result, Run, Snapshot
+from lakelog.model.results.databases import DatabaseReport
 from lakelog.publishing import target
 from lakelog.sources.protocol import ProgressCallback
 

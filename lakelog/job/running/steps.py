@@ -14,13 +14,15 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, TypeVar
 
-from lakelog.api import cleaning, publishing, reloading, snapshots
-from lakelog.api.merge import confirm_merged
+from lakelog.api.operations import publishing, snapshots
+from lakelog.api.operations.compaction import cleaning
+from lakelog.api.operations.merge import confirm_merged
+from lakelog.api.operations.topics import reloading
 from lakelog.api.topic import Topic
+from lakelog.compaction.findings import save_findings
 from lakelog.errors import Conflict, Damaged, LakelogError, NotReady, extend_message
-from lakelog.latest.erased_keys import LEFT_OUT
+from lakelog.latest.erasure.erased_keys import LEFT_OUT
 from lakelog.latest.views import find_reader_view
-from lakelog.maintenance.cleaner.findings import save_findings
 from lakelog.metadata.progress import COUNTS, read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import DONE, FAILED, NOTHING, SKIPPED, Cleaned, Merged, Pause, Published, PublishedStatus

@@ -14,15 +14,16 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from lakelog.checks import adopted_keys
+from lakelog.checks.sync import encode_version
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.staging.numbering import SLICE, GroupCount, Slices
 from lakelog.ingest.staging.spark import assign_partition
-from lakelog.latest import adopted_keys, evolution, fresh
-from lakelog.latest.erased_inputs import save_reconstructed_limits
-from lakelog.latest.erased_keys import build_ancestry
+from lakelog.latest import evolution, fresh
+from lakelog.latest.erasure.erased_inputs import save_reconstructed_limits
+from lakelog.latest.erasure.erased_keys import build_ancestry
 from lakelog.latest.fresh import TopicState
 from lakelog.latest.history import find_removed_ranges
-from lakelog.latest.sync import encode_version
 from lakelog.log import bronze, ledger
 from lakelog.log.tokens import TOKEN_PARTITION, encode_result
 from lakelog.maintenance import create

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from lakelog.checks import adopted_keys, redelivery, revivals
 from lakelog.errors import Conflict, InvalidRequest, OffsetOutOfRange
-from lakelog.latest import adopted_keys, erased, evolution, merge, redelivery, revivals, silver
-from lakelog.latest.erased_keys import ANCESTORS, RENAMED_KEYS
+from lakelog.latest import evolution, merge, silver
+from lakelog.latest.erasure import erased
+from lakelog.latest.erasure.erased_keys import ANCESTORS, RENAMED_KEYS
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS
 from lakelog.maintenance.transfer import export_registry, manifest
 from lakelog.maintenance.transfer.manifest import LOG, SILVER, Manifest
+from lakelog.metadata.adoption import TAKEOVER
 from lakelog.metadata.log_rows import WITHDRAWN_SEGMENT, filter_spans
 from lakelog.metadata.progress import Progress
 from lakelog.metadata.tail import LogEnd
-from lakelog.metadata.takeover import TAKEOVER
 from lakelog.model.config import format_setting
 from lakelog.model.log_state import CONFIGURE, TRUNCATE
 from lakelog.model.positions import SnapshotPosition, find_usable_snapshots

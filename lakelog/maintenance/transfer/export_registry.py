@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Conflict, NotFound
-from lakelog.latest.erased import build_is_listed_sql, build_key_digest_sql
+from lakelog.latest.erasure.erased import build_is_listed_sql, build_key_digest_sql
 from lakelog.maintenance.transfer import manifest
 from lakelog.maintenance.transfer.manifest import LOG, SILVER, Manifest
 from lakelog.model.names import TableRef

@@ -8,9 +8,10 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Damaged, InvalidRequest
-from lakelog.latest import erased, silver
-from lakelog.latest.erased import Erasure
-from lakelog.latest.erased_keys import build_ancestry
+from lakelog.latest import silver
+from lakelog.latest.erasure import erased
+from lakelog.latest.erasure.erased import Erasure
+from lakelog.latest.erasure.erased_keys import build_ancestry
 from lakelog.log import bronze
 from lakelog.maintenance import create
 from lakelog.maintenance.transfer import manifest

@@ -10,7 +10,7 @@ from lakelog.model.results.result import Result
 from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
-    from lakelog.model.databases import ComparedWithTable
+    from lakelog.model.results.databases import ComparedWithTable
 
 
 @dataclass(frozen=True)

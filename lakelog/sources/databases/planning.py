@@ -13,9 +13,9 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from lakelog.api import lifecycle
 from lakelog.api.base_lake import BaseLake
-from lakelog.api.declarations import apply_declarations
+from lakelog.api.operations.topics import lifecycle
+from lakelog.api.operations.topics.declarations import apply_declarations
 from lakelog.api.topic import Topic
 from lakelog.errors import (
     NOTHING_WRITTEN,
@@ -33,13 +33,13 @@ from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.ingest.messages.events import TableName
 from lakelog.model.config import AUTO_VECTORS, did_you_mean, parse
 from lakelog.model.data_limits import choose_limits
-from lakelog.model.databases import DatabaseReport
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import configure_hint
 from lakelog.model.mapping import DMS, RowMapping
 from lakelog.model.names import check_topic_name, quote_identifier, quote_literal
 from lakelog.model.records import format_ddl
 from lakelog.model.results import Taken
+from lakelog.model.results.databases import DatabaseReport
 from lakelog.publishing import target
 from lakelog.sources.databases.config import REPLICA_OF, TOPIC_DEFAULTS, Database, matches
 from lakelog.sources.databases.readers import DatabaseReader, DatabaseSource, DmsReader, Lakes

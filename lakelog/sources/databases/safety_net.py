@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Any
 
 from lakelog.api.topic import Topic
-from lakelog.model.databases import Compared
+from lakelog.model.results.databases import Compared
 from lakelog.sources.jdbc import digests
 from lakelog.sources.jdbc.comparison import Comparison
 from lakelog.sources.jdbc.reading import JdbcTableReader

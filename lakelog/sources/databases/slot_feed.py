@@ -25,13 +25,13 @@ from lakelog.errors import Conflict, Invalid, InvalidRecords, LakelogError
 from lakelog.ingest.columns import clean_name, list_names
 from lakelog.ingest.messages import pgoutput
 from lakelog.ingest.messages.events import TableName
-from lakelog.latest.erased_keys import describe_erased
+from lakelog.latest.erasure.erased_keys import describe_erased
 from lakelog.metadata.pause import obey_pause
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.databases import Compared
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Taken, TakenBatch
+from lakelog.model.results.databases import Compared
 from lakelog.model.text import format_count, format_size
 from lakelog.sources.databases import publication, safety_net
 from lakelog.sources.databases.config import REPLICA_OF, Database

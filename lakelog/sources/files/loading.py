@@ -16,13 +16,13 @@ from lakelog.ingest.staging.hazards import Hazard, apply_policy, locate_hazard
 from lakelog.log import ledger, withdrawn
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.loads import Appends
-from lakelog.maintenance.revert.places import LoadOrder
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.input_settings import ALLOWED_HAZARDS
 from lakelog.model.mapping import DMS
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.text import format_count
 from lakelog.model.warning import warn
+from lakelog.recovery.revert.places import LoadOrder
 from lakelog.sources.append import try_append, try_record
 from lakelog.sources.files import advice, bad_files, batches, dumps, inherited, parts
 from lakelog.sources.files.contents import Contents

@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api import append, sync
-from lakelog.api.parsing import parse_input
+from lakelog.api.operations.appending import append, sync
+from lakelog.api.operations.appending.parsing import parse_input
 from lakelog.api.topic import Topic
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.columns import fold_name, list_names
@@ -19,8 +19,7 @@ from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.ingest.request import Request
 from lakelog.ingest.values.conversion import convert_column
-from lakelog.latest import erased_keys
-from lakelog.model.databases import Compared
+from lakelog.latest.erasure import erased_keys
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hints import compare_hint
 from lakelog.model.limits import BROADCAST_MAX_KEYS
@@ -28,6 +27,7 @@ from lakelog.model.mapping import RowMapping
 from lakelog.model.names import format_json_key, quote_identifier, quote_literal
 from lakelog.model.problems import split_problem
 from lakelog.model.records import UNUSED_FIELD, format_ddl
+from lakelog.model.results.databases import Compared
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.widening import widen_column

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from lakelog.api import append
+from lakelog.api.operations.appending import append
 from lakelog.api.topic import Topic
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.columns import fold_name

@@ -9,14 +9,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api import sync
+from lakelog.api.operations.appending import sync
 from lakelog.api.topic import Topic
+from lakelog.checks.sync import Difference
 from lakelog.errors import NOTHING_WRITTEN, Conflict, FencedEpoch, Invalid, InvalidRequest, extend_message
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.tabular import CORRUPT, flatten_type, flatten_types
 from lakelog.ingest.staging.hazards import apply_policy
-from lakelog.latest.erased_keys import describe_erased, select_is_erased
-from lakelog.latest.sync import Difference
+from lakelog.latest.erasure.erased_keys import describe_erased, select_is_erased
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.hints import compare_hint, configure_hint, copy_hint
 from lakelog.model.limits import BROADCAST_MAX_KEYS, INTERPRETED_MAX_ROWS

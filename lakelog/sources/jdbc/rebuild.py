@@ -13,8 +13,8 @@ import re
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api import copying
 from lakelog.api.base_lake import BaseLake
+from lakelog.api.operations.topics import copying
 from lakelog.api.topic import Topic
 from lakelog.errors import NOTHING_WRITTEN, Conflict, Invalid, InvalidRequest, LakelogError, NotFound, extend_message
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types

@@ -14,7 +14,7 @@ import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from lakelog.api.append import append_prepared
+from lakelog.api.operations.appending.append import append_prepared
 from lakelog.api.topic import Topic
 from lakelog.errors import NOTHING_WRITTEN, Conflict, ExpectedOffsetMismatch, FencedEpoch, InvalidConfig, LakelogError
 from lakelog.ingest.inputs.opening import FileOptions

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from lakelog.api.sync import sync_rows
+from lakelog.api.operations.appending.sync import sync_rows
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.inputs.mapping import parse_known_columns, translate_mapping_errors
 from lakelog.ingest.messages.kafka import KafkaRecords

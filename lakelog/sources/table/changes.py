@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from lakelog.api.append import read_current_rows
-from lakelog.api.context import TopicContext
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.operations.appending.append import read_current_rows
 from lakelog.ingest.inputs.flattening import has_flat_columns
 from lakelog.ingest.inputs.mapping import parse_known_columns, translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.ingest.inputs.tabular import EXTRA
-from lakelog.latest import erased_keys
+from lakelog.latest.erasure import erased_keys
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import quote_identifier

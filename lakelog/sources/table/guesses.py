@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Collection, Mapping
 
-from lakelog.metadata.takeover import ADOPTED_TABLE, TAKEOVER
+from lakelog.metadata.adoption import ADOPTED_TABLE, TAKEOVER
 from lakelog.sources.table.settings import IGNORE, TableSettings
 from lakelog.storage import table_properties
 

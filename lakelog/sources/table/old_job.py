@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 from lakelog.errors import Invalid, NotFound
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
-from lakelog.model.databases import ERASED
 from lakelog.model.hints import spell_option, spell_source_option
 from lakelog.model.names import TableRef, quote_identifier
+from lakelog.model.results.databases import ERASED
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.publishing.conversion import to_topic_name

@@ -11,7 +11,7 @@ from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.log.loads import Appends
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.hints import locate_source_option
-from lakelog.snapshots.removed_inputs import Directories
+from lakelog.recovery.restore.removed_inputs import Directories
 from lakelog.sources.remainder import Remainder
 from lakelog.sources.table.added_files import list_added_files
 from lakelog.sources.table.commits import changes_rows, is_append, needs_load

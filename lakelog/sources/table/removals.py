@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.errors import Refused
+from lakelog.metadata.adoption import ADOPTED_TABLE
 from lakelog.metadata.commit_metadata import is_restore
-from lakelog.metadata.takeover import ADOPTED_TABLE
 from lakelog.model.hints import locate_source_option, spell_command, spell_option, spell_source_option
 from lakelog.model.text import choose_hint, choose_source_hint
 from lakelog.sources.table.commits import changes_rows, is_append, is_removal

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.errors import NotFound
 from lakelog.log.loads import Appends
+from lakelog.metadata.adoption import Takeover
 from lakelog.metadata.commit_metadata import is_restore
-from lakelog.metadata.takeover import Takeover
 from lakelog.model.hints import spell_command, spell_option
 from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.names import parse_table_version

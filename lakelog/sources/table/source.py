@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.topic import Topic
-    from lakelog.publishing.differences import Differences
+    from lakelog.publishing.comparison.differences import Differences
     from lakelog.sources.replay import Replay
     from lakelog.sources.sample import Sampler
 

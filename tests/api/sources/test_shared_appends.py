@@ -5,8 +5,8 @@ import json
 import pytest
 
 from lakelog import GateFailed, InvalidRecords, InvalidRequest
+from lakelog.checks import redelivery
 from lakelog.ingest.sharing import FileIndex
-from lakelog.latest import redelivery
 from lakelog.log import append
 from tests.api.sources.backlogs import QUARANTINE, SMALL, UNIQUE, Inbox
 from tests.api.sources.inputs import names

@@ -2,8 +2,8 @@
 
 import pytest
 
-from lakelog.latest.key_updates import UNDER_WHERE, UNKNOWN_KEYS
-from lakelog.latest.skipped_rows import STALE_ROWS
+from lakelog.checks.key_updates import UNDER_WHERE, UNKNOWN_KEYS
+from lakelog.checks.skipped_rows import STALE_ROWS
 
 pytestmark = pytest.mark.long
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from lakelog.api import switch
+from lakelog.adoption import switch
 from tests.job.switch.shop import read_rows, read_version
 from tests.printed import run_printed
 from tests.races.processes import build_environment

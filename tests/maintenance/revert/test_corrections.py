@@ -6,8 +6,8 @@ import pytest
 
 from lakelog import InvalidRequest, Refused
 from lakelog.log.loads import Appends
-from lakelog.maintenance.revert import correction
-from lakelog.maintenance.revert.places import LoadOrder
+from lakelog.recovery.revert import correction
+from lakelog.recovery.revert.places import LoadOrder
 from lakelog.sources.files.directory import DirectorySource
 from tests.maintenance.revert.lakes import COLUMN, append, compact, create, vacuum, without_spark
 

@@ -8,7 +8,7 @@ import pytest
 
 from lakelog import InvalidRequest, LogIncomplete
 from lakelog.log import bronze
-from lakelog.maintenance.revert import steps
+from lakelog.recovery.revert import steps
 from lakelog.sources.files.directory import DirectorySource
 from tests.interleaving import run_before_first_call
 from tests.maintenance.revert.lakes import COLUMN, append, compact, create, read, vacuum, without_spark

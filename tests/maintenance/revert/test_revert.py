@@ -10,7 +10,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import FencedEpoch, InvalidRequest, LogIncomplete, NotFound, OffsetOutOfRange, Refused
-from lakelog.maintenance.revert import changes, steps
+from lakelog.recovery.revert import changes, steps
 from tests.interleaving import run_before_first_call
 from tests.maintenance.revert.lakes import COLUMN, append, compact, create, read, read_versions, vacuum, without_spark
 

@@ -8,9 +8,9 @@ import pytest
 
 from lakelog import InvalidRequest, Lake, NotFound
 from lakelog.log.loads import Appends
-from lakelog.maintenance.revert.target import Target, choose
 from lakelog.model.loads import BatchRow
-from lakelog.snapshots.plan import _skip_reverts
+from lakelog.recovery.restore.plan import _skip_reverts
+from lakelog.recovery.revert.target import Target, choose
 from tests.compatibility.release_8a4dbb1 import ARCHIVE, FIRST, pairs
 from tests.tables import unpack_lake
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import Damaged
-from lakelog.api.switch import switch
+from lakelog.adoption.switch import switch
 from lakelog.model.names import TableRef
 from lakelog.publishing.adoption import examine
 from lakelog.storage import own_session

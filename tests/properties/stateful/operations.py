@@ -17,17 +17,17 @@ import pytest
 from deltalake import DeltaTable
 from pyspark.sql.types import LongType
 
-from lakelog.api.restore import LOG_NOT_RETURNED
-from lakelog.api.sync import restrict_to_listed_keys, sync_rows
+from lakelog.api.operations.appending.sync import restrict_to_listed_keys, sync_rows
+from lakelog.api.operations.recovery.restore import LOG_NOT_RETURNED
 from lakelog.errors import ExpectedOffsetMismatch, InvalidRequest, LogIncomplete, OffsetOutOfRange, Refused
 from lakelog.log.loads import Appends
-from lakelog.maintenance.revert.dumps import list_dumps
 from lakelog.model.mapping import RowMapping
+from lakelog.recovery.revert.dumps import list_dumps
+from lakelog.sources.adoption import take_over
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.loading import append_new_files
 from lakelog.sources.jdbc.rebuild import rebuild_topic
 from lakelog.sources.kafka.resync import _delete_rows
-from lakelog.sources.takeover import take_over
 from lakelog.storage import own_session
 from tests.properties.stateful.episode import Episode, assert_same, collect, encode
 from tests.properties.stateful.model import Message, Model, Timeline, compute_partition, starts_with

@@ -14,7 +14,7 @@ from deltalake import DeltaTable
 from pyspark.sql.types import StringType, StructType
 
 from lakelog import InvalidRequest, Lake, NotReady, Topic
-from lakelog.api.lake_table import TOPIC_PROPERTY_PREFIX
+from lakelog.api.binding.lake_table import TOPIC_PROPERTY_PREFIX
 from lakelog.model.results import Position, TopicStatus
 from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY, PREFIX
 

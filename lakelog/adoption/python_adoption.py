@@ -1,0 +1,70 @@
+"""`Lake.adopt` with a source, which returns the configuration that the command would write."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from lakelog.adoption.adoption import Adoption, AdoptionOptions
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.model.names import check_topic_name
+from lakelog.model.results import Adopted
+from lakelog.model.text import hints_for_config
+from lakelog.setup.init import Choices
+from lakelog.setup.keywords import check_types, parse_location, parse_source_keywords, parse_topic_settings
+from lakelog.setup.python_init import TopicStore, WarningDialog
+from lakelog.setup.setup_plan import apply_setup, plan_setup
+from lakelog.setup.topic_setup import SetupRequest
+from lakelog.sources.locations import describe_source
+
+if TYPE_CHECKING:
+    from lakelog.api.base_lake import BaseLake
+
+
+def adopt_with_source(
+    lake: BaseLake,
+    topic: str,
+    source: object,
+    choices: Choices,
+    options: AdoptionOptions,
+    *,
+    keywords: Mapping[str, Any],
+    settings: Mapping[str, Any] | None,
+    dry_run: bool,
+) -> Adopted:
+    """Adopt a table with its source. ``keywords`` are further keywords of `Lake.init`."""
+    check_topic_name(topic)
+    others = dict(keywords)
+    own = {name: others.pop(name, None) for name in ("delete_when", "sync", "types", "yes", "replace")}
+    check_types(**own, dry_run=dry_run)
+    for name, flag in (("trial", options.trial), ("correct", options.correct)):
+        if not (isinstance(flag, bool) or (name, flag) == ("correct", None)):
+            raise InvalidRequest(f"{name} is {flag!r}.", effect=NOTHING_WRITTEN, fix="Give True or False.")
+    if misplaced := sorted(others.keys() & {"settings", "deletion_vectors"}):
+        raise InvalidRequest(
+            f"adopt has no argument {misplaced[0]}.", effect=NOTHING_WRITTEN, fix="Pass topic settings in config."
+        )
+    request = SetupRequest(
+        topic=topic,
+        source_table=describe_source(parse_location(source), parse_source_keywords(others), None),
+        folder=Path.cwd(),
+        choices=replace(choices, delete_when=own["delete_when"], sync=own["sync"]),
+        types=own["types"],
+        accept=bool(own["yes"]),
+        start_over=bool(own["replace"]),
+        dry_run=dry_run,
+        deletion_vectors=False,
+        settings=parse_topic_settings(settings, Path.cwd()),
+        in_catalog="/" not in lake.root,
+    )
+    dialog = WarningDialog(topic)
+    course = Adoption(options, TopicStore(lake, dialog), dialog)
+    with hints_for_config(is_file=False):
+        plan = plan_setup(request, course)
+        if not dry_run:
+            apply_setup(plan)
+    # The topic stores everything else, so the trial's configuration stays valid after the switch.
+    section = {"sources": plan.section["sources"]}
+    return replace(course.result, configuration={"root": lake.root, "topics": {topic: section}})

@@ -1,0 +1,281 @@
+"""End a trial: make the table that the old job has maintained the topic's published table.
+
+The steps are: read the table again, load the sources, append what the table keeps, publish to the table in one commit,
+change ``publish.table``, and drop the trial's table. Runs do not write to the table until that setting has changed, and
+the table's history shows whether the commit was made, so a repeated call resumes after any step.
+"""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from lakelog.adoption.first_publish import publish_over, require_unchanged
+from lakelog.adoption.reconciliation import reconcile
+from lakelog.api.operations import merge
+from lakelog.api.operations.appending.append import append_prepared, read_current_rows
+from lakelog.api.operations.publishing import publish_audited, require_audit
+from lakelog.api.topic import Topic
+from lakelog.errors import InvalidRequest
+from lakelog.ingest.inputs.opening import FileOptions
+from lakelog.log.append import AppendOptions
+from lakelog.metadata.adoption import Takeover
+from lakelog.model.column_settings import select_columns
+from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS, TopicConfig
+from lakelog.model.hints import replace_hint
+from lakelog.model.names import TableRef
+from lakelog.model.records import format_ddl
+from lakelog.model.results.databases import ERASED, MISTAKE, NOT_LOADED, UNEXPLAINED, ComparedWithTable
+from lakelog.model.spark_functions import F
+from lakelog.model.text import format_count
+from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import warn
+from lakelog.model.widening import add_fields, order_fields, plan_type_changes
+from lakelog.publishing import columns, publish, state, target
+from lakelog.publishing.adoption import ExistingTable
+from lakelog.publishing.comparison.difference_report import report_differences
+from lakelog.publishing.comparison.differences import SWITCH_LOAD_PREFIX, Differences, classify_differences
+from lakelog.storage import filesystem, frames, table_properties, tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import Column
+
+UNCHANGED = "The table is unchanged, and the trial goes on."
+# The log's property with the columns that the table has gained during the trial, until the switch is complete.
+GAINED_COLUMNS = f"{table_properties.PREFIX}topic.gained.columns"
+# Returns warnings about the settings of the sources that may have caused differences.
+Explain = Callable[[Differences], list[str]]
+
+
+class Switched(NamedTuple):
+    """What a switch has done with the keys in which the table differed. See `Adopted`."""
+
+    corrected: int = 0
+    kept: int = 0
+    applied: int = 0
+    compared: ComparedWithTable | None = None
+    notes: Sequence[str] = ()
+
+
+def preview(topic: Topic, existing: ExistingTable, volatile: Collection[str], explain: Explain) -> ComparedWithTable:
+    """Compare the table with what the trial has loaded so far. Writes nothing."""
+    ignored = _list_own_columns(topic.log, volatile)
+    found = classify_differences(topic.log, existing.table, version=existing.version, ignored=ignored, is_loaded=False)
+    return report_differences(topic.log, found, [*explain(found), *_count_deletes(found).announce()])
+
+
+class _Deletes(NamedTuple):
+    """How many of the table's rows a switch deletes in any case, and how many if it corrects the mistakes."""
+
+    certain: int
+    if_corrected: int
+
+    def announce(self) -> list[str]:
+        """Return a sentence with the numbers, unless no row is at stake."""
+        if not self.if_corrected:
+            return []
+        sentence = f"The switch will delete {format_count(self.if_corrected, 'row')} from the table"
+        if self.certain != self.if_corrected:
+            sentence += f" if it corrects the mistakes, and otherwise {self.certain:,}"
+        return [f"{sentence}."]
+
+
+def _count_deletes(found: Differences) -> _Deletes:
+    missing = found.rows.filter(f"difference = 'missing' AND cause != '{NOT_LOADED}'")
+    counts = [F.count_if(~_select_kept(corrects=corrects)) for corrects in (False, True)]
+    with tables.translate_errors(found.table):
+        return _Deletes(*missing.agg(*counts).collect()[0])
+
+
+def switch(
+    topic: Topic,
+    existing: ExistingTable,
+    *,
+    load: Callable[[], object],
+    confirm: Callable[[ComparedWithTable], bool],
+    volatile: Collection[str] = (),
+    explain: Explain = lambda differences: [],
+) -> Switched:
+    """Publish a topic to the table that its trial started from.
+
+    Args:
+        existing: The table as it is now. Its keys are unique.
+        load: Appends what is new in the sources.
+        confirm: Returns whether to correct the mistakes in a report. It is called only if there are any.
+        volatile: The columns that the sources compute from the clock or at random.
+
+    Raises:
+        Refused: The old job is still writing to the table (SOURCE_CHANGED), or the table rejects the rows.
+        GateFailed: The rows fail the topic's table suite.
+    """
+    table = existing.table
+    published = state.read_state(topic.log, table)
+    is_committed = published and published.cursor and published.cursor.uuid == topic.uuid and not published.foreign
+    result = Switched()
+    if not is_committed:
+        _follow_columns(topic, existing)
+        publish.require_publishable(_plan_log(topic, table), table)
+        load()
+        result = _keep_differences(topic, existing, confirm, volatile, explain)
+        merge.merge_all(topic._context)
+        publish_over(_plan_log(topic, table), table, read=existing.version, version=require_audit(topic._context))
+    _release_gained_columns(topic)
+    topic.configure({target.SETTING: str(table)})
+    drop_trial_table(topic, table)
+    if is_committed:
+        publish_audited(topic._context)
+    return result
+
+
+def drop_trial_table(topic: Topic, adopted: TableRef) -> None:
+    """Drop the table beside the topic if the topic has published it. An erasure would no longer reach its rows."""
+    spark = topic.spark
+    trial = TableRef.of(topic.log.root, topic.name, target.DEFAULT_NAME)
+    published = state.read_table_state(spark, trial)
+    if published is None or published.cursor is None or published.cursor.uuid != topic.uuid:
+        return
+    if tables.read_table_id(spark, trial) == tables.read_table_id(spark, adopted):
+        return
+    if trial.path is None:
+        tables.drop(spark, trial)
+        return
+    try:
+        filesystem.remove(spark, trial.path)
+    except InvalidRequest as error:
+        warn(f"Delete the trial's table {trial} yourself. {error.problem}", subject=topic.name)
+
+
+def _plan_log(topic: Topic, table: TableRef) -> TopicLog:
+    """Return the topic's log with the settings that it will have after the switch."""
+    settings = {**topic._context.settings, target.SETTING: str(table)}
+    return replace(topic.log, config=TopicConfig(settings, topic.lake_defaults()))
+
+
+def _list_own_columns(log: TopicLog, volatile: Collection[str]) -> list[str]:
+    """List the published columns that the old job has filled by its own rules, such as the time of an insert."""
+    published = [name for name, side, _ in columns.list_columns(columns.select_types(log)) if side == "value"]
+    listed = [*select_columns(log, KEPT_COLUMNS), *select_columns(log, INSERT_ONLY_COLUMNS), *volatile]
+    return [name for name in published if name.lower() in map(str.lower, listed)]
+
+
+def _follow_columns(topic: Topic, existing: ExistingTable) -> None:
+    """Give the topic the columns and the wider types that the table has gained during the trial."""
+    stored: Any = frames.parse_type(topic.spark, existing.format_type(existing.values), what="value")
+    before: Any = topic.types.value
+    published: Any = columns.select_types(topic.log).value
+    if lacking := [name for name in published.names if name not in stored.names]:
+        raise InvalidRequest(
+            f"{existing.table} lacks {', '.join(lacking)}, which the trial of {topic.name} publishes.",
+            effect=UNCHANGED,
+            fix=f"Add that to the table. Or {replace_hint()}, to start again from the table as it is now.",
+        )
+    value = order_fields(add_fields(stored, before), before)
+    if plan_type_changes(before, value):
+        added = [name for name in stored.names if name not in before.names]
+        if added:
+            gained = ",".join([*_list_gained_columns(topic), *added])
+            table_properties.change(topic.spark, topic.bronze, {GAINED_COLUMNS: gained})
+        topic.configure(value=format_ddl(value))
+    kept = topic.config.names(KEPT_COLUMNS)
+    if unkept := [name for name in _list_gained_columns(topic) if name not in kept]:
+        topic.configure({KEPT_COLUMNS: ",".join([*kept, *unkept])})
+
+
+def _list_gained_columns(topic: Topic) -> list[str]:
+    return list(dict.fromkeys(filter(None, topic._context.properties.get(GAINED_COLUMNS, "").split(","))))
+
+
+def _release_gained_columns(topic: Topic) -> None:
+    """Take the gained columns out of ``keep.columns``. The next load first puts back any that the sources lack."""
+    gained = _list_gained_columns(topic)
+    takeover = Takeover.parse(topic._context.properties)
+    if gained and takeover is not None:
+        replace(takeover, unsampled=takeover.sources).store(topic.log)
+        kept = ",".join(name for name in topic.config.names(KEPT_COLUMNS) if name not in gained)
+        changes = {table_properties.PREFIX + KEPT_COLUMNS: kept or None, GAINED_COLUMNS: None}
+        table_properties.change(topic.spark, topic.bronze, changes)
+
+
+def _keep_differences(
+    topic: Topic,
+    existing: ExistingTable,
+    confirm: Callable[[ComparedWithTable], bool],
+    volatile: Collection[str],
+    explain: Explain,
+) -> Switched:
+    """Append the table's own columns, and the rows that the switch must not change."""
+    context = topic._context
+    end = context.prepare_write()
+    log = context.log
+    own_columns = _list_own_columns(log, volatile)
+    updated = set(map(str.lower, volatile)) - set(map(str.lower, select_columns(log, INSERT_ONLY_COLUMNS)))
+    stamped = [name for name in own_columns if name.lower() in updated]
+    found = classify_differences(log, existing.table, version=existing.version, ignored=own_columns)
+    doubts = explain(found)
+    deletes = _count_deletes(found)
+    compared = report_differences(log, found, [*doubts, *deletes.announce()])
+    corrects = bool(compared.mistakes) and confirm(compared)
+    is_kept = _select_kept(corrects=corrects)
+    with tables.translate_errors(log.name):
+        counts = [
+            F.count("*"),
+            F.count_if(is_kept),
+            F.count_if(F.col("cause") == ERASED),
+            F.count_if(is_kept & F.col("theirs").isNull()),
+        ]
+        total, kept, erased, absent = found.rows.agg(*counts).collect()[0]
+        reconciled = reconcile(
+            log,
+            read_current_rows(context, log, end),
+            replace(existing, source_only={}).select_records(),
+            found.rows.withColumn("is_kept", is_kept),
+            log_version=end.version,
+            own_columns=own_columns,
+            stamped=stamped,
+        )
+    if reconciled.keys:
+        require_unchanged(log, existing.table, existing.version)
+        # The rows are the table's own, so they pass no quality rule and need no completion.
+        options = AppendOptions(token=SWITCH_LOAD_PREFIX + uuid.uuid4().hex, as_of=end)
+        append_prepared(context, reconciled.records, FileOptions(), options, rewrite=lambda _, rows, *__: rows)
+        # The trial's snapshots lack what the table keeps, so none of them may be the newest.
+        topic.snapshot(note=f"switch to {existing.table}")
+    corrected = compared.mistakes if corrects else 0
+    notes = list(doubts)
+    if deleted := deletes.if_corrected if corrects else deletes.certain:
+        notes.append(
+            f"The switch deleted {format_count(deleted, 'row')} that version {existing.version} of the table has."
+        )
+    if absent:
+        notes.append(f"The table stays without {format_count(absent, 'key')} that the trial had a row for.")
+    if erased:
+        notes.append(
+            f"The switch deleted {format_count(erased, 'erased key')} from the table, but not from its older versions."
+            " Repeat the erasure to cover them."
+        )
+    if replaced := compared.unexplained + compared.mistakes - corrected - kept:
+        notes.append(
+            f"For {format_count(replaced, 'key')} with an unexplained difference, the switch applied a newer change"
+            f" that the old job had not read. Version {existing.version} of the table has the earlier rows."
+        )
+    if stamped and total > kept:
+        notes.append(
+            f"The changed rows have the {', '.join(stamped)} of their load, so a reader that follows such a column may"
+            " miss them."
+        )
+    if (gained := _list_gained_columns(topic)) and (changed := total - kept - erased):
+        notes.append(
+            f"The trial's runs left out {', '.join(gained)}, so that may be outdated in up to"
+            f" {format_count(changed, 'changed row')}."
+        )
+    if reconciled.keys:
+        notes.append("A restore to a state of the trial would take back what the switch has kept of the table.")
+    return Switched(corrected, kept, total - kept - corrected, compared, notes)
+
+
+def _select_kept(*, corrects: bool) -> Column:
+    """Select the differences that stay. A row with a pending change does not, because the old job would replace it."""
+    causes = [UNEXPLAINED] if corrects else [UNEXPLAINED, MISTAKE]
+    return F.col("cause").isin(causes) & ~F.col("is_pending")

@@ -1,0 +1,283 @@
+"""Create a topic from an existing Delta table, and make that table the topic's published table.
+
+The steps are: create the topic, append the rows in one commit, merge, and claim the table with a commit that changes no
+row. Each is skipped if it is done, so repeating the call resumes it. Until the last, a publish refuses the table.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from lakelog.api.binding.lake_context import LakeContext
+from lakelog.api.operations import merge
+from lakelog.api.operations.topics import lifecycle
+from lakelog.api.topic import Topic
+from lakelog.checks import adopted_keys
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, Refused
+from lakelog.log.loads import Appends
+from lakelog.metadata.adoption import Takeover
+from lakelog.model import config as settings
+from lakelog.model.arguments import validate_settings
+from lakelog.model.column_settings import validate_column_settings
+from lakelog.model.config import TopicConfig
+from lakelog.model.data_limits import choose_limits
+from lakelog.model.names import TableRef, check_topic_name
+from lakelog.model.ordering import OrderingRule
+from lakelog.model.records import Types, list_flat_columns
+from lakelog.model.results import Adopted
+from lakelog.model.text import choose_hint
+from lakelog.publishing import adoption, ownership, publish, state, target
+from lakelog.publishing.adoption import ExistingTable
+from lakelog.publishing.conversion import to_topic_name
+from lakelog.publishing.target import SETTING
+from lakelog.storage import frames
+
+
+def adopt(
+    context: LakeContext,
+    name: str,
+    table: str | os.PathLike[str],
+    *,
+    key_columns: str | Sequence[str],
+    order_by: str | Sequence[str] | None,
+    partitions: int,
+    config: Mapping[str, Any] | None,
+    dry_run: bool,
+    insert_only: str | Sequence[str] | None = None,
+    source_types: Mapping[str, str] | None = None,
+    publish_to: str | None = None,
+    prepare: Callable[[Topic], None] | None = None,
+) -> Adopted:
+    """Adopt a table. See `Lake.adopt`.
+
+    Args:
+        source_types: The SQL types of the source's columns, for an ordering column that the table lacks.
+        publish_to: Another value for ``publish.table``. The topic then starts from the table's rows, and never writes
+            to that table.
+        prepare: Called once the topic has the rows, and before any table is claimed or published.
+    """
+    check_topic_name(name)
+    lifecycle.validate_partitions(partitions)
+    keys = _split_names(key_columns, "key_columns")
+    given = settings.parse(validate_settings(config or {}))
+    if not keys:
+        raise InvalidRequest(f"Name the columns that identify a row in {choose_hint('key_columns=', '--key-columns')}.")
+    if SETTING in given:
+        raise InvalidConfig(f"The adopted table becomes the published table. Leave out {SETTING}.", setting=SETTING)
+    location = _qualify(context, table)
+    ref = locate_table(context, name, location)
+    time_column = TopicConfig(given, context.table.defaults()).text(target.TIME_SETTING)
+    ordering = _split_names(order_by or (), "order_by")
+    existing = adoption.examine(context.spark, ref, keys, ordering, time_column, source_types)
+    stored = _choose_settings(existing, given, _split_names(insert_only or (), "insert_only"))
+    stored |= settings.parse(choose_limits({**context.table.defaults(), **given}))
+    stored |= settings.parse({SETTING: publish_to or location})
+    destination = target.resolve(context.spark, context.root, name, stored[SETTING])
+    assert destination is not None
+    types, rule = _validate_topic(context, existing, stored)
+    topic = _open_resumable(context, name, destination, types, rule)
+    result = Adopted(
+        name,
+        str(ref),
+        existing.version,
+        adoption.count_rows(existing),
+        types.key.simpleString(),
+        types.value.simpleString(),
+        str(rule),
+        existing.computed,
+        resumed=topic is not None,
+        dry_run=dry_run,
+        notes=adoption.list_notes(existing),
+    )
+    if dry_run:
+        return result
+    topic = topic or _create(context, name, existing, destination, partitions, stored)
+    published = state.read_state(topic.log, destination)
+    is_done = (
+        published
+        and (published.cursor or not published.foreign)
+        and ownership.is_owned(topic.log, destination, published)
+    )
+    if not is_done:
+        if prepare is not None and _is_outdated(topic, existing, stored):
+            lifecycle.delete_topic(context, name, dry_run=False)
+            topic = _create(context, name, existing, destination, partitions, stored)
+        _load_rows(topic, existing, is_empty=not result.rows)
+    if prepare is not None:
+        prepare(topic)
+    if is_done:
+        return result
+    merge.merge_all(topic._context)
+    if publish_to is not None:
+        publish.publish(topic.log, destination)
+        return result
+    return replace(result, version=publish.claim(topic.log, ref))
+
+
+def _choose_settings(existing: ExistingTable, given: Mapping[str, str], insert_only: Sequence[str]) -> dict[str, str]:
+    # Readers use the published table, so the latest table needs no reader but lakelog.
+    chosen = {settings.AUTO_VECTORS: "true", settings.PUBLISHED_LAYOUT: "keep"}
+    if existing.order_by:
+        chosen |= {"compaction.strategy": "column", "compaction.strategy.column": ",".join(existing.order_by)}
+    chosen |= given
+    listed = {settings.INSERT_ONLY_COLUMNS: insert_only, settings.UNPUBLISHED_COLUMNS: list(existing.source_only)}
+    for setting, names in listed.items():
+        if names:
+            chosen[setting] = ",".join(dict.fromkeys([*TopicConfig(given).names(setting), *map(to_topic_name, names)]))
+    return chosen
+
+
+def _is_outdated(topic: Topic, existing: ExistingTable, stored: Mapping[str, str]) -> bool:
+    """Return whether an earlier attempt has only loaded the rows, and the table or the settings have changed since.
+
+    A source's position is that of the table as it is now. Together with older rows, it would skip events.
+    """
+    earlier = Takeover.parse(topic._context.properties)
+    if earlier is None:
+        return False
+    # A takeover adds to the kept columns.
+    has_settings = all(
+        set(text.split(",")) <= set(topic._context.settings.get(name, "").split(",")) for name, text in stored.items()
+    )
+    if earlier.table_version == existing.version and has_settings:
+        return False
+    return all(load.token == _name_token(topic) for load in Appends(topic.log).list_loads())
+
+
+def _name_token(topic: Topic) -> str:
+    """Return the token that keeps two adoptions at the same time from loading the rows twice."""
+    return f"adopt-{topic.uuid}"
+
+
+def _load_rows(topic: Topic, existing: ExistingTable, *, is_empty: bool) -> None:
+    """Mark the topic as adopted, and append and merge the table's rows."""
+    takeover = Takeover.parse(topic._context.properties)
+    if takeover is None:
+        required = [to_topic_name(name) for name in existing.values if not existing.definition.schema[name].nullable]
+        takeover = Takeover(existing.version, required)
+        takeover.store(topic.log)
+    if not is_empty and not any(topic.ends().values()):
+        topic.append(existing.select_records(), token=_name_token(topic))
+    merge.merge_all(topic._context)
+    if not takeover.sources and adopted_keys.NEWEST_ADOPTED not in topic._context.properties:
+        adopted_keys.record_newest_version(topic.log)
+    topic.refresh()
+
+
+def _split_names(names: str | Sequence[str], argument: str) -> list[str]:
+    # A comma in parentheses belongs to a type, as in DECIMAL(20,0).
+    listed = re.split(r",(?![\d ]*\))", names) if isinstance(names, str) else names
+    if not isinstance(listed, Sequence) or not all(isinstance(name, str) for name in listed):
+        raise InvalidRequest(f"{argument}={names!r}: pass a list of column names.")
+    return [name.strip() for name in listed if name.strip()]
+
+
+def locate_table(context: LakeContext, name: str, table: str | os.PathLike[str]) -> TableRef:
+    """Resolve the table to adopt, and check that it is not one of the lake's own."""
+    location = _qualify(context, table)
+    target.require_separate(context.spark, context.root, name, location)
+    ref = target.resolve(context.spark, context.root, name, location)
+    assert ref is not None
+    return ref
+
+
+def _qualify(context: LakeContext, table: str | os.PathLike[str]) -> str:
+    """Return the table as a value of ``publish.table``, which must mean the same in every session."""
+    if not isinstance(table, (str, os.PathLike)) or not os.fspath(table):
+        raise InvalidRequest(f"table={table!r}: pass the path or the catalog name of a Delta table.")
+    text = os.fspath(table)
+    catalog = context.spark.catalog
+    if not isinstance(table, str):
+        text = os.path.abspath(text)
+    if "/" not in text:
+        if "." not in text:
+            if not catalog.tableExists(f"`{text.replace('`', '``')}`") and os.path.isdir(text):
+                raise InvalidRequest(f"There is no table {text} in the catalog. For the directory, write ./{text}.")
+            text = f"{catalog.currentDatabase()}.{text}"
+        if text.count(".") == 1 and catalog.currentCatalog() != "spark_catalog":
+            text = f"{catalog.currentCatalog()}.{text}"
+    return settings.parse({SETTING: text})[SETTING]
+
+
+def _validate_topic(
+    context: LakeContext, existing: ExistingTable, stored: Mapping[str, str]
+) -> tuple[Types, OrderingRule]:
+    """Make the checks of a topic's creation, so that a dry run finds the same problems."""
+    try:
+        types = Types(
+            frames.parse_type(context.spark, existing.format_type(existing.keys), what="key"),
+            frames.parse_type(context.spark, existing.format_value_type(), what="value"),
+        )
+        list_flat_columns(types.key, types.value)
+        effective = TopicConfig(stored, context.table.defaults())
+        effective.check()
+        rule = OrderingRule.from_config(effective)
+        rule.version_type(types.value)
+        validate_column_settings(effective, types.value, stored)
+    except InvalidConfig as error:
+        raise InvalidConfig(
+            f"{existing.table} cannot be adopted. {error.problem}",
+            effect=NOTHING_WRITTEN,
+            fix=error.fix,
+            **error.details,
+        ) from error
+    return types, rule
+
+
+def require_unpublished(context: LakeContext, name: str, table: TableRef) -> list[Topic]:
+    """Raise `Refused` if a topic other than ``name`` publishes to the table. Return the lake's topics."""
+    topics = context.open_all(context.open_topic) if context.is_lake() else []
+    for other in topics:
+        if other.name != name and target.is_same(table, target.locate(other.log)):
+            raise Refused(
+                f"{table} is the published table of the topic {other.name}.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Set that topic's {SETTING} to false first.",
+                name=ownership.NOT_MANAGED,
+            )
+    return topics
+
+
+def _open_resumable(context: LakeContext, name: str, table: TableRef, types: Types, rule: OrderingRule) -> Topic | None:
+    """Return the topic if an earlier call with the same arguments created it, or None if it does not exist."""
+    topics = require_unpublished(context, name, table)
+    topic = next((topic for topic in topics if topic.name == name), None)
+    if topic is None:
+        return None
+    is_alike = (topic.types.key, topic.types.value, topic.rule) == (types.key, types.value, rule)
+    if not is_alike or not target.is_same(table, target.locate(topic.log)):
+        raise InvalidRequest(
+            f"The topic {name} already exists in {context.root}, and is not an adoption of {table} with these columns.",
+            effect=NOTHING_WRITTEN,
+            fix="Choose another name.",
+            name="TOPIC_ALREADY_EXISTS",
+        )
+    return topic
+
+
+def _create(
+    context: LakeContext,
+    name: str,
+    existing: ExistingTable,
+    destination: TableRef,
+    partitions: int,
+    stored: Mapping[str, str],
+) -> Topic:
+    key = existing.format_type(existing.keys)
+    value = existing.format_value_type()
+    try:
+        return lifecycle.create_topic(
+            context, name, key=key, value=value, partitions=partitions, config=stored, adopted=existing.table
+        )
+    except InvalidRequest as error:
+        # This also completes a topic whose creation was interrupted.
+        if error.name != "TOPIC_ALREADY_EXISTS" or not context.is_lake():
+            raise
+        topic = _open_resumable(context, name, destination, *_validate_topic(context, existing, stored))
+        if topic is None:
+            raise
+        return topic

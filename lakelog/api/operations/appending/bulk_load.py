@@ -1,0 +1,108 @@
+"""Load large files into the log in resumable chunks."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.operations.appending.append import build_opener, carry_columns, create_append_gate, flag_undone_deletes
+from lakelog.api.operations.appending.parsing import parse_and_evolve
+from lakelog.errors import NOTHING_WRITTEN, Refused
+from lakelog.ingest.files.file_order import BY_CHARACTER, sort_paths
+from lakelog.ingest.identity import InputIdentity
+from lakelog.ingest.inputs.mapping import translate_mapping_errors
+from lakelog.ingest.inputs.opening import FileOptions, list_paths
+from lakelog.ingest.inputs.renames import advise_on_renames
+from lakelog.log import bulk
+from lakelog.log.append import AppendOptions, CapturedEnd, capture_end
+from lakelog.log.tokens import read_chunk_tokens
+from lakelog.metadata.tail import LogEnd
+from lakelog.model.mapping import RowMapping
+from lakelog.model.results import Loaded
+from lakelog.model.text import format_count
+from lakelog.recovery.revert.correction import find_correction
+from lakelog.storage.lost_executors import repeat_if_lost
+
+LOGGER = logging.getLogger("lakelog")
+
+
+def load_files(
+    context: TopicContext,
+    source: str | Sequence[str],
+    files: FileOptions,
+    mapping: RowMapping,
+    *,
+    identity: str | InputIdentity,
+    chunk: int,
+    on_progress: Callable[[int, int], None],
+    problems: int,
+) -> Loaded:
+    """Write large ordered files in chunks. An interrupted load resumes and writes each record exactly once."""
+    captured = CapturedEnd(context.prepare_write(), cached=False)
+    now = context.clock()
+    if isinstance(identity, InputIdentity):
+        identity, files = _choose_order(context, identity, files)
+    _reject_correction(context, source, captured.end)
+    opener = build_opener(context, source, files, mapping)
+    gate = create_append_gate(context, whole=True, now=now)
+    options = AppendOptions(problems=problems, gate=gate)
+
+    def load_remaining_chunks(is_repeat: bool) -> Loaded:
+        current = capture_end(context.log, replace(options, epoch=captured.end.epoch), None) if is_repeat else captured
+        opened = opener()
+        with translate_mapping_errors(mapping), advise_on_renames(context.log, opened, mapping):
+            request, current = parse_and_evolve(context, opened, mapping, options, current, now)
+            request = flag_undone_deletes(context, request, current.end)
+            request = carry_columns(context, context.log, request, current.end, now)
+            context.cached_end = None
+            loaded = bulk.load(
+                context.log,
+                context.name,
+                request,
+                identity=identity,
+                chunk=chunk,
+                now=now,
+                on_progress=on_progress,
+                problems=problems,
+                gate=gate,
+            )
+        return replace(loaded, warnings={**request.warnings, **loaded.warnings})
+
+    loaded = repeat_if_lost(context.name, load_remaining_chunks)
+    if gate is not None and gate.verdict is not None and loaded.version is not None:
+        run = gate.record_verdict(loaded.version)
+        loaded = replace(loaded, run=run, warnings=loaded.warnings | gate.verdict.warnings())
+    LOGGER.info(
+        "%s: loaded %s in %s at %s",
+        context.name,
+        format_count(loaded.records, "record"),
+        format_count(loaded.chunks, "chunk"),
+        loaded.offsets,
+    )
+    return loaded
+
+
+def _reject_correction(context: TopicContext, source: str | Sequence[str], end: LogEnd) -> None:
+    """Raise `Refused` for a corrected file, whose chunks would undo the loads that came after the reverted one."""
+    if found := find_correction(context.log, end, list_paths(source), None):
+        raise Refused(
+            f"{context.name}: {found.paths[0]} was reverted, and a bulk load of it would undo the loads that came"
+            " after it.",
+            effect=NOTHING_WRITTEN,
+            fix="Append it in one batch, or rename it to load it as the newest.",
+            name="WOULD_OVERWRITE",
+        )
+
+
+def _choose_order(
+    context: TopicContext, identity: InputIdentity, files: FileOptions
+) -> tuple[InputIdentity, FileOptions]:
+    """Return the identity and the options of a load. A load that has begun must continue in the same file order."""
+    places = sorted({place for place, _, _ in identity.seen})
+    if files.order == "given" or sort_paths(places) == places:
+        return identity.in_order(files.order), files
+    if any(read_chunk_tokens(context.log, text) for text in (identity.text, identity.earlier) if text):
+        return identity, replace(files, order=BY_CHARACTER)
+    return replace(identity, text=f"numbered:{identity.text}", earlier=None), files

@@ -1,0 +1,1 @@
+"""The steps of cleaning and truncating a log. `lakelog.compaction` does the work on its tables."""

@@ -1,0 +1,1 @@
+"""SQL on a lake's topics, through Spark or DuckDB."""

@@ -1,0 +1,91 @@
+"""Revert loads wherever they are: in the log, or already removed by a restore. The result says how to undo that."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.operations.recovery import revert
+from lakelog.api.operations.recovery.recovery_advice import spell_restore
+from lakelog.errors import Conflict, InvalidRequest
+from lakelog.log.state import require_writable
+from lakelog.log.stored_rows import LedgerRow
+from lakelog.metadata.progress import read_progress
+from lakelog.model.hints import name_invocation
+from lakelog.model.loads import Load, Reverted
+from lakelog.model.results import Appended
+from lakelog.model.retry import Attempts
+from lakelog.recovery.restore.plan import UndoPoint
+from lakelog.recovery.revert import withdrawn_files
+from lakelog.snapshots import retention
+
+
+def revert_inputs(context: TopicContext, loads: Sequence[Any], *, dry_run: bool, reload: bool) -> Reverted:
+    """Revert the loads in the log, and then the files that a restore removed."""
+    for name, flag in (("dry_run", dry_run), ("reload", reload)):
+        if not isinstance(flag, bool):
+            raise InvalidRequest(f"{name} must be True or False, got {flag!r}.", effect="Nothing was changed.")
+    names = _parse_names(loads)
+    context.prepare_operation(dry_run=dry_run)
+    if not dry_run:
+        retention.renew_quiet_state(context.log)
+    # The latest table is read before the log, so that it is not ahead of it.
+    version = read_progress(context.log).version or 0
+    end = context.prepare_operation(dry_run=dry_run)
+    require_writable(context.log, end)
+    removed = withdrawn_files.choose(context.log, end, names)
+    result = Reverted(context.name, [], [], 0, end.epoch, dry_run=dry_run, repeated=True)
+    if in_log := [name for name in names if name not in removed]:
+        result = revert.revert_loads(context, in_log, dry_run=dry_run, reload=reload)
+    if reload:
+        # Their source loads them again anyway.
+        files = [item for items in removed.values() for item in items]
+        result = replace(_add_files(result, files), reloads=[*result.reloads, *(file.name for file in files)])
+    elif removed:
+        result = _revert_removed(context, list(removed), result)
+    if dry_run or result.repeated:
+        return result
+    return replace(result, undo=spell_restore(context.name, UndoPoint(version, end.version)))
+
+
+def _parse_names(loads: Sequence[Any]) -> list[str]:
+    names = []
+    for load in loads:
+        name = load.batch if isinstance(load, Appended) else load.id if isinstance(load, Load) else load
+        name = os.fspath(name) if isinstance(name, os.PathLike) else name
+        if not isinstance(name, str) or not name:
+            raise InvalidRequest(
+                f"{load!r} does not name a load.",
+                effect="Nothing was changed.",
+                fix="Give an id, a file name, a Load, or the result of an append that wrote records.",
+            )
+        names.append(name)
+    if not names:
+        raise InvalidRequest(
+            "No load was given.", effect="Nothing was changed.", fix="Give the id of a load, or the name of a file."
+        )
+    return names
+
+
+def _revert_removed(context: TopicContext, names: Sequence[str], result: Reverted) -> Reverted:
+    """Keep files that a restore removed out of later runs, and add them to the result."""
+    attempts = Attempts(context.name, "could not record the reverted files")
+    while attempts.start_next():
+        end = context.prepare_operation(dry_run=result.dry_run)
+        chosen = withdrawn_files.choose(context.log, end, names)
+        if len(chosen) < len(names):
+            raise Conflict(
+                f"{context.name}: {min({*names} - {*chosen})} was loaded or reverted by another process meanwhile.",
+                fix=f"Repeat {name_invocation()}.",
+            )
+        files = list({item.digest: item for items in chosen.values() for item in items}.values())
+        if result.dry_run or withdrawn_files.mark_reverted(context.log, end, files, now=context.clock()):
+            return replace(_add_files(result, files), epoch=max(result.epoch, end.epoch) + 1, repeated=False)
+
+
+def _add_files(result: Reverted, files: Sequence[LedgerRow]) -> Reverted:
+    loads = list(dict.fromkeys([*result.loads, *(file.batch for file in files)]))
+    return replace(result, loads=loads, files=[*result.files, *map(withdrawn_files.get_path, files)])

@@ -1,0 +1,1 @@
+"""Create, configure, copy, replace and delete topics."""

@@ -1,0 +1,248 @@
+"""Copy a topic to a new name, with other columns, types or partitions."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.lake_context import LakeContext
+from lakelog.api.binding.read_state import read_fresh_state
+from lakelog.api.operations import merge, publishing
+from lakelog.api.operations.topics.lifecycle import validate_partitions
+from lakelog.api.topic import Topic
+from lakelog.checks import redelivery, revivals
+from lakelog.errors import NOTHING_WRITTEN, GateFailed, InvalidConfig, InvalidRequest, Refused, extend_message
+from lakelog.log.loads import Appends
+from lakelog.maintenance import create
+from lakelog.maintenance.transfer import copy, reshape
+from lakelog.maintenance.transfer.reshape import Reshaping
+from lakelog.metadata.progress import read_progress
+from lakelog.metadata.tail import LogEnd
+from lakelog.model.arguments import validate_settings
+from lakelog.model.column_settings import rename_listed_columns
+from lakelog.model.config import TopicConfig, parse
+from lakelog.model.hints import command_hint
+from lakelog.model.mapping import RowMapping
+from lakelog.model.names import TableRef, check_topic_name
+from lakelog.model.ordering import OrderingRule
+from lakelog.model.text import format_count
+from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import warn
+from lakelog.publishing import target
+from lakelog.publishing.ownership import Predecessor
+from lakelog.publishing.publish import require_publishable
+from lakelog.quality import quarantine, suite_loader
+from lakelog.storage import frames, table_properties
+from lakelog.storage.lock import table_lock
+from lakelog.storage.table_properties import COMMENTS, IDENTITY, PREFIX
+
+# Set on the log of a copy, as JSON: a digest of the ``request``, and a digest of the old log's ``end`` at that time.
+COPIED = f"{PREFIX}topic.copied"
+
+
+def copy_topic(
+    context: LakeContext,
+    old_name: str,
+    name: str,
+    *,
+    select: str | Sequence[str] | None = None,
+    key: str | None = None,
+    value: str | None = None,
+    partitions: int | None = None,
+    config: Mapping[str, Any] | None = None,
+    take_published: bool = False,
+    reserved: TableRef | None = None,
+) -> Topic:
+    """Create the new log, merge it, register the topic, and move the published table. A repeat completes the steps.
+
+    ``reserved`` is a table that the caller will make the copy's published one. It may have the copy's name.
+    """
+    check_topic_name(name)
+    if partitions is not None:
+        validate_partitions(partitions)
+    reshaping = Reshaping(RowMapping.of(select), key, value)
+    changes = parse(validate_settings(config or {}))
+    old = context.open_registered(old_name)._context
+    old.prepare_write()
+    request = _compute_digest([old.uuid, reshaping.mapping.select, key, value, partitions, changes])
+    table = TableRef.of(context.root, name, "bronze")
+    audited = None
+    # If locks are available, a concurrent copy waits here, and then finds the log.
+    with table_lock(context.spark, table, creating=True):
+        stored = table_properties.read(context.spark, table) or {}
+        if IDENTITY not in stored:
+            if name in context.table.topics():
+                create.require_no_orphaned_data(context.spark, context.root, name)
+            create.require_names_available(context.spark, context.root, name, reserved)
+            audited = _audit_original(old) if take_published and _is_audited_table(old) else None
+            _create_log(
+                old, name, reshaping, partitions or old.partitions, changes, request, take_published=take_published
+            )
+        elif json.loads(stored.get(COPIED, "{}")).get("request") != request:
+            raise InvalidRequest(
+                f"The topic {name} already exists in {context.root}.",
+                effect=NOTHING_WRITTEN,
+                fix="Copy to another name, or delete it with"
+                f" {command_hint(f'delete_topic({name!r})', 'topic delete', name)}.",
+                name="TOPIC_ALREADY_EXISTS",
+            )
+    topic = context.open_topic(name)
+    if context.get_registered_uuid(name) != topic.uuid:
+        create.complete(topic.log, now=context.clock(), unmerged=True)
+        topic.merge()
+        context.table.register_topic(name, topic.uuid)
+    for warning in _list_warnings(old, topic._context):
+        warn(warning, subject=old_name)
+    if take_published:
+        version = _require_audited_rows(old, topic._context, audited)
+        publishing.take_over(topic._context, old, reshaping.trace_renames(old.log), version=version)
+    return topic
+
+
+def _is_audited_table(context: TopicContext) -> bool:
+    """Return whether a topic has a published table, and a suite that decides what reaches it."""
+    return target.locate(context.log) is not None and suite_loader.load_gate_suite(context.log, "table") is not None
+
+
+def _audit_original(old: TopicContext) -> str:
+    """Merge and audit the old topic, and describe the log end up to which its rows have passed."""
+    end = old.read_end()
+    merge.merge_all(old)
+    try:
+        publishing.require_audit(old)
+    except GateFailed as error:
+        extend_message(
+            error, after="A copy cannot take over the published table with these rows, so that is unchanged."
+        )
+        raise
+    return _describe_end(end)
+
+
+def _require_audited_rows(old: TopicContext, new: TopicContext, audited: str | None) -> int | None:
+    """Return the version of the copy that may be published. ``audited`` is the result of any `_audit_original`.
+
+    Raises:
+        GateFailed: The rows fail the copy's table suite or, if it has none, the old topic's.
+        Refused: Only the old topic has a suite, and the two topics differ by now (NOT_VALIDATED).
+    """
+    old.refresh()
+    if target.locate(old.log) is None:
+        return None
+    if suite_loader.load_gate_suite(new.log, "table") is not None or not _is_audited_table(old):
+        return publishing.require_audit(new)
+    version = read_progress(new.log).version
+    is_untouched = all("copy_of" in row.content for row in Appends(new.log).rows)
+    if not is_untouched or json.loads(new.properties[COPIED])["end"] != (audited or _audit_original(old)):
+        folder = old.config.text("quality.suites").rstrip("/")
+        raise Refused(
+            f"{new.name} has rows that the table suite of {old.name} has not audited, because one of them was written"
+            f" to after the copy. The published table is unchanged. Copy table.json to {folder}/{new.name}, adapt it"
+            " to the new columns, and repeat the copy.",
+            name="NOT_VALIDATED",
+        )
+    return version
+
+
+def _create_log(
+    old: TopicContext,
+    name: str,
+    reshaping: Reshaping,
+    partitions: int,
+    changes: Mapping[str, str],
+    request: str,
+    *,
+    take_published: bool,
+) -> None:
+    state = read_fresh_state(old)
+    if partitions != old.partitions and any(tail.state.mirror for tail in state.end.tails.values()):
+        raise InvalidRequest(
+            f"{old.name} mirrors a Kafka topic, so its copy must keep the {format_count(old.partitions, 'partition')}.",
+            effect=NOTHING_WRITTEN,
+            name="MIRROR_PARTITIONS",
+        )
+    stored = {**old.settings, **reshape.rename_ordering_columns(old.log, reshaping)}
+    stored |= rename_listed_columns(old.log, reshaping.trace_renames(old.log))
+    published = target.locate(old.log)
+    if published and published == target.resolve(old.spark, old.root, name, old.config.text(target.SETTING)):
+        # Two topics cannot publish to one table.
+        stored[target.SETTING] = "false"
+    stored |= changes
+    settings = TopicConfig(stored, old.lake_defaults())
+    settings.check()
+    target.require_separate(old.spark, old.root, name, settings.text(target.SETTING))
+    rule = OrderingRule.from_config(settings)
+    if replace(rule, columns=old.rule.columns) != old.rule:
+        raise InvalidConfig(
+            f"A copy keeps the ordering rule {old.rule} of {old.name}, but the settings change it.",
+            effect=NOTHING_WRITTEN,
+            fix="Copy the topic first, and then configure the new rule.",
+        )
+    marker = {"request": request, "end": _describe_end(state.end)}
+    properties = {PREFIX + setting: text for setting, text in stored.items()} | {COPIED: json.dumps(marker)}
+    properties |= {
+        item: text for item, text in old.properties.items() if item in (redelivery.TIED_DELETES, revivals.HAS_BARRIERS)
+    }
+    if comments := _carry_comments(old, reshaping):
+        properties[COMMENTS] = json.dumps(comments)
+
+    def validate(new: TopicLog) -> None:
+        if take_published and published:
+            require_publishable(new, published, Predecessor.of(old.log, reshaping.trace_renames(old.log)))
+        else:
+            require_publishable(new, target.locate(new))
+
+    copy.copy_log(
+        old.log,
+        state,
+        name,
+        reshaping,
+        partitions=partitions,
+        settings=settings,
+        properties=properties,
+        validate=validate,
+        now=old.clock(),
+    )
+
+
+def _carry_comments(old: TopicContext, reshaping: Reshaping) -> dict[str, str]:
+    """Return the old topic's comments under their new names, and those that the copy declares."""
+    renames = reshaping.trace_renames(old.log)
+    comments = {}
+    for path, comment in old.comments.items():
+        column, dot, inner = path.partition(".")
+        comments[renames.get(column, column) + dot + inner] = comment
+    return comments | frames.parse_comments(old.spark, key=reshaping.key, value=reshaping.value)
+
+
+def _list_warnings(old: TopicContext, new: TopicContext) -> list[str]:
+    """Describe what the old topic has and its copy lacks."""
+    found = []
+    if json.loads(new.properties[COPIED])["end"] != _describe_end(old.read_end()):
+        found.append(
+            f"its log has changed since it was copied, and {new.name} lacks those changes. Sources load theirs again."
+            f" For other writers, stop them, delete {new.name} and copy again."
+        )
+    if quarantine.exists(old.log) and (count := quarantine.read_rows(old.log).count()):
+        found.append(f"{format_count(count, 'quarantined record')} did not go to {new.name}. Only {old.name} has them.")
+    if lacking := [
+        f"{stage}.json"
+        for stage in ("append", "merge", "table")
+        if suite_loader.load_gate_suite(old.log, stage) and not suite_loader.load_gate_suite(new.log, stage)
+    ]:
+        folder = old.config.text("quality.suites").rstrip("/")
+        found.append(
+            f"its quality suites do not apply to {new.name}. Copy {', '.join(lacking)} to {folder}/{new.name}."
+        )
+    return found
+
+
+def _describe_end(end: LogEnd) -> str:
+    return _compute_digest([end.epoch, sorted(end.ends().items())])
+
+
+def _compute_digest(content: Any) -> str:
+    return hashlib.sha256(json.dumps(content, sort_keys=True).encode()).hexdigest()[:32]

@@ -1,0 +1,194 @@
+"""Create and update topics to match their declarations. Whatever a declaration omits is left as it is."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.lake_table import LakeTable
+from lakelog.api.operations.topics.configuration import require_publishable
+from lakelog.api.operations.topics.copying import COPIED
+from lakelog.api.operations.topics.inheritance import Inheritance, find_interrupted
+from lakelog.api.operations.topics.lifecycle import omit_setting_warnings, remove_remains
+from lakelog.errors import Invalid, InvalidConfig, LakelogError, Refused, extend_message
+from lakelog.ingest.inputs.fitting import keep_widened
+from lakelog.maintenance import configure
+from lakelog.metadata.progress import read_progress
+from lakelog.model import config
+from lakelog.model.declarations import CREATE, NONE, UPDATE, Applied, TopicChange, TopicDeclaration
+from lakelog.model.hints import cli_hint, copy_hint, rebuild_hint
+from lakelog.model.names import TableRef, check_topic_name
+from lakelog.model.ordering import OrderingRule
+from lakelog.model.records import format_ddl, list_flat_columns
+from lakelog.model.widening import add_fields, order_fields, plan_type_changes
+from lakelog.publishing import target
+from lakelog.snapshots import retention
+from lakelog.storage import frames
+
+if TYPE_CHECKING:
+    from lakelog.api.base_lake import BaseLake
+
+
+@dataclass(frozen=True)
+class _Plan:
+    """The report for one topic, and the part of its declaration that has to be written."""
+
+    change: TopicChange
+    pending: TopicDeclaration
+    comments: Mapping[str, str] = field(default_factory=dict)
+
+
+def apply_declarations(lake: BaseLake, declarations: Mapping[str, TopicDeclaration], *, dry_run: bool) -> Applied:
+    """Validate all declarations, then create or update the topics that differ. Safe to repeat.
+
+    Raises:
+        InvalidConfig: Some declarations cannot be applied. The error lists all of them, and nothing was written.
+    """
+    table = LakeTable(lake.spark, lake.root)
+    listed = [] if table.properties() is None else lake.topics()
+    existing = [name for name in declarations if name in listed and not find_interrupted(lake._context, name)]
+    defaults = table.defaults()
+    plans = []
+    errors = {}
+    for name, declared in declarations.items():
+        try:
+            plans.append((_plan_update if name in existing else _plan_creation)(lake, name, declared, defaults))
+        except (Invalid, Refused) as error:
+            errors[name] = str(error)
+    if errors:
+        reasons = " ".join(f"topics.{name}: {reason}" for name, reason in errors.items())
+        raise InvalidConfig(f"No topic was changed. {reasons}", topics=errors)
+    if not dry_run:
+        _execute(lake, [plan for plan in plans if plan.change.action != NONE])
+    return Applied(lake.root, dry_run, [plan.change for plan in plans])
+
+
+def check_creation(lake: BaseLake, name: str, declared: TopicDeclaration) -> None:
+    """Raise the error that would keep a declared topic from being created, once its name is free."""
+    _plan_creation(lake, name, declared, LakeTable(lake.spark, lake.root).defaults())
+    target.require_separate(lake.spark, lake.root, name, config.parse(declared.settings).get(target.SETTING, ""))
+
+
+def _plan_creation(lake: BaseLake, name: str, declared: TopicDeclaration, defaults: Mapping[str, str]) -> _Plan:
+    check_topic_name(name)
+    if declared.key is None or declared.value is None:
+        raise InvalidConfig("the topic does not exist. Declare its key and value to create it.")
+    stored = config.parse(declared.settings)
+    settings = config.TopicConfig(stored, defaults)
+    settings.check()
+    key = frames.parse_type(lake.spark, declared.key, what="key")
+    value = frames.parse_type(lake.spark, declared.value, what="value")
+    list_flat_columns(key, value)
+    OrderingRule.from_config(settings).version_type(value)
+    shape = {"key": key.simpleString(), "value": value.simpleString(), "partitions": str(declared.partitions or 1)}
+    changes = {item: {"from": None, "to": text} for item, text in (shape | stored).items()}
+    return _Plan(TopicChange(name, CREATE, changes, [], list(settings.warnings().values())), declared)
+
+
+def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults: Mapping[str, str]) -> _Plan:
+    context = TopicContext(lake.spark, lake.root, name, lake.clock, lambda: defaults)
+    log = context.log
+    stored = context.settings
+    settings = config.parse(declared.settings)
+    if declared.key is not None:
+        key = frames.parse_type(lake.spark, declared.key, what="key")
+        _require_unchanged(name, "key", log.types.key.simpleString(), key.simpleString())
+    _require_unchanged(name, "partitions", log.partitions, declared.partitions or log.partitions)
+    for setting in [setting for setting in settings if config.SETTINGS[setting].fixed]:
+        _require_unchanged(name, setting, log.config.text(setting), settings.pop(setting))
+    kept_table = _find_inherited_table(context, settings.get(target.SETTING, ""))
+    if kept_table is not None:
+        del settings[target.SETTING]
+    after, changed = config.apply_changes(stored, settings, defaults)
+    changes = {setting: {"from": stored.get(setting), "to": text} for setting, text in changed.items()}
+    kept = [f"{setting}={text}" for setting, text in stored.items() if setting not in declared.settings]
+
+    value = log.types.value
+    if declared.value is not None:
+        wanted = frames.parse_type(lake.spark, declared.value, what="value")
+        wanted = keep_widened(wanted, log.types.value, after.names(config.INFERRED))
+        value = add_fields(wanted, log.types.value)
+        list_flat_columns(log.types.key, value)
+        kept += [".".join(change.path) for change in plan_type_changes(wanted, value)]
+        if plan_type_changes(log.types.value, value):
+            value = order_fields(value, log.types.value)
+            changes["value"] = {"from": log.types.value.simpleString(), "to": value.simpleString()}
+
+    comments = frames.parse_comments(lake.spark, key=declared.key, value=declared.value)
+    for column, comment in comments.items():
+        if comment != log.comments.get(column):
+            changes[f"comment on {column}"] = {"from": log.comments.get(column), "to": comment}
+    if {"value", target.SETTING, target.TIME_SETTING}.intersection(changes):
+        require_publishable(log, after, value)
+
+    rule = OrderingRule.from_config(after)
+    notes = list(after.warnings().values())
+    rule.version_type(value)
+    if kept_table is not None:
+        kept.append(f"{target.SETTING}={stored[target.SETTING]}")
+        move = cli_hint("topic configure", name, f"{target.SETTING}=...")
+        notes.append(
+            f"{name} keeps publishing to {kept_table}, which it took over as a copy. Declare that as its"
+            f" {target.SETTING}, or move it with {move}."
+        )
+    if changed:
+        configure.validate_rule_change(log, rule)
+        retention.require_sufficient_retention(log, after, now=lake.clock())
+    if rule != log.rule and not (merged := read_progress(log)).empty and merged.rule != rule:
+        notes.append(f"Once the ordering rule is {rule}, merges fail until you run {rebuild_hint(name)}.")
+    pending = TopicDeclaration(value=format_ddl(value) if "value" in changes else None, settings=changed)
+    return _Plan(TopicChange(name, UPDATE if changes else NONE, changes, kept, notes), pending, comments)
+
+
+def _find_inherited_table(context: TopicContext, declared: str) -> TableRef | None:
+    """Return a copy's published table, if a declared value that depends on the topic's name would abandon it."""
+
+    def follows_name(setting: str) -> bool:
+        return setting == "true" or "{topic}" in setting
+
+    stored = context.settings.get(target.SETTING, "")
+    if COPIED not in context.properties or not follows_name(declared) or follows_name(stored):
+        return None
+    table, wanted = (target.resolve(context.spark, context.root, context.name, text) for text in (stored, declared))
+    return None if table is None or target.is_same(table, wanted) else table
+
+
+def _require_unchanged(topic: str, item: str, actual: object, declared: object) -> None:
+    if actual != declared:
+        option = {item: declared} if item in ("key", "partitions") else {"config": {item: declared}}
+        raise InvalidConfig(
+            f"{item} cannot change from {actual} to {declared}. Declare the current value, or copy the topic"
+            f" with {copy_hint(topic, **option)}."
+        )
+
+
+def _execute(lake: BaseLake, plans: list[_Plan]) -> None:
+    applied: list[str] = []
+    for plan in plans:
+        name = plan.change.topic
+        pending = plan.pending
+        try:
+            if plan.change.action == UPDATE:
+                topic = lake.topic(name)
+                topic.configure(pending.settings, value=pending.value)
+                configure.add_comments(topic.log, plan.comments)
+            else:
+                inherited = find_interrupted(lake._context, name) or Inheritance()
+                remove_remains(lake._context, name)
+                # The plan already reports these.
+                with omit_setting_warnings():
+                    lake.create_topic(
+                        name,
+                        key=pending.key,
+                        value=pending.value,
+                        partitions=pending.partitions or inherited.partitions,
+                        config=pending.settings,
+                    )
+        except LakelogError as error:
+            extend_message(
+                error, before=f"topics.{name}:", after=f"Topics applied before it: {', '.join(applied) or 'none'}."
+            )
+            raise
+        applied.append(name)

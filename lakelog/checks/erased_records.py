@@ -1,0 +1,238 @@
+"""The rule that keeps an erased key's old data out of every append from a source.
+
+A source's record of an erased key is *old*, and stays out of the log and the quarantine, in two cases:
+
+- It comes from input that was consumed before the erasure (`erased_inputs`), however that input has returned.
+- Its version is not newer than the erased version (`erased_versions`).
+
+Some input mixes consumed and new rows, such as a whole table. There, only a newer version shows that a record is new.
+If the erasure has no version, all of the key's records there stay out, with the warning `MAY_BE_NEW`. That includes a
+key that is live again: its source may still have the erased values, even with a higher version than the live row.
+
+Any other record, and any direct append, brings the key back with a warning. A source's later delete of the key is
+stored without the deleted row, which such a delete often carries.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from lakelog.checks.known_keys import read_known_keys
+from lakelog.errors import NOTHING_WRITTEN, Conflict
+from lakelog.ingest.request import Request
+from lakelog.ingest.staging.groups import is_file_problem
+from lakelog.ingest.staging.screening import renumber_rows
+from lakelog.latest.erasure import erased, erased_keys
+from lakelog.latest.erasure.erased import Erasure
+from lakelog.latest.erasure.erased_inputs import Consumed, SourceInput, reconstruct_limits
+from lakelog.latest.erasure.erased_versions import parse_version
+from lakelog.log.append_conditions import LOG_MOVED
+from lakelog.log.ledger import SourceToken
+from lakelog.metadata.tail import LogEnd
+from lakelog.model.config import LONG_MAX
+from lakelog.model.results.erasure import BROUGHT_BACK, DELETED_AGAIN, OLD_RECORDS
+from lakelog.model.spark_functions import F
+from lakelog.model.topic_log import TopicLog
+from lakelog.storage import commit_cache, frames, tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import Column, DataFrame, Row
+
+LIMIT_COLUMNS = (
+    "e_key STRING, e_src STRING, e_is_live BOOLEAN, e_first_new BIGINT, e_versions STRING, e_mixed BOOLEAN,"
+    " e_uncertain BOOLEAN"
+)
+MAY_BE_NEW = (
+    "Records that were left out as erased may be new: no version or position separates them from the erased values."
+    " If an erased key is in use again, its row may be outdated or missing. Send its current row or its delete again"
+    " in a new file, message or table version, or append it directly."
+)
+
+
+class _Limit(NamedTuple):
+    """What decides on the records of one erased key in one file or partition. The fields are `LIMIT_COLUMNS`.
+
+    Attributes:
+        first_new: The first ``line`` that had not been consumed.
+        versions: The JSON list of the versions that a record must exceed.
+        is_mixed: A record without a version is old.
+        is_uncertain: ``first_new`` is a precaution, and may also keep new records out.
+    """
+
+    digest: str
+    src: str
+    is_live: bool
+    first_new: int = 0
+    versions: str = "[]"
+    is_mixed: bool = False
+    is_uncertain: bool = False
+
+
+@dataclass(frozen=True)
+class ErasureRule:
+    """The erasures of a topic and its ancestors, as of the log end on which an append builds."""
+
+    log: TopicLog
+    end: LogEnd
+    properties: Mapping[str, str]
+    erasures: Sequence[Erasure]
+
+    @classmethod
+    def read(cls, log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> ErasureRule:
+        """Read the erasures. See `erased_keys.read_erasures` for the cost."""
+        return cls(log, end, properties, erased_keys.read_erasures(log, end, properties))
+
+    def require_current(self, current: LogEnd) -> None:
+        """Raise LOG_MOVED if keys were erased since the rule was read, so that the append starts again."""
+        if all(tail.state == self.end.tails[index].state for index, tail in current.tails.items()):
+            return
+        with commit_cache.read_afresh():
+            erasures = erased_keys.read_erasures(self.log, current, self.properties)
+        if erasures != self.erasures:
+            problem = f"{self.log.name}: keys were erased during the append."
+            raise Conflict(problem, effect=NOTHING_WRITTEN, fix="Try again.", name=LOG_MOVED)
+
+    def apply(self, request: Request, token: object, *, is_dump: bool = False) -> Request:
+        """Remove the old records from a source's request, and warn of the records that bring a key back.
+
+        With ``is_dump``, the request has a dump's differences. Their erased keys were brought back on purpose (see
+        `erased_keys`), so only a dump that was consumed before is old.
+
+        Cost: none without erasures. Otherwise a pass over the request's keys. Only if that finds an erased key, also
+        a second pass and a scan of the topic's keys.
+        """
+        source = _describe_source(request, token)
+        if not self.erasures or (is_dump and source is None):
+            return request
+        if not request.repeatable:
+            request = replace(request, rows=frames.checkpoint_lazily(request.rows))
+        with tables.translate_errors(self.log.name), tables.translate_input_errors():
+            found = self._find_erased_keys(request.rows)
+            if not found:
+                return request
+            limits = frames.create_local_frame(self.log.spark, LIMIT_COLUMNS, self._list_limits(found, source, is_dump))
+            same = F.expr(f"e_key = {self._digest_sql} AND e_src = coalesce(src, '')")
+            rows = frames.checkpoint_lazily(request.rows).join(F.broadcast(limits), same, "left")
+            is_old = self._select_is_old()
+            is_stored = ~is_old & F.expr("NOT e_is_live AND problem IS NULL")
+            counts = frames.sum_columns(
+                rows,
+                old=is_old.cast("int"),
+                uncertain=(is_old & F.col("e_uncertain")).cast("int"),
+                back=(is_stored & ~_select_is_delete()).cast("int"),
+                deletes=(is_stored & _select_is_delete()).cast("int"),
+            )
+        warnings = {
+            OLD_RECORDS: counts["old"],
+            MAY_BE_NEW: counts["uncertain"],
+            BROUGHT_BACK: counts["back"],
+            DELETED_AGAIN: counts["deletes"] if source else 0,
+        }
+        request = replace(
+            request, warnings={**request.warnings, **{text: count for text, count in warnings.items() if count}}
+        )
+        if source is None:
+            return request
+        kept = renumber_rows(self._empty_deletes(rows.filter(~is_old)).select(*request.rows.columns))
+        return replace(request, rows=kept, repeatable=False)
+
+    @property
+    def _digest_sql(self) -> str:
+        return erased.build_key_digest_sql(self.log.uuid, self.log.types.key)
+
+    def _find_erased_keys(self, rows: DataFrame) -> list[Row]:
+        """Return each erased key's digest (``own``) in each ``src``, with the ``digests`` under which it was erased."""
+        candidates = ", ".join(erased_keys.build_digests_sql(self.log, self.erasures).values())
+        keys = rows.selectExpr("src", "key", f"explode(array({candidates})) AS digest")
+        found = self._filter_digests(keys, {erasure.digest for erasure in self.erasures})
+        groups = found.groupBy(F.expr(f"{self._digest_sql} AS own"), F.expr("coalesce(src, '') AS src"))
+        return groups.agg(F.collect_set("digest").alias("digests")).collect()
+
+    def _filter_digests(self, rows: DataFrame, digests: Collection[str]) -> DataFrame:
+        listed = frames.create_local_frame(self.log.spark, "digest STRING", [(digest,) for digest in digests])
+        return rows.join(F.broadcast(listed), "digest", "left_semi")
+
+    def _find_live(self, digests: Collection[str]) -> set[str]:
+        known = read_known_keys(self.log)
+        if known is None:
+            return set()
+        live = known.filter("NOT tombstone").selectExpr(f"{self._digest_sql} AS digest")
+        return {row["digest"] for row in self._filter_digests(live, digests).collect()}
+
+    def _list_limits(self, found: Sequence[Row], source: SourceInput | None, is_dump: bool) -> list[_Limit]:
+        """Return the limits for the result of `_find_erased_keys`."""
+        log = self.log
+        live = self._find_live({row["own"] for row in found})
+        if source is None:
+            return [_Limit(row["own"], row["src"], row["own"] in live) for row in found]
+        notes = erased.read_notes(log, erased.LIMITS, erased_keys.list_lineage(log, self.properties))
+        consumed = Consumed([*notes, *reconstruct_limits(log, self.end, self.erasures, notes)])
+        # Versions under another ordering rule do not compare.
+        comparable = {note.id: note.content for note in notes if note.content.get("rule") == str(log.rule)}
+
+        def get_version(erasure: Erasure, kind: str) -> Any:
+            return comparable.get(erasure.id, {}).get(kind, {}).get(erasure.digest)
+
+        by_digest: dict[str, list[Erasure]] = {}
+        for erasure in self.erasures:
+            by_digest.setdefault(erasure.digest, []).append(erasure)
+        limits = []
+        for own, src, digests in found:
+            # A copy from before an ancestor's erasure still has the key, and must go on following its source.
+            erasures = [item for digest in digests if digest == own or own not in live for item in by_digest[digest]]
+            if not erasures:
+                continue
+            first_new = max(source.find_first_new_line(src, consumed, item.id) for item in erasures)
+            compared = [] if is_dump else erasures
+            last = [get_version(item, "versions") for item in compared]
+            seen = [
+                get_version(item, "seen") or get_version(item, "versions")
+                for item in compared
+                if source.may_repeat(src, consumed, item.id)
+            ]
+            is_uncertain = any(consumed.is_estimate(item.id) for item in erasures)
+            if not all(seen) and first_new < LONG_MAX:
+                first_new = LONG_MAX
+                is_uncertain = True
+            versions = json.dumps(list(filter(None, [*last, *seen])))
+            limits.append(
+                _Limit(own, src, own in live, first_new, versions, is_mixed=bool(seen), is_uncertain=is_uncertain)
+            )
+        return limits
+
+    def _select_is_old(self) -> Column:
+        version = self.log.rule.version()
+        erased_versions = F.from_json("e_versions", "array<array<string>>")
+        is_not_newer = F.exists(erased_versions, lambda texts: version <= parse_version(self.log, texts))
+        is_not_newer |= F.col("e_mixed") & version.isNull()
+        # A key that was appended again with a low version can still be deleted.
+        is_not_newer &= ~(F.col("e_is_live") & _select_is_delete())
+        is_old = F.expr("coalesce(line, 0) < e_first_new") | is_not_newer
+        return is_old.eqNullSafe(True) & ~is_file_problem().eqNullSafe(True)
+
+    def _empty_deletes(self, rows: DataFrame) -> DataFrame:
+        """Leave only the ordering columns in the deletes of erased keys, unless quality rules read deleted values."""
+        log = self.log
+        if log.config.text("quality.suites") and log.config.text("quality.deletes") != "exempt":
+            return rows
+        value = F.col("value")
+        fields = {
+            field.name: value[field.name] if field.name in log.rule.columns else F.lit(None).cast(field.dataType)
+            for field in getattr(rows.schema["value"].dataType, "fields", ())
+        }
+        emptied = F.struct(*[cell.alias(name) for name, cell in fields.items()]) if log.rule.columns else F.lit(None)
+        is_emptied = F.expr("NOT e_is_live AND tombstone AND value IS NOT NULL")
+        return rows.withColumn("value", F.when(is_emptied, emptied).otherwise(value))
+
+
+def _select_is_delete() -> Column:
+    return F.expr("tombstone OR value IS NULL")
+
+
+def _describe_source(request: Request, token: object) -> SourceInput | None:
+    if isinstance(token, SourceToken):
+        return SourceInput(token.source, token)
+    return None if request.mirrored is None else SourceInput(request.mirrored.source)

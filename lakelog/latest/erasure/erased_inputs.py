@@ -1,0 +1,242 @@
+"""What a topic had consumed when a key was erased, so that the same input cannot bring the key back.
+
+Each input is a *name* with the position up to which it was read: a Kafka partition has an offset, a Delta table has a
+version, and a file is read whole. A file is known by its content, even if it was renamed or compressed, and by its
+path, even if it was edited. Names are stored as short digests. Positions only grow, so each erasure stores only the
+positions that have advanced since the erasure before it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import Any, NamedTuple
+
+from lakelog.ingest.sharing import FileIndex
+from lakelog.latest.erasure import erased
+from lakelog.latest.erasure.erased import Erasure, Note
+from lakelog.log import ledger
+from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.log.stored_rows import select_entries
+from lakelog.log.tokens import read_token_rows
+from lakelog.metadata.tail import LogEnd, read_log_end
+from lakelog.model.config import LONG_MAX
+from lakelog.model.names import parse_table_version
+from lakelog.model.topic_log import TopicLog
+
+Positions = dict[str, int]
+# The name of the ledger entry for a read of a whole Delta table.
+WHOLE_TABLE = "-1"
+
+
+def _name(*parts: object) -> str:
+    return hashlib.sha256("\n".join(map(str, parts)).encode()).hexdigest()[:16]
+
+
+def _name_content(entry: LedgerEntry) -> list[str]:
+    return [_name(entry.content), *([_name(entry.unpacked.digest)] if entry.unpacked else [])]
+
+
+def list_positions(source: str, entry: LedgerEntry) -> Positions:
+    """Return what a ledger entry has consumed. A database or a streaming query has no position that it reads twice."""
+    state = entry.more
+    if not state:
+        return dict.fromkeys([_name(source, entry.name), *_name_content(entry)], 1)
+    if "offsets" in state:  # a table in a database's change stream
+        return {_name(source, f"{topic}-{partition}"): end for topic, partition, end in state["offsets"]}
+    if isinstance(state.get("to"), int):  # a Delta table, by its id
+        return {_name(entry.content): state["to"] + 1}
+    return list_offsets(source, state.get("to", {}))
+
+
+def list_offsets(source: str | None, ends: Mapping[Any, int]) -> Positions:
+    """Return the positions of a Kafka source's partitions."""
+    return {_name(source, partition): end for partition, end in ends.items()} if source else {}
+
+
+def combine_positions(parts: Iterable[Mapping[str, int]]) -> Positions:
+    """Return the highest position of each input."""
+    highest: Positions = {}
+    for part in parts:
+        for name, position in part.items():
+            highest[name] = max(position, highest.get(name, 0))
+    return highest
+
+
+class Load(NamedTuple):
+    """A ledger entry with its source."""
+
+    source: str
+    entry: LedgerEntry
+
+    @property
+    def positions(self) -> Positions:
+        """The positions after the load."""
+        return list_positions(self.source, self.entry)
+
+    @property
+    def starts(self) -> Positions:
+        """The positions before a load from Kafka or Delta, whose entry is named after them. Otherwise empty."""
+        name = self.entry.name
+        end = (self.entry.more or {}).get("to")
+        if end is None:
+            return {}
+        if isinstance(end, int):
+            return {_name(self.entry.content): int(name) + 1}
+        pairs = [pair.split(":") for pair in name.split(",") if ":" in pair]
+        return list_offsets(self.source, {partition: int(offset) for partition, offset in pairs})
+
+
+def _read_loads(log: TopicLog) -> list[Load]:
+    """Read what the ledger has consumed, including the input that was reverted or that a restore removed."""
+    return [Load(row.source, ledger.to_entry(row)) for row in select_entries(read_token_rows(log, "TRUE"))]
+
+
+def read_positions(log: TopicLog, end: LogEnd) -> Positions:
+    """Return everything that the topic has consumed. A mirror has its position in the log end."""
+    mirrored = list_offsets(end.tails[0].state.mirror, end.ends())
+    return combine_positions([mirrored, *(load.positions for load in _read_loads(log))])
+
+
+def reconstruct_positions(loads: Iterable[Load], times: Iterable[int]) -> Iterator[tuple[Positions, bool]]:
+    """Yield, for each of some ascending times, the positions that have advanced and whether they are an estimate.
+
+    Maintenance may have trimmed the entries around a time. The source's next entry then starts beyond the known
+    position. The whole gap counts as consumed, because any part of it may hold erased values.
+    """
+    later = sorted(loads, key=lambda load: (load.entry.taken_ms, sum(load.starts.values())), reverse=True)
+    known: Positions = {}
+    for time in times:
+        parts = []
+        while later and later[-1].entry.taken_ms <= time:
+            parts.append(later.pop().positions)
+        known = combine_positions([known, *parts])
+        next_loads = {load.source: load for load in later}
+        starts = combine_positions(load.starts for load in next_loads.values())
+        gaps = {name: start for name, start in starts.items() if start > known.get(name, 0)}
+        yield combine_positions([*parts, gaps]), bool(gaps)
+
+
+def reconstruct_limits(log: TopicLog, end: LogEnd, erasures: Sequence[Erasure], known: Sequence[Note]) -> list[Note]:
+    """Build the missing `erased.LIMITS` of erasures by earlier releases, from the times in the ledger.
+
+    A copy inherits the ledger with its times, so this also works for an ancestor's erasures. The notes belong to
+    this topic, because the ancestor may have consumed other input since the copy.
+    """
+    noted = {note.id for note in known}
+    missing = {item.id: item for item in erasures if item.id not in noted}.values()
+    if not missing:
+        return []
+    found = reconstruct_positions(_read_loads(log), [erasure.at for erasure in missing])
+    notes: list[Note] = []
+    for erasure, (positions, is_estimate) in zip(missing, found, strict=True):
+        # An ancestor's log offsets need not be Kafka offsets.
+        mirror = end.tails[0].state.mirror if erasure.uuid == log.uuid else None
+        content = {
+            "number": len(notes) - len(missing),
+            "positions": combine_positions([positions, list_offsets(mirror, erasure.ends)]),
+            "is_estimate": is_estimate,
+        }
+        notes.append(Note(log.uuid, erased.LIMITS, erasure.id, content, erasure.at))
+    return notes
+
+
+def save_reconstructed_limits(log: TopicLog, end: LogEnd, uuids: Sequence[str] = ()) -> None:
+    """Store the result of `reconstruct_limits`, before the ledger is trimmed or deleted.
+
+    ``uuids`` are the topics whose erasures to cover, by default only this topic.
+    """
+    erasures = erased.read_erasures(log.spark, log.root, *(uuids or [log.uuid]))
+    known = erased.read_notes(log, erased.LIMITS, uuids)
+    erased.add(log.spark, log.root, reconstruct_limits(log, end, erasures, known))
+
+
+def has_unrecorded_limits(log: TopicLog, uuids: Sequence[str]) -> bool:
+    """Return whether one of these topics has an erasure by an earlier release, which did not record its limits."""
+    recorded = {note.id for note in erased.read_notes(log, erased.LIMITS, uuids) if note.content["number"] >= 0}
+    return any(erasure.id not in recorded for erasure in erased.read_erasures(log.spark, log.root, *uuids))
+
+
+def settle_reload(log: TopicLog, uuids: Sequence[str]) -> None:
+    """Give the erasures that were made while a replaced topic reloaded the positions at which the reload ended."""
+    waiting = [note for note in erased.read_notes(log, erased.LIMITS, uuids) if note.content.get("is_reloading")]
+    if waiting:
+        settled = {"positions": read_positions(log, read_log_end(log)), "is_reloading": False}
+        erased.update(log, [replace(note, content={**note.content, **settled}) for note in waiting])
+
+
+class Consumed:
+    """The positions at each erasure of a topic and its ancestors."""
+
+    def __init__(self, limits: Iterable[Note]) -> None:
+        # Reconstructed notes come first, by time: their negative numbers compare only within one reconstruction.
+        self._limits = sorted(
+            limits, key=lambda note: (max(note.content["number"], -1), note.at, note.content["number"])
+        )
+        self._ranks = {note.id: rank for rank, note in enumerate(self._limits)}
+
+    def is_estimate(self, erasure: str) -> bool:
+        """Return whether the positions of an erasure may include input that was read after it."""
+        return erasure in self._ranks and bool(self._limits[self._ranks[erasure]].content.get("is_estimate"))
+
+    def find_position(self, erasure: str, names: Sequence[str]) -> int:
+        """Return how far an input, which has several names, was read before an erasure. 0 if it was not read."""
+        if erasure not in self._ranks:
+            return 0
+        earlier = self._limits[: self._ranks[erasure] + 1]
+        # The ledger of the replaced topic is gone, so all that is reloaded counts as consumed.
+        if earlier[-1].content.get("is_reloading"):
+            return LONG_MAX
+        return max((note.content["positions"].get(name, 0) for note in earlier for name in names), default=0)
+
+
+@dataclass(frozen=True)
+class SourceInput:
+    """The input of one append from a source. A mirror has no ``token``."""
+
+    source: str
+    token: SourceToken | None = None
+
+    @cached_property
+    def _files(self) -> FileIndex:
+        return FileIndex(self.token.paths if self.token else ())
+
+    def find_first_new_line(self, src: str, consumed: Consumed, erasure: str) -> int:
+        """Return the ``line`` from which the records of a request's ``src`` had not been consumed before an erasure."""
+        entries = self.token.entries if self.token else ()
+        state = (entries[0].more or {}) if entries else {}
+        if self.token is not None and not state:
+            files = self._find_files(self.token, src)
+            names = [name for file in files for name in _name_content(file)]
+            if self.token.compared == ledger.CORRECTION and not self.token.repeats_file:
+                names += [_name(self.source, file.name) for file in files]
+            return LONG_MAX if consumed.find_position(erasure, names) else 0
+        if isinstance(state.get("to"), int):
+            named = parse_table_version(src)
+            version = state["to"] if named is None else named
+            return LONG_MAX if version < consumed.find_position(erasure, [_name(entries[0].content)]) else 0
+        partition = src if "offsets" in state else src.rpartition("-")[2]
+        return consumed.find_position(erasure, [_name(self.source, partition)])
+
+    def may_repeat(self, src: str, consumed: Consumed, erasure: str) -> bool:
+        """Return whether a ``src`` may mix rows from before an erasure with new rows, in unknown places.
+
+        That holds for a whole table, for a file that has grown, and for a known path whose ledger entry was removed
+        by a restore or a replacement. The next file under a reused name is simply new.
+        """
+        token = self.token
+        if token is None or not token.entries:
+            return False
+        if token.entries[0].more:
+            return token.entries[0].name == WHOLE_TABLE
+        files = [file for file in self._find_files(token, src) if token.repeats_file or not file.revision]
+        return bool(consumed.find_position(erasure, [_name(self.source, file.name) for file in files]))
+
+    def _find_files(self, token: SourceToken, src: str) -> Sequence[LedgerEntry]:
+        """Return the file of a ``src``, or all parts of a dump."""
+        path = self._files.find(src)
+        if path is None or len(token.paths) != len(token.entries):
+            return token.entries
+        return [token.entries[token.paths.index(path)]]

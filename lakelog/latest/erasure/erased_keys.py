@@ -1,0 +1,124 @@
+"""Keep erased keys out of dumps, full reads and comparisons, whose source may still have them.
+
+Those inputs repeat old rows as new records, which `erased` would accept. So they leave out each key that was erased and
+is not live. An append brings the key back on purpose, and they then update it like any other.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from lakelog.ingest.columns import fold_name, is_struct
+from lakelog.latest.erasure import erased
+from lakelog.latest.erasure.erased import Erasure
+from lakelog.metadata.tail import LogEnd
+from lakelog.model.names import quote_identifier, quote_literal
+from lakelog.model.spark_functions import F
+from lakelog.model.text import format_count
+from lakelog.model.topic_log import TopicLog
+from lakelog.storage import table_properties
+from lakelog.storage.table_properties import PREFIX
+
+if TYPE_CHECKING:
+    from pyspark.sql import Column
+
+# The ids of the topics that this one was made from or has replaced, separated by spaces. Their erasures apply.
+ANCESTORS = f"{PREFIX}topic.ancestors"
+# By ancestor, the current name of each of its key columns, as JSON. Set only once a copy has renamed a key column.
+RENAMED_KEYS = f"{PREFIX}topic.ancestors.keys"
+ADVICE = "Remove such keys from the source. To load one again, append a record for it."
+LEFT_OUT = f"Rows were left out because their keys have been erased. {ADVICE}"
+
+
+def describe_erased(count: int) -> str:
+    """Return the warning, to follow a topic's name, about the keys that a read of its table has left out."""
+    return f"lacks {format_count(count, 'erased key')} that its table still has. {ADVICE}"
+
+
+def build_ancestry(
+    parent: str, properties: Mapping[str, str], renames: Mapping[str, str] | None = None
+) -> dict[str, str]:
+    """Return the properties of a topic that is made from the topic with this id and these properties.
+
+    ``renames`` has the new names of the parent's key columns, if they change.
+    """
+    ancestors = [parent, *properties.get(ANCESTORS, "").split()]
+    renamed = json.loads(properties.get(RENAMED_KEYS, "{}"))
+    if renames:
+        for uuid in ancestors:
+            earlier = {old: renames.get(name, name) for old, name in renamed.get(uuid, {}).items()}
+            renamed[uuid] = {**renames, **earlier}
+    return {ANCESTORS: " ".join(ancestors), **({RENAMED_KEYS: json.dumps(renamed)} if renamed else {})}
+
+
+def list_lineage(log: TopicLog, properties: Mapping[str, str]) -> list[str]:
+    """Return the ids of a topic and of its ancestors."""
+    return [log.uuid, *properties.get(ANCESTORS, "").split()]
+
+
+def count_erased(log: TopicLog, properties: Mapping[str, str]) -> int:
+    """Count the keys that were erased in a topic and in each of its ancestors."""
+    return len({item.digest for item in erased.read_erasures(log.spark, log.root, *list_lineage(log, properties))})
+
+
+def read_erasures(log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> list[Erasure]:
+    """Return the erased keys of a topic and of its ancestors.
+
+    Cost: at most one metadata query, and none in a lake without erasures.
+    """
+    # An erasure adds state rows to every partition.
+    if ANCESTORS not in properties and all(tail.state.sequence == 1 for tail in end.tails.values()):
+        return []
+    return erased.read_erasures(log.spark, log.root, *list_lineage(log, properties))
+
+
+def build_digests_sql(log: TopicLog, erasures: Sequence[Erasure], key: str = "key") -> dict[str, str]:
+    """Build the digest that ``key`` has in each topic that made one of the erasures.
+
+    An ancestor's key may have other types. If it has the same columns, renamed or not, the key is converted back.
+    """
+    from pyspark.sql.types import StructField
+
+    digests = {uuid: erased.build_key_digest_sql(uuid, log.types.key, key) for uuid in {item.uuid for item in erasures}}
+    ancestors = sorted(digests.keys() - {log.uuid})
+    for note in erased.read_notes(log, erased.REQUEST, ancestors) if ancestors else ():
+        stored = {"name": "key", "type": note.content["key_type"], "nullable": True, "metadata": {}}
+        old_type = StructField.fromJson(stored).dataType
+        if old_type == log.types.key:
+            continue
+        renamed = json.loads((table_properties.read(log.spark, log.table) or {}).get(RENAMED_KEYS, "{}"))
+        if converted := _convert_key_sql(key, log.types.key, old_type, renamed.get(note.uuid, {})):
+            digests[note.uuid] = erased.build_key_digest_sql(note.uuid, old_type, converted)
+    return dict(sorted(digests.items()))
+
+
+def _convert_key_sql(key: str, current: Any, old: Any, renames: Mapping[str, str]) -> str | None:
+    """Build the SQL that converts a key to an earlier type. Return None if the types have different fields."""
+    if not is_struct(current) and not is_struct(old):
+        # Any type converts to text and back without an analysis error.
+        return key if current == old else f"try_cast(CAST({key} AS STRING) AS {old.simpleString()})"
+    fields = {fold_name(field.name): field for field in getattr(current, "fields", ())}
+    if fields.keys() != {fold_name(renames.get(name, name)) for name in getattr(old, "names", ())}:
+        return None
+    members = []
+    for wanted in old.fields:
+        field = fields[fold_name(renames.get(wanted.name, wanted.name))]
+        converted = _convert_key_sql(f"{key}.{quote_identifier(field.name)}", field.dataType, wanted.dataType, {})
+        if converted is None:
+            return None
+        members.append(f"{quote_literal(wanted.name)}, {converted}")
+    return f"named_struct({', '.join(members)})"
+
+
+def select_is_erased(log: TopicLog, end: LogEnd, properties: Mapping[str, str], key: str = "key") -> Column | None:
+    """Build the condition that ``key`` has been erased. Return None if no key has. See `read_erasures` for the cost."""
+    erasures = read_erasures(log, end, properties)
+    if not erasures:
+        return None
+    conditions = [
+        erased.build_is_listed_sql(digest, {item.digest for item in erasures if item.uuid == uuid})
+        for uuid, digest in build_digests_sql(log, erasures, key).items()
+    ]
+    return F.expr(" OR ".join(conditions))

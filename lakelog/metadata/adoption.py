@@ -1,0 +1,47 @@
+"""Whether an adopted topic has taken its sources over from the old job. See `sources.adoption`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field, fields
+
+from lakelog.model.retry import retry_on_conflict
+from lakelog.model.topic_log import TopicLog
+from lakelog.storage import table_properties
+
+TAKEOVER = f"{table_properties.PREFIX}topic.takeover"
+# The table that ``adopt --from`` started the topic from. While the topic publishes elsewhere, it is a trial.
+ADOPTED_TABLE = f"{table_properties.PREFIX}topic.adopted.table"
+
+
+@dataclass(frozen=True)
+class Takeover:
+    """The property `TAKEOVER` of the log.
+
+    Attributes:
+        table_version: The version of the table whose rows were adopted.
+        required: The value columns that were NOT NULL in that table.
+        epoch: The log's epoch in which the sources last got their positions.
+        sources: The ledger keys of the topic's first sources. Sources that are added later load like any other.
+        unsampled: The keys of the sources that were empty, so that their columns are still unknown.
+    """
+
+    table_version: int
+    required: list[str]
+    epoch: int | None = None
+    sources: list[str] = field(default_factory=list)
+    unsampled: list[str] = field(default_factory=list)
+
+    @classmethod
+    def parse(cls, properties: Mapping[str, str]) -> Takeover | None:
+        """Return the state in a log's properties, or None if the topic has not adopted a table."""
+        if TAKEOVER not in properties:
+            return None
+        stored = json.loads(properties[TAKEOVER])
+        return cls(**{item.name: stored[item.name] for item in fields(cls)})
+
+    def store(self, log: TopicLog) -> None:
+        """Commit the state."""
+        changes = {TAKEOVER: json.dumps(asdict(self))}
+        retry_on_conflict(log.table, lambda: table_properties.change(log.spark, log.table, changes))

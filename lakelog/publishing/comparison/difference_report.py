@@ -1,0 +1,152 @@
+"""Count the differences between a topic and another table, and explain examples from the log."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+from lakelog.latest.erasure.erased_keys import describe_erased
+from lakelog.model.loads import find_origin
+from lakelog.model.names import format_json_key, quote_identifier
+from lakelog.model.results.databases import CAUSES, ERASED, MISTAKE, NOT_LOADED, PENDING, UNEXPLAINED, ComparedWithTable
+from lakelog.model.spark_functions import F
+from lakelog.model.topic_log import TopicLog
+from lakelog.publishing.comparison.differences import Differences
+from lakelog.storage import tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, Row
+
+EXAMPLES_PER_CAUSE = 5
+SHOWN_COLUMNS = 3
+SHOWN_CHARACTERS = 60
+
+
+def report_differences(log: TopicLog, differences: Differences, warnings: Sequence[str] = ()) -> ComparedWithTable:
+    """Count the differences by kind, cause and column, with examples of each cause. Cost: up to three Spark queries."""
+    rows = differences.rows
+    causes = Counter[str]()
+    kinds = Counter[str]()
+    columns: dict[str, int] = {}
+    examples: list[Row] = []
+    with tables.translate_errors(log.name):
+        for cause, kind, count in rows.groupBy("cause", "difference").count().collect():
+            causes[cause] += count
+            if cause in (MISTAKE, UNEXPLAINED):
+                kinds[kind] += count
+        if kinds["different"]:
+            names = rows.filter(F.col("cause").isin(MISTAKE, UNEXPLAINED)).selectExpr("explode(columns) AS name")
+            columns = {row["name"]: row["count"] for row in names.groupBy("name").count().collect()}
+        if causes:
+            examples = _collect_examples(rows.filter(F.col("cause") != ERASED))
+    return ComparedWithTable(
+        topic=log.name,
+        source=str(differences.table),
+        rows=differences.table_rows,
+        missing=kinds["missing"],
+        extra=kinds["extra"],
+        different=kinds["different"],
+        in_flight=causes[PENDING] + causes[NOT_LOADED],
+        examples=[_describe(log, differences, row) for row in examples],
+        skipped_columns=differences.skipped_columns,
+        warnings=[f"It {describe_erased(causes[ERASED])}", *warnings] if causes[ERASED] else list(warnings),
+        erased=causes[ERASED],
+        mistakes=causes[MISTAKE],
+        unexplained=causes[UNEXPLAINED],
+        pending=causes[PENDING],
+        not_loaded=causes[NOT_LOADED],
+        columns=dict(sorted(columns.items(), key=lambda item: (-item[1], item[0]))),
+    )
+
+
+def _collect_examples(rows: DataFrame) -> list[Row]:
+    """Collect the first keys of each cause, taking turns between the kinds of difference. Values become text."""
+    compared: Any = rows.schema["theirs"].dataType
+
+    def build_texts_sql(side: str) -> str:
+        names = map(quote_identifier, compared.names)
+        return f"struct({', '.join(f'left(string({side}.{name}), {SHOWN_CHARACTERS}) AS {name}' for name in names)})"
+
+    ranked = rows.withColumn("place", F.expr("row_number() OVER (PARTITION BY cause, difference ORDER BY key)"))
+    first = ranked.filter(F.col("place") <= EXAMPLES_PER_CAUSE).selectExpr(
+        "to_json(struct(key)) AS key",
+        "cause",
+        "place",
+        "difference",
+        "columns",
+        "copies",
+        "ours.partition",
+        "ours.offset",
+        "ours.tombstone",
+        "string(ours.version) AS version",
+        "shown.offset AS shown_offset",
+        "shown.is_live AS shown_is_live",
+        "string(coalesce(shown.version, their_version)) AS shown_version",
+        f"{build_texts_sql('ours.compared')} AS our_texts",
+        f"{build_texts_sql('theirs')} AS their_texts",
+    )
+    found = sorted(first.collect(), key=lambda row: (row["place"], row["difference"]))
+    return [row for cause in CAUSES for row in [row for row in found if row["cause"] == cause][:EXAMPLES_PER_CAUSE]]
+
+
+def _describe(log: TopicLog, differences: Differences, row: Row) -> dict[str, Any]:
+    load, file = find_origin(differences.appends.rows, row["partition"], row["offset"])
+    ours = "not in the log"
+    if row["offset"] is not None:
+        ours = f"{'deleted' if row['tombstone'] else 'written'} at {_name_record(log, row['version'], row['offset'])}"
+    return {
+        "key": format_json_key(row["key"]),
+        "difference": row["difference"],
+        "columns": list(row["columns"]),
+        "cause": row["cause"],
+        "explanation": f"{ours}; the other table {_describe_theirs(log, row)}{_list_values(log, row)}",
+        "load": load,
+        "file": file,
+    }
+
+
+def _describe_theirs(log: TopicLog, row: Row) -> str:
+    """Say what the other table has for a key, as the rest of a sentence."""
+    if row["copies"] > 1:
+        return f"has {row['copies']:,} rows for the key"
+    if row["cause"] in (UNEXPLAINED, NOT_LOADED):
+        if not row["copies"]:
+            return "has no row, and the log has no delete"
+        return "has a row" if row["offset"] is None else "has values that no record in the log has"
+    if not row["copies"] and row["cause"] == PENDING:
+        return "has no row yet"
+    if not row["copies"] and row["shown_offset"] is None:
+        return "has no row"
+    shown = _name_record(log, row["shown_version"], row["shown_offset"])
+    is_late = row["cause"] == MISTAKE and (row["shown_offset"] or 0) > row["offset"]
+    if not row["copies"]:
+        return f"applied the late delete at {shown}" if is_late else f"has had no row since the delete at {shown}"
+    if row["shown_is_live"] is False:
+        return f"stored the delete at {shown} as a row"
+    return f"has the late {shown}" if is_late else f"still has {shown}"
+
+
+def _name_record(log: TopicLog, version: str | None, offset: int | None) -> str:
+    """Name a record by its ordering value, such as ``rev 7``, or else by its offset."""
+    if version is None:
+        return f"offset {offset}"
+    return f"{', '.join(log.rule.columns) or 'version'} {version}"
+
+
+def _list_values(log: TopicLog, row: Row) -> str:
+    """Show the first values that differ. An explained difference has named its ordering values already."""
+    is_explained = row["cause"] in (MISTAKE, PENDING)
+    names = [name for name in row["columns"] if not is_explained or name not in log.rule.columns]
+    values = [
+        f"{name} is {_format_text(row['their_texts'][name])} instead of {_format_text(row['our_texts'][name])}"
+        for name in names[:SHOWN_COLUMNS]
+    ]
+    return f" ({', '.join(values)})" if values else ""
+
+
+def _format_text(text: str | None) -> str:
+    if text is None:
+        return "NULL"
+    is_plain = text.isprintable() and text == text.strip() and text not in ("", "NULL")
+    return text if is_plain else repr(text)

@@ -1,0 +1,1 @@
+"""Repair a topic whose tables were damaged or modified outside lakelog."""

@@ -1,0 +1,1 @@
+"""Restore a topic to a snapshot, version or time."""

@@ -1,0 +1,342 @@
+"""Derive a topic's section of lakelog.toml from a sample of its source, as ``lakelog init`` does."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, extend_message
+from lakelog.ingest.columns import fold_name, match_names
+from lakelog.ingest.inputs.drift import drop_untyped
+from lakelog.ingest.inputs.inference import split_schema
+from lakelog.ingest.inputs.mapping import apply_mapping
+from lakelog.ingest.messages.kafka import DerivedTopic
+from lakelog.ingest.staging import hazards
+from lakelog.model import proposals
+from lakelog.model.config import AUTO_VECTORS, INFERRED, QUARANTINE_RAW, did_you_mean
+from lakelog.model.data_limits import MAX_LAG, choose_limits
+from lakelog.model.hints import command_hint, name_invocation, name_option, spell_option, spell_options
+from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, PADDED_KEY
+from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping, find_references
+from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
+from lakelog.model.text import get_hinted_topic
+from lakelog.model.widening import build_struct
+from lakelog.publishing.target import SETTING, is_enabled
+from lakelog.setup import sample_checks
+from lakelog.sources.sample import Additions, Chosen, Sample, Sampler
+from lakelog.storage import frames, tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+    from pyspark.sql.types import StructType
+
+
+# The value of an option that declines its proposal.
+NONE = "none"
+KEYWORDS = ("and", "or", "not", "in", "is", "like", "null", "true", "false", NONE)
+PARTS_BY_DATE = "parts_by_date"
+# The options of a source that do not affect how a row is read. Changing one does not make it another topic.
+ADJUSTABLE = (
+    "file_order",
+    "exclude",
+    "done_file",
+    PARTS_BY_DATE,
+    "options",
+    "starting_offsets",
+    "max_offsets",
+    "missing_keys",
+    "resync",
+    "starting_version",
+    "starting_after",
+    "reload_without_feed",
+    "removed_rows",
+)
+COMMENT_CLAUSE = re.compile(r" COMMENT '(?:[^'\\]|\\.)*'")
+WIDE_KEY_TYPES = r"BIGINT|STRING|DECIMAL\(\d+,\d+\)"
+SETTING_COMMENTS = {
+    SETTING: "publish.table keeps an ordinary Delta table with the live rows.",
+    AUTO_VECTORS: "deletion.vectors.auto keeps merges cheap as the topic grows. It does not affect that table.",
+    hazards.SETTING: "input.hazards stops a load whose rows are likely wrong.",
+    INFERRED: 'The types of inferred.columns widen to fit later input. "*,-amount" means all columns except amount.',
+    MAX_LAG: "max.compaction.lag.ms limits how long deleted and replaced values stay in the log.",
+    QUARANTINE_RAW: "quarantine.raw keeps the columns that select drops or hashes out of the quarantine.",
+}
+COMMENTS = {
+    "key": "The columns that identify a row.",
+    "value": "The other columns. To add or widen one, edit this line and run `lakelog apply`.",
+    "order_by": "Of the changes to a row, the highest value wins, whenever it arrives.",
+    "sources": "`lakelog run --all` loads what is new here, exactly once.",
+}
+
+
+@dataclass(frozen=True)
+class Choices:
+    """What the user has decided, as the text of each option. None is undecided, and `NONE` declines."""
+
+    key_columns: str | None = None
+    order_by: str | None = None
+    delete_when: str | None = None
+    sync: bool | None = None
+
+    def format_options(self) -> str:
+        """Format the decided choices as command-line options, or as the keywords of a Python call."""
+        return spell_options(**vars(self))
+
+
+def split_names(text: str | None) -> list[str]:
+    """Return the columns that an option names."""
+    return [] if text in (None, NONE) else [name.strip() for name in str(text).split(",") if name.strip()]
+
+
+def describe_section(section: Mapping[str, Any]) -> dict[str, str]:
+    """Return the comment above each entry of a section. Only the settings that it has are explained."""
+    lines = [text for name, text in SETTING_COMMENTS.items() if name in section.get("settings", {})]
+    return {**COMMENTS, "settings": "\n".join(lines)}
+
+
+def declare_types(spark: SparkSession, sample: Sample | DerivedTopic, text: str) -> Sample:
+    """Replace the inferred types of the columns in ``text``, such as ``zip STRING, price DECIMAL(18,4)``."""
+    from pyspark.sql.types import StructType
+
+    if isinstance(sample, DerivedTopic):
+        raise InvalidRequest(
+            f"{name_option('types')} does not apply to change messages.", effect=NOTHING_WRITTEN, fix="Leave it out."
+        )
+    declared = frames.parse_type(spark, text, what=name_option("types"))
+    if not isinstance(declared, StructType):
+        raise InvalidRequest(
+            f"{spell_option('types', text)} names no column.", effect=NOTHING_WRITTEN, fix="Write it as 'zip STRING'."
+        )
+    names = _find_columns(sample, declared.names, name_option("types"))
+    columns = {column.name: column.dataType for column in sample.schema}
+    columns |= {name: column.dataType for name, column in zip(names, declared, strict=True)}
+    return replace(sample, schema=build_struct(columns), declared=tuple(names))
+
+
+def impose_types(sample: Sample, columns: StructType, order: Collection[str]) -> Sample:
+    """Give a sample the types of an adopted table's columns. Of its other columns, only ``order`` will be stored."""
+    imposed = {fold_name(column.name): column.dataType for column in columns}
+    types = {column.name: imposed.get(fold_name(column.name), column.dataType) for column in sample.schema}
+    declared = [name for name in types if name in sample.declared or fold_name(name) in imposed]
+    stated = [
+        name for name in types if name in (*sample.stated, *declared) or fold_name(name) not in map(fold_name, order)
+    ]
+    return replace(sample, schema=build_struct(types), declared=tuple(declared), stated=tuple(stated))
+
+
+def propose(topic: str, sample: Sample, given: Choices) -> Choices:
+    """Return a proposal for each open choice that the sample suggests something for."""
+    types = _list_types(sample)
+    keys = split_names(given.key_columns) or list(sample.key_columns)
+    proposed_keys = [] if keys else proposals.propose_key(topic, types, sample.rows)
+    apparent = types | sample_checks.find_apparent_types(sample)
+    order = [] if given.order_by is not None else proposals.propose_order(apparent, keys or proposed_keys)
+    marker = None if given.delete_when is not None else proposals.propose_deletes(types, sample.rows)
+    return Choices(",".join(proposed_keys) or None, ",".join(order) or None, marker.condition if marker else None)
+
+
+def find_dumps(sampler: Sampler[Any], sample: Sample, choices: Choices) -> str | None:
+    """Say why the newest files look like full dumps. None if they do not, or if the choices settle the question."""
+    has_deletes = choices.delete_when not in (None, NONE, "")
+    if choices.sync is not None or has_deletes:
+        return None
+    keys = _find_columns(sample, split_names(choices.key_columns), name_option("key_columns"))
+    return sampler.find_dumps(sample, keys)
+
+
+def has_unknown_names(sample: Sample, *conditions: str | None) -> bool:
+    """Return whether conditions have a word that is neither a column nor a common keyword. Spark must check it."""
+    known = {*map(str.lower, sample.schema.names), *KEYWORDS}
+    return any(path[0].lower() not in known for path in find_references(*conditions))
+
+
+def _list_types(sample: Sample) -> dict[str, str]:
+    return {column.name: column.dataType.simpleString() for column in sample.schema}
+
+
+def resolve_choices(sample: Sample | DerivedTopic, choices: Choices, source: Mapping[str, Any]) -> Chosen:
+    """Find the chosen columns in the sample, and add the other choices to the source's table.
+
+    Raises:
+        InvalidRequest: A choice names a column that the sample lacks, or orders by the key.
+    """
+    source = dict(source)
+    if choices.delete_when not in (None, NONE, ""):
+        source["delete_when"] = choices.delete_when
+    if choices.sync is not None:
+        source["sync"] = choices.sync
+    keys = split_names(choices.key_columns)
+    order = split_names(choices.order_by)
+    if isinstance(sample, Sample):
+        keys = _find_columns(sample, keys or sample.key_columns, name_option("key_columns"))
+        order = _find_columns(sample, order, name_option("order_by"))
+        if set(keys) & set(order):
+            raise InvalidRequest(
+                f"{spell_option('order_by', choices.order_by)} names a key column, which is the same in all changes of"
+                " a row.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Name a column that grows with each change, or give {spell_option('order_by', NONE)}.",
+            )
+    return Chosen(keys, order, by_arrival=choices.order_by == NONE, source_table=source)
+
+
+def build_section(
+    spark: SparkSession | None,
+    sample: Sample | DerivedTopic,
+    chosen: Chosen,
+    declare: Callable[[], Additions],
+    defaults: Mapping[str, Any],
+    *,
+    in_catalog: bool,
+) -> tuple[dict[str, Any], list[str]]:
+    """Return the topic's section without the lake's ``defaults``, and warnings.
+
+    ``declare`` returns what the source adds, and is called after the conditions are checked. That needs a session.
+
+    Raises:
+        InvalidRequest: A condition is invalid, or a choice does not fit the source.
+    """
+    settings: dict[str, Any] = {} if SETTING in defaults else {SETTING: True}
+    # Without a published table or a view, other tools read the latest table, and may not support deletion vectors.
+    if AUTO_VECTORS not in defaults and (in_catalog or is_enabled(defaults.get(SETTING, True))):
+        settings[AUTO_VECTORS] = True
+    order = list(chosen.order)
+    drift = {} if "unknown.columns" in defaults else {"unknown.columns": "add"}
+    if isinstance(sample, DerivedTopic):
+        types = {"key": sample.key, "value": sample.value}
+        warnings = list(sample.warnings)
+        settings |= drift if order else {**sample.config, **drift}
+        # Under an ordering column, a redelivery after a tombstone would publish the deleted row again.
+        if order and hazards.SETTING not in defaults:
+            settings[hazards.SETTING] = "fail_except_missing"
+    else:
+        types, inferred, warnings = _derive_types(spark, sample, chosen.keys, order, chosen.source_table)
+        if hazards.SETTING not in defaults:
+            settings[hazards.SETTING] = "fail_except_missing" if sample.has_gaps else "fail"
+        if ALLOWED_HAZARDS not in defaults and sample_checks.has_fixed_width_keys(sample, chosen.keys):
+            settings[ALLOWED_HAZARDS] = PADDED_KEY
+        settings |= {**drift, INFERRED: ",".join(inferred)}
+    additions = declare()
+    content = {
+        **types,
+        "order_by": order[0] if len(order) == 1 else order,
+        "settings": {**settings, **choose_limits(defaults), **additions.settings},
+        "sources": [{**chosen.source_table, **additions.source}],
+        "partitions": additions.partitions,
+    }
+    return {name: value for name, value in content.items() if value}, [*warnings, *additions.warnings]
+
+
+def _find_columns(sample: Sample, names: Sequence[str], option: str) -> list[str]:
+    known = sample.schema.names
+    spellings = match_names(names, known)
+    for name in names:
+        if spellings.get(name, name) not in known:
+            raise InvalidRequest(
+                f"{option}: the source has no column {name}.{did_you_mean(name, known)}",
+                effect=NOTHING_WRITTEN,
+                fix=f"Columns: {', '.join(known)}.",
+                column=name,
+            )
+    return [spellings.get(name, name) for name in names]
+
+
+def _derive_types(
+    spark: SparkSession | None, sample: Sample, keys: Sequence[str], order: Sequence[str], source: Mapping[str, Any]
+) -> tuple[dict[str, str], list[str], list[str]]:
+    """Return the key and value types, the items of ``inferred.columns``, and warnings.
+
+    A column that only marks deletes is not part of the table. An empty one is added when its type is known.
+    """
+    from pyspark.sql.types import BooleanType, IntegralType, LongType
+
+    columns = {column.name: column.dataType for column in sample.schema}
+    warnings = list(sample.warnings)
+    condition = source.get("delete_when", "")
+    marker = proposals.propose_deletes(_list_types(sample), sample.rows)
+    is_marker_read = marker and marker.column.lower() in [path[0].lower() for path in find_references(condition)]
+    if marker and is_marker_read and marker.column not in (*keys, *order):
+        del columns[marker.column]
+    inferred = [name for name in columns if name not in (*sample.declared, *sample.stated)]
+    for name in order:
+        if name in inferred:
+            warnings += sample_checks.check_order(sample, name)
+        elif name not in sample.declared:
+            sample_checks.check_stated_order(sample, name)
+    read = {path[0].lower() for path in find_references(condition, source.get("where"))}
+    values = [name for name in inferred if name not in (*keys, *FLAT_FIELDS)]
+    awaited = [name for name in values if drop_untyped(columns[name]) is None and name.lower() not in read]
+    changing = [ALL_COLUMNS, *awaited, *(EXCEPT + name for name in sample.declared)]
+    warnings += sample_checks.find_doubtful_types(sample, inferred, awaited)
+    warnings += sample_checks.find_stray_texts(sample, [name for name in inferred if name.lower() not in read])
+    columns = {name: columns[name] for name in columns if name not in awaited}
+    # A key cannot be widened later.
+    columns |= {name: LongType() for name in keys if name in inferred and isinstance(columns[name], IntegralType)}
+    if columns.keys() <= set(keys):
+        columns[UNUSED_FIELD] = BooleanType()
+    types = split_schema(spark, build_struct(columns), keys, stated=sample.stated, comments=sample.comments)
+    mapping = RowMapping.of(*map(source.get, MAPPING_OPTIONS))
+    if mapping.transforms and spark is not None:
+        parsed = Types(*(frames.parse_type(spark, types[side], what=side) for side in ("key", "value")))
+        _check_mapping(sample, mapping, parsed)
+    if marker and is_marker_read:
+        warnings += sample_checks.find_missed_deletes(marker, condition)
+    return types, changing, warnings
+
+
+def _check_mapping(sample: Sample, mapping: RowMapping, types: Types) -> None:
+    """Check a mapping against each layout, because the first file that it does not fit would stop every run."""
+    errors = {}
+    for name, open_input in sample.inputs.items():
+        try:
+            with tables.translate_input_errors():
+                apply_mapping(open_input(), mapping, types, raw=False, ignore_unknown=False)
+        except InvalidRequest as error:
+            errors[name] = error
+    for name, failure in errors.items():
+        if len(errors) < len(sample.inputs):
+            append = command_hint("append()", "append", get_hinted_topic(), "FILE")
+            extend_message(
+                failure,
+                before=f"{name}:",
+                after="If this file is a first full export, move it out of the directory and repeat"
+                f" {name_invocation()}. Then load it with {append}, before the first run.",
+            )
+        raise failure
+
+
+def is_same_topic(
+    existing: Mapping[str, Any], section: Mapping[str, Any], *, compare_value: bool, given_formats: Collection[str]
+) -> bool:
+    """Return whether two sections make the same choices. What varies with the sample is not compared.
+
+    Args:
+        compare_value: The user has given value types, which were therefore not only inferred.
+        given_formats: The entries of the source's ``decode`` that the user has given.
+    """
+
+    def get_type(declared: Mapping[str, Any], side: str) -> str:
+        return COMMENT_CLAUSE.sub("", declared.get(side, ""))
+
+    # A sample may lack the keys that made the topic's type wider than BIGINT.
+    key = re.sub(r"\b(BIG)?INT\b", lambda match: rf"({match[0]}|{WIDE_KEY_TYPES})", re.escape(get_type(section, "key")))
+    if not re.fullmatch(key, get_type(existing, "key")):
+        return False
+    if compare_value and any(get_type(existing, side) != get_type(section, side) for side in ("key", "value")):
+        return False
+    has_same_sources = _list_sources(existing, given_formats) == _list_sources(section, given_formats)
+    return has_same_sources and existing.get("order_by") == section.get("order_by")
+
+
+def _list_sources(section: Mapping[str, Any], given_formats: Collection[str]) -> list[Any]:
+    """List a section's sources without their `ADJUSTABLE` options and the formats that were detected."""
+    sources = []
+    for source in section.get("sources", ()):
+        if isinstance(source, Mapping):
+            source = {"select": "*", **source, **dict.fromkeys(ADJUSTABLE)}
+            if isinstance(source.get("decode"), Mapping):
+                source["decode"] = {name: source["decode"].get(name) for name in given_formats}
+        sources.append(source)
+    return sources

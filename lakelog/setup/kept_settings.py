@@ -1,0 +1,128 @@
+"""Combine the section that ``init --replace`` has derived with the settings that the topic had. No I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping
+from typing import Any, NamedTuple
+
+from lakelog.api.operations.topics.inheritance import Inheritance
+from lakelog.ingest.columns import fold_name
+from lakelog.ingest.staging import hazards
+from lakelog.model.config import AUTO_VECTORS, INFERRED, format_setting
+from lakelog.model.input_settings import ALIASES, ALLOWED_HAZARDS, format_aliases, parse_aliases
+from lakelog.model.mapping import find_references
+from lakelog.model.names import quote_literal
+from lakelog.model.toml_tables import flatten_table
+from lakelog.publishing import target
+from lakelog.setup.init import NONE
+from lakelog.setup.topic_setup import SetupRequest
+from lakelog.sources.databases.config import REPLICA_OF
+
+STRATEGY = "compaction.strategy"
+ORDERING = (STRATEGY, "compaction.strategy.column", "compaction.strategy.header", "compaction.header.encoding")
+# What `init` sets only as a starting point. Its other settings follow from the sample or the user's choices.
+STARTING_POINTS = {target.SETTING: "true", AUTO_VECTORS: "true", hazards.SETTING: "fail", "unknown.columns": "add"}
+LITERAL = r"'(?:[^'\\]|\\.)*'"
+COLUMN_NAME = re.compile(r"`((?:[^`]|``)*)`(?=\s)|(\w+)(?=\s)")
+
+
+class Kept(NamedTuple):
+    """The new section, and the settings that stay in the lake, whether it declares them or not."""
+
+    section: dict[str, Any]
+    stored: dict[str, str]
+
+
+def keep_settings(
+    request: SetupRequest, derived: Mapping[str, Any], existing: Mapping[str, Any], old: Inheritance
+) -> Kept:
+    """Add what still applies of a topic and its ``existing`` section to a ``derived`` one.
+
+    Where the two disagree, the section wins as in ``apply``, unless it only has what ``init`` once put there.
+    """
+    declared = {name: _join(value) for name, value in flatten_table(existing.get("settings", {}))}
+    earlier = {**old.settings, **declared}
+    for name, start in STARTING_POINTS.items():
+        initial = (start, "fail_except_missing") if name == hazards.SETTING else (start,)
+        if format_setting(declared.get(name)) in initial and old.settings.get(name, start) != start:
+            earlier[name] = old.settings[name]
+    settings = dict(derived.get("settings", {}))
+    has_new_order = "order_by" in derived or STRATEGY in settings or request.choices.order_by == NONE
+    outdated = [INFERRED, REPLICA_OF, ALIASES]
+    if has_new_order or earlier.get(STRATEGY) == "column":
+        outdated += ORDERING
+    for name, value in earlier.items():
+        is_changed = name in STARTING_POINTS and format_setting(value) != STARTING_POINTS[name]
+        if name in settings and is_changed:
+            settings[name] = value
+        elif name in declared and name not in outdated:
+            settings.setdefault(name, value)
+    if ALLOWED_HAZARDS in settings:
+        allowed = f"{earlier.get(ALLOWED_HAZARDS, '')},{settings[ALLOWED_HAZARDS]}".replace(" ", "").split(",")
+        settings[ALLOWED_HAZARDS] = ",".join(dict.fromkeys(filter(None, allowed)))
+    # Without a published table, other tools read the latest table, and may not support deletion vectors.
+    if AUTO_VECTORS not in earlier and not target.is_enabled(settings.get(target.SETTING, True)):
+        settings.pop(AUTO_VECTORS, None)
+    aliases = _keep_aliases(request, derived, parse_aliases(earlier.get(ALIASES, "")))
+    if aliases:
+        settings[ALIASES] = format_aliases(aliases)
+
+    section = {**derived, "settings": {**settings, **request.settings}}
+    for side in ("key", "value"):
+        section[side] = _edit_columns(derived[side], old.comments, omitted=aliases)
+    if (partitions := existing.get("partitions", old.partitions)) != 1:
+        section.setdefault("partitions", partitions)
+    if "compare" in existing:
+        section["compare"] = existing["compare"]
+    stored = {name: text for name, text in old.settings.items() if name not in outdated}
+    if aliases:
+        stored[ALIASES] = format_aliases(aliases)
+    return Kept(section, stored)
+
+
+def _join(value: Any) -> Any:
+    return ",".join(map(str, value)) if isinstance(value, list) else value
+
+
+def _keep_aliases(request: SetupRequest, derived: Mapping[str, Any], earlier: Mapping[str, str]) -> dict[str, str]:
+    """Return the derived aliases, and the earlier ones whose column exists and whose name no choice refers to."""
+    aliases = parse_aliases(derived.get("settings", {}).get(ALIASES, ""))
+    if ALIASES in request.settings:
+        return {}
+    keys = _split_columns(derived["key"])
+    columns = keys | _split_columns(derived["value"])
+    named = {*keys, *(fold_name(path[0]) for path in find_references(request.types, _join(derived.get("order_by"))))}
+    named |= set(map(fold_name, [*aliases, *aliases.values()]))
+    return aliases | {
+        alias: column
+        for alias, column in earlier.items()
+        if fold_name(column) in columns and fold_name(alias) not in named
+    }
+
+
+def _edit_columns(declaration: str, comments: Mapping[str, str], *, omitted: Collection[str]) -> str:
+    """Give the columns of a declaration their comments, and leave some out."""
+    columns = _split_columns(declaration)
+    for name, comment in comments.items():
+        if fold_name(name) in columns:
+            bare = re.sub(rf" COMMENT {LITERAL}$", "", columns[fold_name(name)])
+            columns[fold_name(name)] = f"{bare} COMMENT {quote_literal(comment)}"
+    return ", ".join(text for name, text in columns.items() if name not in map(fold_name, omitted)) or declaration
+
+
+def _split_columns(declaration: str) -> dict[str, str]:
+    """Return the text of each column that ``init`` has declared, by `fold_name`. A plain type has none."""
+    texts = [""]
+    depth = 0
+    for token in re.findall(rf"`[^`]*`|{LITERAL}|.", declaration, re.DOTALL):
+        if token in ("<", "("):
+            depth += 1
+        elif token in (">", ")"):
+            depth -= 1
+        if token == "," and not depth:
+            texts.append("")
+        else:
+            texts[-1] += token
+    matches = [COLUMN_NAME.match(text.strip()) for text in texts]
+    return {fold_name(match[2] or match[1].replace("``", "`")): match.string for match in matches if match}

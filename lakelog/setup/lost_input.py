@@ -1,0 +1,185 @@
+"""Compare what a topic has loaded with what its replacement would load."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from lakelog.errors import LakelogError
+from lakelog.log import ledger
+from lakelog.log.loads import Appends
+from lakelog.maintenance.transfer import replaced_rows
+from lakelog.metadata.tail import scan_log_end
+from lakelog.model.hints import name_option, spell_command, spell_option
+from lakelog.model.text import format_count
+from lakelog.recovery.restore.removed_inputs import find_lost_files
+from lakelog.setup.lost_rows import LostRows, find_lost_rows, list_gaps
+from lakelog.sources.files import inherited
+from lakelog.sources.files.remainder import list_missing, list_overwritten
+from lakelog.sources.protocol import normalize_location
+
+if TYPE_CHECKING:
+    from lakelog.api.topic import Topic
+    from lakelog.sources.protocol import Source
+
+# The number of files that a warning names.
+MAX_NAMES = 50
+
+
+class LostInput:
+    """What the sources of a replacement cannot load again, and the reverted input that they should not.
+
+    Attributes:
+        warnings: The sentences to show before the user confirms the replacement.
+    """
+
+    def __init__(self, topic: Topic, sources: Sequence[Source]) -> None:
+        self._topic = topic
+        self._end = scan_log_end(topic.log)
+        self._appends = Appends(topic.log)
+        self._remainders = [(source, source.find_remainder(topic)) for source in sources]
+        folders = [remainder for _, remainder in self._remainders if remainder.files is not None]
+        self._present = [file for folder in folders for file in folder.files or ()]
+        self._has_only_dumps = bool(folders) and all(folder.has_all_rows for folder in folders)
+        self._is_mirror = any(tail.state.mirror for tail in self._end.tails.values())
+
+        identities = sorted({entry.source for entry in self._appends.entries if entry.is_file})
+        loaded = [entry for identity in identities for entry in ledger.read_entries(topic.log, identity).values()]
+        self._missing = list_missing(loaded, self._present)
+        # A dump replaces the dump that it overwrites.
+        self._overwritten = [] if self._has_only_dumps else list_overwritten(loaded, self._present)
+
+        self._inherited = replaced_rows.count_inherited(topic.log)
+        self._rows: LostRows | None = None
+        self.warnings = [*self._describe_files(), *self._describe_reverts()]
+        self.warnings += [warning for _, remainder in self._remainders for warning in remainder.warnings]
+        try:
+            self._rows = self._find_rows()
+        except LakelogError as error:
+            # A replacement is also the way out of a damaged topic.
+            self.warnings.append(f"The rows that no source has any more can be neither counted nor kept: {error}")
+        self.warnings += self._describe_rows()
+
+    @property
+    def files(self) -> list[str]:
+        """The loaded files that the sources no longer have."""
+        return list(dict.fromkeys([*self._missing_names, *sorted(entry.name for entry in self._overwritten)]))
+
+    def hand_over(self) -> dict[str, str]:
+        """Set the lost rows aside. Return the properties that give them, and the reverted files, to the new topic."""
+        properties = inherited.build_property(
+            {
+                source.identity: remainder.reverted_files
+                for source, remainder in self._remainders
+                if remainder.reverted_files
+            }
+        )
+        if self._rows is not None or self._inherited:
+            rows = None if self._rows is None else self._rows.rows
+            replaced_rows.set_aside(self._topic.log, rows, now=self._topic.clock())
+            properties[replaced_rows.HAS_REPLACED_ROWS] = "true"
+        return properties
+
+    @cached_property
+    def _missing_names(self) -> list[str]:
+        names = sorted(entry.name for entry in self._missing)
+        # After a restore, only the quarantine has these files' records, and they are deleted with the topic.
+        names += [lost.name for lost in find_lost_files(self._topic.log) if lost.name not in names]
+        direct = [load for load in self._appends.list_loads() if load.source is None]
+        appended = {
+            normalize_location(path) for load in direct for path in load.files if path not in load.reverted_files
+        }
+        return names + sorted(appended - {normalize_location(file.path) for file in self._present})
+
+    def _find_rows(self) -> LostRows | None:
+        # The first dump would delete whatever was kept.
+        if self._has_only_dumps:
+            return None
+        gaps = list_gaps(self._end.ends(), self._appends, self._remainders, [*self._missing, *self._overwritten])
+        lost = find_lost_rows(self._topic.log, gaps, self._remainders) if gaps else None
+        return lost if lost is not None and (lost.live or lost.deletes) else None
+
+    def _describe_files(self) -> Iterator[str]:
+        if missing := self._missing_names:
+            yield (
+                f"{format_count(len(missing), 'loaded file')} cannot be loaded again: {_format_names(missing)}. To load"
+                " such a file with the new choices, put it back into the source before the next run."
+            )
+        if overwritten := sorted({entry.name for entry in self._overwritten}):
+            yield (
+                f"Only the newest delivery of {_format_names(overwritten)} can be loaded again. To load the earlier"
+                " deliveries too, put them into the source before the next run."
+            )
+        if missing and self._has_only_dumps:
+            yield "The table will have only the rows of the newest dump that the source has at the next run."
+        if self._has_only_dumps or self._topic.log.rule.versioned:
+            return
+        lost = {entry.name for entry in self._missing}
+        loads = [load for load in reversed(self._appends.list_loads()) if load.source and load.position is None]
+        paths = [path for load in loads for path in load.files if path not in load.reverted_files]
+        is_gone = [not lost.isdisjoint(_list_endings(path)) for path in paths]
+        if is_gone != sorted(is_gone, reverse=True):
+            yield (
+                "The source still has files that came before a missing one. Without an ordering column, their older"
+                " rows win over the rows of the missing file, unless you put it back."
+            )
+
+    def _describe_rows(self) -> Iterator[str]:
+        name = self._topic.name
+        requeue = replaced_rows.spell_requeue(name)
+        if (lost := self._rows) is not None:
+            counts = [
+                format_count(count, noun) for count, noun in ((lost.live, "row"), (lost.deletes, "delete")) if count
+            ]
+            problem = f"No source can deliver {'' if lost.is_exact else 'up to '}{' and '.join(counts)} again."
+            if any(source.mapping.where and remainder.read_records for source, remainder in self._remainders):
+                problem += f" The count includes any loaded rows that {name_option('where')} now excludes."
+            if self._is_mirror:
+                copy = spell_command("topic copy", name, f"{name}_copy")
+                advice = f"A mirror takes only Kafka's offsets, so to keep them in a table, first run `{copy}`."
+            else:
+                advice = f"To keep them in the table, run `{requeue}` after the replacement and before the next run."
+            yield f"{problem} The replacement moves these records to the new topic's quarantine. {advice}"
+        direct = [load for load in self._appends.list_loads() if not (load.source or load.files or load.reverted)]
+        if direct and not self._is_mirror:
+            records = format_count(sum(load.records for load in direct), "record")
+            yield (
+                f"No source has what was appended directly or requeued: {records}. Where a source has the same key, its"
+                " row wins unless it has a lower version."
+            )
+        if self._inherited:
+            yield (
+                f"The quarantine keeps {format_count(self._inherited, 'record')} from an earlier replacement."
+                f" `{requeue}` appends those that fit the topic's types."
+            )
+
+    def _describe_reverts(self) -> Iterator[str]:
+        loads = self._appends.list_loads()[::-1]
+        for source, remainder in self._remainders:
+            if remainder.reverted_files:
+                yield (
+                    f"What you reverted stays out: {_format_names([file.name for file in remainder.reverted_files])}."
+                    f" To load such a file again, revert it with {spell_option('reload')} after the next run."
+                )
+            elif remainder.files is None:
+                names = []
+                for load in loads:
+                    if load.source in source.identities or (self._is_mirror and load.source is None):
+                        names += [load.position or f"load {load.id}"] if load.reverted else load.reverted_files
+                if names:
+                    yield (
+                        f"What you reverted is loaded again if {source} still has it: {_format_names(names)}. To keep"
+                        f" it out, correct the source before the next run, or exclude it with {name_option('where')}."
+                    )
+
+
+def _list_endings(path: str) -> list[str]:
+    """List the names that a path can have within a directory."""
+    parts = path.split("/")
+    return ["/".join(parts[index:]) for index in range(len(parts))]
+
+
+def _format_names(names: Sequence[str]) -> str:
+    rest = f" and {len(names) - MAX_NAMES:,} more" if len(names) > MAX_NAMES else ""
+    return ", ".join(names[:MAX_NAMES]) + rest

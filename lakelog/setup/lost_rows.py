@@ -1,0 +1,141 @@
+"""Find the rows of a topic whose latest record no source can deliver again."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from lakelog.latest.fresh import read_fresh_rows, read_topic_state
+from lakelog.log.ledger import LedgerEntry
+from lakelog.log.loads import Appends
+from lakelog.model.loads import Load
+from lakelog.model.spark_functions import F
+from lakelog.model.topic_log import TopicLog
+from lakelog.recovery.revert.target import is_named
+from lakelog.sources.protocol import Source, normalize_location
+from lakelog.sources.remainder import Remainder
+from lakelog.storage import frames, tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+
+class Gap(NamedTuple):
+    """The log offsets [first, end) of a partition, whose input is gone or has to be looked for in a source."""
+
+    partition: int
+    first: int
+    end: int
+
+
+class LostRows(NamedTuple):
+    """Rows of the latest table.
+
+    Attributes:
+        live: The number of live rows.
+        deletes: The number of deletes with a version. Without them, an older change could bring its key back.
+        is_exact: False if a source could not be compared, and may still have some of the rows.
+    """
+
+    rows: DataFrame
+    live: int
+    deletes: int
+    is_exact: bool
+
+
+def list_gaps(
+    log_ends: dict[int, int],
+    appends: Appends,
+    remainders: Sequence[tuple[Source, Remainder]],
+    lost_files: Sequence[LedgerEntry],
+) -> list[Gap]:
+    """List the parts of the log that neither a file nor a source of current rows accounts for. No I/O."""
+    complete = {name for source, remainder in remainders if remainder.has_all_rows for name in source.identities}
+    present = {normalize_location(file.path) for _, remainder in remainders for file in remainder.files or ()}
+    lost = {(file.name, file.content) for file in lost_files}
+    # A copy and the log's retention erase where records came from. They are safe if nothing is known to be gone.
+    doubts_unknown = bool(lost) or any(item.read_records and not item.has_all_rows for _, item in remainders)
+    gaps = []
+    if doubts_unknown:
+        for partition, end in log_ends.items():
+            firsts = [row.first for row in appends.rows if row.partition == partition]
+            gaps.append(Gap(partition, 0, min(firsts, default=end)))
+    for load in appends.list_loads():
+        is_copy = "copy_of" in appends.batches[load.id][0].content
+        if not load.reverted and load.source not in complete and (doubts_unknown or not is_copy):
+            gaps += _list_gaps_of_load(appends, load, lost, present)
+    return _join_adjacent(gaps)
+
+
+def _list_gaps_of_load(
+    appends: Appends, load: Load, lost: Collection[tuple[str, str]], present: Collection[str]
+) -> Iterator[Gap]:
+    """Yield the offsets of a load's files that are gone, or of the whole load if it did not come from files."""
+    gone = None
+    if files := [entry for entry in appends.get_entries(load.id) if entry.is_file]:
+        gone = [file.name for file in files if (file.name, file.checksum) in lost]
+    elif load.source is None and load.files:
+        gone = [path for path in load.files if normalize_location(path) not in present]
+    for row in appends.batches[load.id] if gone != [] else ():
+        if gone is None or not row.file_ranges:
+            yield Gap(row.partition, row.first, row.end)
+            continue
+        for part in row.file_ranges:
+            if any(is_named(str(part.file), name) for name in gone):
+                yield Gap(part.partition, part.first, part.end)
+
+
+def _join_adjacent(gaps: Iterable[Gap]) -> list[Gap]:
+    joined: list[Gap] = []
+    for gap in sorted(gap for gap in gaps if gap.first < gap.end):
+        if joined and (joined[-1].partition, joined[-1].end) == (gap.partition, gap.first):
+            joined[-1] = joined[-1]._replace(end=gap.end)
+        else:
+            joined.append(gap)
+    return joined
+
+
+def find_lost_rows(log: TopicLog, gaps: Sequence[Gap], remainders: Sequence[tuple[Source, Remainder]]) -> LostRows:
+    """Find the rows that come from ``gaps``, and for which no source has the same record or a newer one.
+
+    Cost: reads the latest table, and all that the Kafka and Delta sources have.
+    """
+    spans = frames.create_local_frame(
+        log.spark, "gap_partition INT, gap_first BIGINT, gap_end BIGINT", list(map(tuple, gaps))
+    )
+    in_gap = F.expr("`partition` = gap_partition AND `offset` >= gap_first AND `offset` < gap_end")
+    rows = read_fresh_rows(log, read_topic_state(log))
+    rows = rows.filter("key IS NOT NULL AND (NOT tombstone OR version IS NOT NULL)")
+    rows = rows.join(F.broadcast(spans), in_gap, "left_semi")
+    # A partial update says nothing about the columns that expired records had set.
+    is_exact = not any(source.mapping.partial and remainder.read_records for source, remainder in remainders)
+    try:
+        unmatched = rows
+        for source, remainder in remainders:
+            if remainder.read_records is not None and not source.mapping.partial:
+                unmatched = _exclude_delivered(log, unmatched, remainder.read_records())
+        return _count(log, unmatched, is_exact=is_exact)
+    except Exception as error:
+        # The new options of a source need not produce the old columns. Keeping too many rows is the safe side.
+        logging.getLogger("lakelog").debug("%s: cannot compare the sources: %s", log.name, type(error).__name__)
+        return _count(log, rows, is_exact=False)
+
+
+def _exclude_delivered(log: TopicLog, rows: DataFrame, records: DataFrame) -> DataFrame:
+    """Leave out the rows whose key has a valid record. With ordering columns, a late record does not count."""
+    columns = [F.col("key").alias("source_key")]
+    condition = "key = source_key"
+    if log.rule.columns:
+        columns.append(log.rule.version().alias("source_version"))
+        is_delete = F.coalesce("tombstone", F.lit(False)) | F.col("value").isNull()
+        columns.append((is_delete & log.rule.version().isNull() & F.lit(log.rule.barriers)).alias("is_barrier"))
+        condition += " AND (is_barrier OR version IS NULL OR source_version >= version)"
+    return rows.join(records.filter("problem IS NULL").select(*columns), F.expr(condition), "left_anti")
+
+
+def _count(log: TopicLog, rows: DataFrame, *, is_exact: bool) -> LostRows:
+    with tables.translate_errors(log.name):
+        rows = frames.checkpoint_lazily(rows, ordered=False)
+        live, deletes = rows.selectExpr("count_if(NOT tombstone)", "count_if(tombstone)").collect()[0]
+    return LostRows(rows, live, deletes, is_exact)

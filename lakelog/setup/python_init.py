@@ -1,0 +1,281 @@
+"""`Lake.init`, which has no lakelog.toml to remember its choices, and reads them from the topic when it is repeated."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from lakelog.api.binding.lake_table import LakeTable
+from lakelog.api.operations.topics.declarations import apply_declarations
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.ingest.columns import fold_name
+from lakelog.ingest.inputs.tabular import flatten_type
+from lakelog.job.config.settings import Settings, parse_mapping
+from lakelog.model.declarations import TopicDeclaration
+from lakelog.model.names import check_topic_name, quote_identifier
+from lakelog.model.ordering import add_order_by
+from lakelog.model.records import format_ddl
+from lakelog.model.text import hints_for_config
+from lakelog.model.warning import warn
+from lakelog.setup.init import ADJUSTABLE, NONE, Choices, split_names
+from lakelog.setup.kept_options import CHOICES, keep_options, warn_of_dropped
+from lakelog.setup.keywords import KEYWORDS, parse_source_keywords, parse_topic_settings
+from lakelog.setup.replacement import Replacement, has_topic
+from lakelog.setup.setup_plan import Initialization, Section, Store, apply_setup, plan_setup
+from lakelog.setup.topic_setup import Dialog, SetupRequest, derive_section
+from lakelog.sources.configured import parse_source
+from lakelog.sources.locations import describe_source
+from lakelog.storage import frames, table_properties
+
+if TYPE_CHECKING:
+    from pyspark.sql.types import DataType
+
+    from lakelog.api.base_lake import BaseLake
+    from lakelog.api.binding.context import TopicContext
+
+# The log's property with the source's kind and the settings that the first call settled, such as its delete condition.
+SETTLED = f"{table_properties.PREFIX}topic.init"
+# Its field with the last call's options, which the next call compares with its own.
+LAST_OPTIONS = "options"
+
+
+class WarningDialog(Dialog):
+    """Issues warnings, which a notebook shows without any setup."""
+
+    def __init__(self, topic: str) -> None:
+        self._topic = topic
+
+    def warn(self, text: str) -> None:
+        """Issue a warning."""
+        warn(text, subject=self._topic)
+
+    def inform(self, text: str) -> None:
+        """Issue a warning, because a notebook shows no other message."""
+        self.warn(text)
+
+    def confirm_deletion(self, text: str) -> None:
+        """Issue a warning. The keyword is the confirmation."""
+        self.warn(f"replace=True: {text}")
+
+
+def init_topic(
+    lake: BaseLake,
+    topic: str,
+    location: str,
+    choices: Choices,
+    source_keywords: Mapping[str, Any],
+    *,
+    types: str | None,
+    settings: Mapping[str, Any] | None,
+    deletion_vectors: bool,
+    accept: bool,
+    start_over: bool,
+    dry_run: bool,
+) -> dict[str, Any]:
+    """Create the topic unless it exists, and return its configuration. See `Lake.init` and `SetupRequest`."""
+    check_topic_name(topic)
+    request = SetupRequest(
+        topic=topic,
+        source_table=describe_source(location, parse_source_keywords(source_keywords), None),
+        folder=Path.cwd(),
+        choices=choices,
+        types=types,
+        accept=accept,
+        start_over=start_over,
+        dry_run=dry_run,
+        deletion_vectors=deletion_vectors,
+        settings=parse_topic_settings(settings, Path.cwd()),
+        in_catalog="/" not in lake.root,
+    )
+    dialog = WarningDialog(topic)
+    with hints_for_config(is_file=False):
+        plan = plan_setup(request, Initialization(TopicStore(lake, dialog), dialog))
+        section = plan.section
+        if not dry_run:
+            apply_setup(plan)
+            section = _describe_topic(lake.topic(topic)._context, section["sources"][0])
+    return {"root": lake.root, "topics": {topic: section}}
+
+
+class TopicStore(Store):
+    """Remembers a setup in a property of the topic's log."""
+
+    has_session = True
+
+    def __init__(self, lake: BaseLake, dialog: Dialog) -> None:
+        self._lake = lake
+        self._dialog = dialog
+        self.open_lake = lambda: lake
+        self.existing = {}
+
+    def read_defaults(self) -> Mapping[str, Any]:
+        """Return the lake's defaults."""
+        return LakeTable(self._lake.spark, self._lake.root).defaults()
+
+    def recall_source(self, request: SetupRequest) -> dict[str, Any] | None:
+        """Complete the source with what an earlier call settled."""
+        context = self._lake.topic(request.topic)._context
+        if source := _recall_source(context, request):
+            _warn_of_changed_options(context, source)
+        return source
+
+    def find_repetition(self, request: SetupRequest, derive: Callable[[], Section]) -> Section | None:
+        """Return the section of an existing topic. The source may be empty by now, or have a bad file."""
+        if not has_topic(self._lake, request.topic):
+            return None
+        context = self._lake.topic(request.topic)._context
+        require_same_choices(context, request)
+        source = _recall_source(context, request) or _sample_source(context, request)
+        parse_source(source, "init", request.folder)
+        _warn_of_changed_options(context, source)
+        section = _describe_topic(context, source)
+        return {**section, "settings": {**section["settings"], **request.settings}}
+
+    def keep_options(self, request: SetupRequest, earlier: Replacement) -> SetupRequest:
+        """Keep the choices, and not the other options, as a repeated call does."""
+        options = _read_last_options(earlier)
+        return keep_options(request, self._dialog, options, stated=options.keys() - {*CHOICES, "removed_rows"})
+
+    def remember(self, request: SetupRequest, section: Section, earlier: Replacement | None) -> dict[str, str]:
+        """Record what the choices and the sample have added to the source."""
+        (source,) = section["sources"]
+        if earlier is not None:
+            warn_of_dropped(self._dialog, _read_last_options(earlier), source)
+        return {SETTLED: _format_settled(request, source)}
+
+    def declare(self, request: SetupRequest, section: Section, *, is_repeated: bool) -> Settings:
+        """Declare a new topic. Of an existing topic, only the given settings can change."""
+        settings = parse_mapping({"topics": {request.topic: section}}, self._lake.root)
+        if not is_repeated:
+            return settings
+        given = {name: value for name, value in request.settings.items() if name in section.get("settings", {})}
+        changes = {request.topic: TopicDeclaration(settings=given)} if given else {}
+        if changes and request.dry_run:
+            apply_declarations(self._lake, changes, dry_run=True)
+        return replace(settings, topics=changes)
+
+
+def _read_last_options(earlier: Replacement) -> dict[str, Any]:
+    return dict(json.loads(earlier.old.properties.get(SETTLED, "{}")).get(LAST_OPTIONS, {}))
+
+
+def _format_settled(request: SetupRequest, source: Mapping[str, Any]) -> str:
+    """Serialize what the choices and the sample added to a source. Its location and credentials are not among that."""
+    added = {name: value for name, value in source.items() if name not in request.source_table}
+    if "removed_rows" in source:
+        # A later call that leaves this choice out must not turn trimming into deletes.
+        added["removed_rows"] = source["removed_rows"]
+    if "decode" in source:
+        given = request.source_table.get("decode", {})
+        added["decode"] = {name: value for name, value in source["decode"].items() if name not in given}
+    return json.dumps({request.source.KIND: added, LAST_OPTIONS: _select_options(source)}, sort_keys=True)
+
+
+def _select_options(source: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings of a source that `Lake.init` has keywords for, except those that may hold secrets."""
+    return {
+        name: value
+        for name, value in source.items()
+        if name in KEYWORDS
+        and name not in ("decode", "options")
+        and value is not False
+        and (name, value) != ("select", "*")
+    }
+
+
+def _warn_of_changed_options(context: TopicContext, source: Mapping[str, Any]) -> None:
+    """Warn if the source is read differently from now on, whether an option was corrected or forgotten.
+
+    Runs advise the `ADJUSTABLE` options, so only leaving one out again gets a warning.
+    """
+    new = _select_options(source)
+    old = json.loads(context.properties.get(SETTLED, "{}")).get(LAST_OPTIONS, new)
+    changes = [
+        f"{name} from {old.get(name)!r} to {new.get(name)!r}"
+        for name in old | new
+        if old.get(name) != new.get(name) and not (name in ADJUSTABLE and name in new)
+    ]
+    if changes:
+        warn(
+            f"{context.name}: this call changes {' and '.join(changes)}. That applies to what is loaded from now on."
+            " To delete the topic's rows and load the source again with these options, pass replace=True once."
+        )
+
+
+def _recall_source(context: TopicContext, request: SetupRequest) -> dict[str, Any] | None:
+    """Complete a source with what an earlier call settled, or return None if there was no such call."""
+    settled = json.loads(context.properties.get(SETTLED, "{}")).get(request.source.KIND)
+    return None if settled is None else request.override(settled)
+
+
+def _sample_source(context: TopicContext, request: SetupRequest) -> dict[str, Any]:
+    """Settle the source of a topic that was created in another way."""
+    choices = replace(
+        request.choices,
+        key_columns=",".join(flatten_type("key", context.types.key)),
+        order_by=",".join(context.rule.columns) or NONE,
+    )
+    request = replace(request, choices=choices, keeps_formats=True)
+    section = derive_section(request, WarningDialog(context.name), lambda: context.spark, {})
+    return dict(section["sources"][0])
+
+
+def require_same_choices(context: TopicContext, request: SetupRequest) -> None:
+    """Reject a key, an order or a type that the topic does not have. A choice that was left open is the topic's."""
+
+    def reject(stored: str, given: str) -> InvalidRequest:
+        return InvalidRequest(
+            f"{context.name} already exists with {stored}, not {given}.",
+            effect=NOTHING_WRITTEN,
+            fix="Correct the call or choose another name. Or pass replace=True once, which deletes the topic's"
+            " records, so that the next run loads the source again.",
+            name="TOPIC_ALREADY_EXISTS",
+        )
+
+    keys = flatten_type("key", context.types.key)
+    given_keys = split_names(request.choices.key_columns)
+    if given_keys and set(map(fold_name, given_keys)) != set(map(fold_name, keys)):
+        raise reject(f"the key {', '.join(keys)}", ", ".join(given_keys))
+
+    order = context.rule.columns
+    given_order = split_names(request.choices.order_by)
+    if request.choices.order_by is not None and list(map(fold_name, given_order)) != list(map(fold_name, order)):
+        raise reject(f"ordering by {', '.join(order) or context.rule}", ", ".join(given_order) or "arrival")
+
+    if request.types:
+        columns = keys | flatten_type("value", context.types.value)
+        stored_types = {fold_name(name): data_type.simpleString() for name, data_type in columns.items()}
+        for name, data_type in flatten_type(
+            "value", frames.parse_type(context.spark, request.types, what="types")
+        ).items():
+            # The column that marks deletes can have a type without being stored.
+            given_type = data_type.simpleString()
+            stored_type = stored_types.get(fold_name(name), given_type)
+            # `init` stores every timestamp as an instant.
+            if stored_type not in (given_type, given_type.replace("timestamp_ntz", "timestamp")):
+                raise reject(f"{name} of type {stored_type}", given_type)
+
+
+def _describe_topic(context: TopicContext, source: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the section that declares a topic as it is stored."""
+    order = list(context.rule.columns)
+    ordering = add_order_by({}, order)
+    return {
+        "key": _format_declaration(context.types.key),
+        "value": _format_declaration(context.types.value),
+        **({"order_by": order} if order else {}),
+        "settings": {name: text for name, text in context.settings.items() if name not in ordering},
+        "sources": [source],
+    }
+
+
+def _format_declaration(data_type: DataType) -> str:
+    """Format a struct as a list of columns, to which a user can append another."""
+    from pyspark.sql.types import StructType
+
+    if not isinstance(data_type, StructType):
+        return format_ddl(data_type)
+    return ", ".join(f"{quote_identifier(field.name)} {format_ddl(field.dataType)}" for field in data_type)

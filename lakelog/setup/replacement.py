@@ -1,0 +1,251 @@
+"""Replace a topic, as ``init --replace`` does.
+
+The topic is deleted and created again, and leaves its settings to the new one as an `Inheritance`. The published table
+is not touched. The new topic takes it over in one commit, once it has loaded its sources (see
+`api.operations.topics.reloading`).
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+from lakelog.api.operations.topics import inheritance, lifecycle
+from lakelog.api.operations.topics.declarations import check_creation
+from lakelog.api.operations.topics.inheritance import Inheritance
+from lakelog.api.operations.topics.reloading import RELOADING
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.job.config.settings import Settings
+from lakelog.latest.erasure import erased_keys
+from lakelog.latest.erasure.erased_inputs import has_unrecorded_limits, save_reconstructed_limits
+from lakelog.latest.views import find_reader_view
+from lakelog.metadata.pause import PAUSED, parse_pause
+from lakelog.model import config, data_limits
+from lakelog.model.declarations import TopicDeclaration
+from lakelog.model.hints import spell_option
+from lakelog.model.names import TableRef
+from lakelog.model.records import Types
+from lakelog.model.text import format_count
+from lakelog.publishing import ownership, publish, target
+from lakelog.publishing.copies import ACCEPTED_ROOTS
+from lakelog.publishing.state import read_table_state
+from lakelog.setup import kept_options
+from lakelog.setup.kept_settings import ORDERING, keep_settings
+from lakelog.setup.lost_input import LostInput
+from lakelog.setup.topic_setup import Dialog, SetupRequest
+from lakelog.sources.configured import parse_source
+from lakelog.storage import frames, table_properties, tables
+
+if TYPE_CHECKING:
+    from lakelog.api.base_lake import BaseLake
+    from lakelog.api.topic import Topic
+
+# The log's property with the result of `kept_options.list_stated`, separated by spaces.
+STATED = f"{table_properties.PREFIX}topic.stated.options"
+
+
+def has_topic(lake: BaseLake, topic: str) -> bool:
+    """Return whether a topic exists and is not halfway through a replacement, in a lake that may not exist yet."""
+    is_listed = lake._context.is_lake() and topic in lake.topics()
+    return is_listed and inheritance.find_interrupted(lake._context, topic) is None
+
+
+class Replacement:
+    """What has a topic's name already, which may be nothing. Call the methods in their order.
+
+    Args:
+        existing: The topic's section of lakelog.toml, or an empty mapping.
+
+    Attributes:
+        old: All that the topic has, or what an interrupted replacement has saved of it.
+    """
+
+    def __init__(self, lake: BaseLake, request: SetupRequest, dialog: Dialog, existing: Mapping[str, Any]) -> None:
+        self._lake = lake
+        self._request = request
+        self._dialog = dialog
+        self._existing = existing
+        self._name = request.topic
+        self._topic = lake.topic(self._name) if has_topic(lake, self._name) else None
+        self._interrupted = inheritance.find_interrupted(lake._context, self._name)
+        self.old = _describe(self._topic) if self._topic else self._interrupted or Inheritance()
+        self._owned = ownership.find_owned(self._topic.log) if self._topic else None
+        self._default = TableRef.of(lake.root, self._name, target.DEFAULT_NAME)
+        self._orphan_claim = {} if self._owned or self._interrupted else self._claim_orphan()
+        self._sources = kept_options.list_sources(existing)
+        self._source = kept_options.find_source(request, self._sources)
+        self._kept_options: set[str] = set()
+        self._stored: Mapping[str, str] = {}
+        self._lost: LostInput | None = None
+
+    @property
+    def _published(self) -> TableRef | None:
+        return self._default if self._orphan_claim else self._owned
+
+    def _claim_orphan(self) -> dict[str, str]:
+        """Return the properties that take over the default table, if a deleted topic of this name has left it."""
+        state = read_table_state(self._lake.spark, self._default)
+        if state is None or state.cursor is None or state.cursor.topic != self._name:
+            return {}
+        columns = tables.read(self._lake.spark, self._default).columns
+        return {ownership.PREDECESSORS: state.cursor.uuid, ownership.FORMER_COLUMNS: json.dumps(columns)}
+
+    def _list_deleted(self) -> list[str]:
+        return [
+            *([f"the topic {self._name} with all its records and snapshots"] if self._topic else []),
+            *([f"the rows of {self._published}"] if self._published else []),
+            *([f"the choices in [topics.{self._name}]"] if self._existing else []),
+        ]
+
+    def require_allowed(self) -> None:
+        """Raise `InvalidRequest` if there is something to replace, and the user has not asked for that."""
+        if (found := self._list_deleted()) and not (self._request.start_over or self._request.dry_run):
+            raise InvalidRequest(
+                f"{self._name} is set up differently already.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Choose another name, or add {spell_option('replace')} to replace {' and '.join(found)}, and load"
+                " the source again.",
+                name="TOPIC_ALREADY_EXISTS",
+            )
+
+    def complete_request(self) -> SetupRequest:
+        """Return the request with the options of the source that are kept, because they affect the sample."""
+        stated = self.old.properties.get(STATED, "").split()
+        completed = kept_options.keep_options(self._request, self._dialog, self._source or {}, stated)
+        self._kept_options = completed.source_table.keys() - self._request.source_table.keys()
+        return completed
+
+    def complete_section(self, derived: dict[str, Any]) -> dict[str, Any]:
+        """Return the derived section with the settings and the other sources that are kept."""
+        derived = self._settle_limits(derived)
+        if not self.old.uuid and not self._existing:
+            return derived
+        kept = keep_settings(self._request, derived, self._existing, self.old)
+        self._stored = kept.stored
+        (source,) = derived["sources"]
+        if self._source is None:
+            for item in self._sources:
+                location = parse_source(item, "init", self._request.folder)
+                self._dialog.warn(f"The source {location} is removed, with its options.")
+            return kept.section
+        kept_options.warn_of_dropped(self._dialog, self._source, source)
+        return {**kept.section, "sources": [source if item is self._source else item for item in self._sources]}
+
+    def _settle_limits(self, derived: dict[str, Any]) -> dict[str, Any]:
+        """Fit a new topic's `data_limits` to the lake's defaults. A replaced topic keeps the limits that it had."""
+        given = self._request.settings
+        wanted = {} if self.old.uuid else data_limits.choose_limits({**self._lake._context.table.defaults(), **given})
+        settings = dict(derived.get("settings", {}))
+        for name in set(data_limits.NAMES) & settings.keys() - given.keys():
+            if name not in wanted:
+                del settings[name]
+            elif name == data_limits.MAX_LAG:
+                settings[name] = max(settings[name], wanted[name])
+        return {**derived, "settings": settings}
+
+    def record_options(self, derived: Mapping[str, Any]) -> dict[str, str]:
+        """Return the property that tells the next replacement which options came from this command."""
+        stated = kept_options.list_stated(derived["sources"][0], self._kept_options)
+        return {STATED: " ".join(stated)} if stated else {}
+
+    def review(self, settings: Settings) -> list[str]:
+        """Check that the new topic can be created and published, and warn of what it will lack. Writes nothing.
+
+        Returns:
+            The loaded files that the sources no longer have.
+        """
+        declared = settings.topics[self._name]
+        texts = config.parse({**self._stored, **declared.settings})
+        check_creation(self._lake, self._name, replace(declared, settings=texts))
+        # The user has just chosen these, or they describe the sample.
+        chosen = (config.INFERRED, *ORDERING, *self._request.settings)
+        for name, text in self.old.settings.items():
+            if name not in chosen and texts.get(name) != text:
+                outcome = f"becomes {texts[name]}" if name in texts else "no longer applies"
+                self._dialog.warn(f"The setting {name}={text} {outcome}.")
+        if pause := parse_pause(self._name, self.old.properties):
+            self._dialog.warn(f"The topic stays {pause.describe()}")
+        if self._topic is None:
+            return []
+        self._require_publishable(self._topic, declared, texts)
+        lost = LostInput(self._topic, settings.sources[self._name])
+        self._lost = lost
+        for warning in lost.warnings:
+            self._dialog.warn(warning)
+        if erased_warning := _describe_erased_keys(self._topic, self.old.properties):
+            self._dialog.warn(erased_warning)
+        return lost.files
+
+    def _require_publishable(self, topic: Topic, declared: TopicDeclaration, texts: Mapping[str, str]) -> None:
+        types = Types(
+            frames.parse_type(topic.spark, str(declared.key), what="key"),
+            frames.parse_type(topic.spark, str(declared.value), what="value"),
+        )
+        planned = replace(topic.log, types=types, config=config.TopicConfig(texts, topic.lake_defaults()))
+        if self._owned is not None and target.is_same(self._owned, target.locate(planned)):
+            former = json.loads(str(ownership.build_succession(topic.log, {})[ownership.FORMER_COLUMNS]))
+            publish.require_publishable(planned, self._owned, ownership.Predecessor(topic.uuid, former, {}))
+
+    def make_room(self, properties: Mapping[str, str]) -> None:
+        """Ask for confirmation, and delete the old topic. The new one will inherit from it, and get ``properties``."""
+        context = self._lake._context
+        if found := self._list_deleted():
+            until = " The published table keeps its rows until then." if self._published else ""
+            if self._topic and (view := find_reader_view(self._topic.log)):
+                until = f" The view {view} is empty until then."
+            self._dialog.confirm_deletion(
+                f"Replace {' and '.join(found)}. The next run loads only what the source still has.{until}"
+            )
+        if not (self._topic or self._interrupted or self._orphan_claim):
+            return
+        inherited = _pass_on(self._topic) if self._topic else dict(self.old.properties)
+        inherited.pop(STATED, None)
+        if self._published is not None:
+            inherited[RELOADING] = "true"
+        if not context.is_lake():
+            context.table.create()
+        table_properties.require_writable(context.root, context.table.require_lake())
+        inherited |= {**self._orphan_claim, **(self._lost.hand_over() if self._lost else {}), **properties}
+        inheritance.store(context, self._name, replace(self.old, settings=self._stored, properties=inherited))
+        if self._topic is None:
+            lifecycle.remove_remains(context, self._name)
+        else:
+            lifecycle.delete_topic(context, self._name, dry_run=False, is_replaced=True)
+
+
+def _describe(topic: Topic) -> Inheritance:
+    context = topic._context
+    return Inheritance(topic.uuid, topic.partitions, context.settings, context.comments, context.properties)
+
+
+def _describe_erased_keys(topic: Topic, properties: Mapping[str, str]) -> str | None:
+    """Return the warning about what a reload does to the topic's erased keys, or None if it has none."""
+    count = erased_keys.count_erased(topic.log, properties)
+    if not count:
+        return None
+    summary = f"{topic.name} has {format_count(count, 'erased key')}."
+    if has_unrecorded_limits(topic.log, erased_keys.list_lineage(topic.log, properties)):
+        return (
+            f"{summary} Erasures by release 0.6.0 or earlier did not record which input had been read, so the reload"
+            " may bring their keys back. Any erased key may return if the key gets other columns. Remove the keys"
+            " from the source first, or erase them again after the next run."
+        )
+    return (
+        f"{summary} Their old records stay out, unless the key gets other columns. In that case, erase them again"
+        " after the next run."
+    )
+
+
+def _pass_on(topic: Topic) -> dict[str, str]:
+    """Return the properties that give a successor the topic's published table, pause and erased keys."""
+    topic.refresh()
+    stored = topic._context.properties
+    properties = ownership.build_succession(topic.log, {}) | {
+        name: stored.get(name) for name in (PAUSED, ACCEPTED_ROOTS)
+    }
+    if erased_keys.count_erased(topic.log, stored):
+        save_reconstructed_limits(topic.log, topic._context.read_end(), erased_keys.list_lineage(topic.log, stored))
+        properties |= erased_keys.build_ancestry(topic.uuid, stored)
+    return {name: text for name, text in properties.items() if text is not None}

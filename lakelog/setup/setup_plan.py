@@ -1,0 +1,200 @@
+"""Set up a topic: `plan_setup` decides and writes nothing, and `apply_setup` writes.
+
+``lakelog init``, `Lake.init` and ``adopt --from`` all take these two steps. A `Store` hides where the choices are
+remembered, and a `Course` what has to happen before the topic can match its section.
+"""
+
+from __future__ import annotations
+
+import functools
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any
+
+from lakelog.api.operations.topics.declarations import apply_declarations
+from lakelog.errors import InvalidRequest
+from lakelog.job.config.settings import Settings
+from lakelog.model.config import ALL_VECTORS
+from lakelog.setup import kept_options
+from lakelog.setup.replacement import Replacement
+from lakelog.setup.topic_setup import Dialog, SetupRequest, derive_section
+from lakelog.sources.configured import parse_source
+from lakelog.sources.locations import correct_kind
+from lakelog.storage import table_properties
+
+if TYPE_CHECKING:
+    from lakelog.api.base_lake import BaseLake
+
+# A topic's section of lakelog.toml.
+Section = dict[str, Any]
+
+
+class Store(ABC):
+    """Where the setup of one topic is remembered: in lakelog.toml, or in the topic itself.
+
+    Attributes:
+        open_lake: Returns the lake, and starts Spark on the first call.
+        existing: The topic's section of lakelog.toml, or an empty mapping.
+        has_session: Spark is running already, so a dry run makes the checks that need it.
+    """
+
+    open_lake: Callable[[], BaseLake]
+    existing: Mapping[str, Any]
+    has_session: bool
+
+    @abstractmethod
+    def read_defaults(self) -> Mapping[str, Any]:
+        """Return the settings that every topic gets."""
+
+    def recall(self, request: SetupRequest) -> SetupRequest:
+        """Add what an earlier setup has settled, and a new sample must not change."""
+        return request
+
+    @abstractmethod
+    def recall_source(self, request: SetupRequest) -> dict[str, Any] | None:
+        """Return the source that an earlier setup gave the existing topic, with the request's options. None if none."""
+
+    @abstractmethod
+    def find_repetition(self, request: SetupRequest, derive: Callable[[], Section]) -> Section | None:
+        """Return the topic's section if the request repeats an earlier setup. ``derive`` samples the source."""
+
+    @abstractmethod
+    def keep_options(self, request: SetupRequest, earlier: Replacement) -> SetupRequest:
+        """Add the options of the source that outlast a replacement."""
+
+    @abstractmethod
+    def remember(self, request: SetupRequest, section: Section, earlier: Replacement | None) -> dict[str, str]:
+        """Return the properties of the log that the next setup reads. ``earlier`` is what a new topic replaces."""
+
+    @abstractmethod
+    def declare(self, request: SetupRequest, section: Section, *, is_repeated: bool) -> Settings:
+        """Return the settings to apply for a section. Writes nothing."""
+
+    def save(self) -> None:
+        """Write the declared section, if it belongs in a file."""
+        return
+
+
+class Course(ABC):
+    """The steps in which ``init`` and ``adopt --from`` differ: `draft`, `review` and `prepare`, in that order.
+
+    Attributes:
+        properties: What to remember in the topic's log. `draft` sets it.
+        is_repeated: The topic is set up already. `draft` sets it.
+    """
+
+    def __init__(self, store: Store, dialog: Dialog) -> None:
+        self.store = store
+        self.dialog = dialog
+        self.properties: dict[str, str] = {}
+        self.is_repeated = False
+
+    def derive(self, request: SetupRequest) -> Section:
+        """Sample the source, and return the section that fits it."""
+        return derive_section(request, self.dialog, lambda: self.store.open_lake().spark, self.store.read_defaults())
+
+    @abstractmethod
+    def draft(self, request: SetupRequest) -> Section:
+        """Return the topic's section. Writes nothing."""
+
+    @abstractmethod
+    def review(self, settings: Settings) -> list[str]:
+        """Check the declared topic, and return the loaded files that it could not load again. Writes nothing."""
+
+    @abstractmethod
+    def prepare(self, settings: Settings) -> None:
+        """Change the lake so that the section can be applied."""
+
+
+class Initialization(Course):
+    """The course of ``init``, which creates, repeats or replaces a topic."""
+
+    _earlier: Replacement | None = None
+
+    def draft(self, request: SetupRequest) -> Section:
+        """Derive the section, or recall it if the request is a repetition."""
+        store = self.store
+        request = request if request.start_over else store.recall(request)
+        derive = functools.cache(lambda: self.derive(request))
+        if not request.start_over and (section := store.find_repetition(request, derive)) is not None:
+            self.is_repeated = True
+            self.properties = store.remember(request, section, None)
+            return section
+        if not (request.start_over or store.has_session):
+            # The questions about files are settled before Spark starts.
+            derive()
+            if request.dry_run:
+                return derive()
+        self._earlier = Replacement(store.open_lake(), request, self.dialog, store.existing)
+        self._earlier.require_allowed()
+        completed = store.keep_options(request, self._earlier)
+        derived = derive() if completed == request else self.derive(completed)
+        self.properties = store.remember(completed, derived, self._earlier)
+        return self._earlier.complete_section(derived)
+
+    def review(self, settings: Settings) -> list[str]:
+        """Check that a new topic can be created, and warn of what a replacement loses."""
+        return [] if self._earlier is None else self._earlier.review(settings)
+
+    def prepare(self, settings: Settings) -> None:
+        """Delete the topic that is replaced, after a confirmation."""
+        if self._earlier is not None:
+            self._earlier.make_room(self.properties)
+
+
+@dataclass(frozen=True)
+class SetupPlan:
+    """What a setup will write.
+
+    Attributes:
+        settings: The configuration with the topic's declaration.
+        missing_files: The loaded files that a replaced topic's sources no longer have.
+    """
+
+    request: SetupRequest
+    course: Course
+    section: Section
+    settings: Settings
+    missing_files: list[str]
+
+
+def plan_setup(request: SetupRequest, course: Course) -> SetupPlan:
+    """Settle a topic's section, and check it. Writes nothing.
+
+    Raises:
+        InvalidRequest: The source cannot be sampled, a choice is missing, or the topic is set up differently already.
+    """
+    try:
+        section = course.draft(request)
+    except InvalidRequest as error:
+        if (source_table := correct_kind(request.source_table, error)) is None:
+            raise
+        return plan_setup(replace(request, source_table=source_table), course)
+    settings = course.store.declare(request, section, is_repeated=course.is_repeated)
+    if table := kept_options.find_source(request, kept_options.list_sources(section)):
+        source = parse_source(table, "init", request.folder)
+        course.properties |= source.record_setup(request.source_table, is_repeated=course.is_repeated)
+    return SetupPlan(request, course, section, settings, course.review(settings))
+
+
+def apply_setup(plan: SetupPlan) -> None:
+    """Write the topic and its configuration. After an interruption, the same request plans the rest."""
+    course = plan.course
+    lake = course.store.open_lake()
+    name = plan.request.topic
+    course.prepare(plan.settings)
+    if name in plan.settings.topics:
+        declarations = plan.settings.select_topics(name)
+        if plan.settings.file is not None:
+            # An invalid declaration must not end up in the file.
+            apply_declarations(lake, declarations, dry_run=True)
+            course.store.save()
+        apply_declarations(lake, declarations, dry_run=False)
+    topic = lake.topic(name)
+    stored = topic._context.properties
+    if not course.properties.items() <= stored.items():
+        table_properties.require_writable(name, stored)
+        table_properties.change(lake.spark, topic.bronze, course.properties)
+    if plan.request.deletion_vectors and not all(map(topic.config.flag, ALL_VECTORS)) and course.is_repeated:
+        topic.configure(ALL_VECTORS)

@@ -1,0 +1,225 @@
+"""Prepare the first load of an adopted topic's sources.
+
+Events that the old job has applied must not change an adopted row, and all others must load. For each source, the
+steps are: keep the columns that the source lacks, find the job's position, append the deletes and versions of the
+applied events, and record the position in the ledger. After an interruption, all steps are repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from lakelog.api.operations.appending.append import append_prepared, read_current_rows
+from lakelog.checks import adopted_keys
+from lakelog.errors import Damaged, InvalidRequest, NotFound, Refused
+from lakelog.ingest.inputs.mapping import translate_mapping_errors
+from lakelog.ingest.inputs.opening import FileOptions
+from lakelog.latest.erasure import erased_keys
+from lakelog.log.append import AppendOptions
+from lakelog.metadata.adoption import Takeover
+from lakelog.metadata.tail import read_log_end
+from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS
+from lakelog.model.hints import locate_source_option, name_invocation, name_option, spell_option, spell_source_option
+from lakelog.model.names import format_json_key
+from lakelog.model.spark_functions import F
+from lakelog.model.text import choose_hint, format_count
+from lakelog.sources.adoption import applied_events
+from lakelog.sources.adoption.events import SourceEvents
+from lakelog.sources.adoption.position import UnknownPosition, find_position
+from lakelog.sources.protocol import Source
+from lakelog.sources.replay import Position, Replay
+from lakelog.storage import own_session, tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+    from lakelog.api.topic import Topic
+
+POSITION_UNKNOWN = "POSITION_UNKNOWN"
+NOTHING_LOADED = "Nothing was loaded, and the table is unchanged."
+
+
+@own_session.open_scope()
+def take_over(topic: Topic, sources: Sequence[Source], *, as_options: bool = False) -> list[str]:
+    """Move the sources of an adopted topic to the old job's position, unless that is done. Return warnings.
+
+    A restore can take a position out of the ledger again, so the sources are checked once in each epoch.
+
+    Args:
+        as_options: Ask for a position as an option of ``adopt``, and not as a setting of the source.
+
+    Raises:
+        Refused: A source states no position, and the rows' versions do not tell it (POSITION_UNKNOWN).
+
+    Cost: the first call reads each source two or three times, and joins its keys with the latest table.
+    """
+    state = Takeover.parse(topic._context.properties)
+    if state is None or (not state.unsampled and state.epoch == read_log_end(topic.log).epoch):
+        return []
+    with own_session.run_operation(topic.log.spark):
+        epoch = topic._context.prepare_write().epoch
+        state = Takeover.parse(topic._context.properties) or state
+        identities = state.sources or [source.identity for source in sources]
+        unsampled = set(state.unsampled if state.sources else identities)
+        notes: list[str] = []
+        for source in (source for source in sources if source.identity in identities):
+            replay = source.open_replay(topic)
+            if replay is None:
+                unsampled.discard(source.identity)
+                continue
+            steps = _Steps(topic, source, replay, as_options=as_options)
+            with translate_mapping_errors(source.mapping), tables.translate_errors(topic.name):
+                with tables.translate_input_errors():
+                    lacking = steps.find_lacking_columns() if source.identity in unsampled else []
+                steps.keep_columns(lacking or [], required=state.required)
+                if state.epoch != epoch and replay.has_events and not replay.is_started:
+                    steps.skip_applied_events()
+            if lacking is not None:
+                unsampled.discard(source.identity)
+            notes += steps.notes
+        if (after := replace(state, epoch=epoch, sources=identities, unsampled=sorted(unsampled))) != state:
+            after.store(topic.log)
+            topic.refresh()
+        # An earlier attempt may have set the columns, and then stopped to ask for the position.
+        kept = topic.config.names(KEPT_COLUMNS)
+        if kept and (not state.sources or after.unsampled != state.unsampled):
+            notes.append(_describe_kept_columns(kept))
+        return notes
+
+
+def _describe_kept_columns(names: Sequence[str]) -> str:
+    return (
+        f"The source lacks {', '.join(names)}, so existing rows keep their values ({KEPT_COLUMNS}), and new rows get"
+        f" NULL. {_advise_filling(names[0])} A kept time of the last update no longer shows which rows change."
+    )
+
+
+def _advise_filling(name: str) -> str:
+    return (
+        f"To fill such a column, compute it in the source's select, as in '*, current_timestamp() AS {name}'. If only"
+        f" an insert is to set it, also list it in {INSERT_ONLY_COLUMNS}."
+    )
+
+
+class _Steps:
+    """The steps for one source. ``notes`` collects their warnings."""
+
+    def __init__(self, topic: Topic, source: Source, replay: Replay, *, as_options: bool) -> None:
+        self.topic = topic
+        self.context = topic._context
+        self.source = source
+        self.replay = replay
+        self.as_options = as_options
+        self.events = SourceEvents(self.context, source, replay)
+        self.notes: list[str] = []
+
+    def _read_rows(self) -> DataFrame:
+        return read_current_rows(self.context, self.context.log, self.context.prepare_write())
+
+    def find_lacking_columns(self) -> list[str] | None:
+        """See `SourceEvents.find_lacking_columns`."""
+        return self.events.find_lacking_columns(self._read_rows())
+
+    def keep_columns(self, names: Sequence[str], *, required: Sequence[str]) -> None:
+        """Add columns to ``keep.columns``. Raise `InvalidRequest` if the table would then reject every new key."""
+        if missing := [name for name in names if name in required]:
+            raise InvalidRequest(
+                f"{self.topic.name}: {self.source} lacks {', '.join(missing)}, which is NOT NULL in the adopted table,"
+                " so no new key could be published.",
+                effect=NOTHING_LOADED,
+                fix=f"{_advise_filling(missing[0])} If no key is ever new, list it in {KEPT_COLUMNS}.",
+                columns=missing,
+            )
+        if names:
+            self.topic.configure({KEPT_COLUMNS: ",".join([*self.topic.config.names(KEPT_COLUMNS), *names])})
+
+    def skip_applied_events(self) -> None:
+        """Find the position, learn from the events before it, and record it."""
+        try:
+            position = self.replay.stated or find_position(self.events, self._read_rows())
+        except UnknownPosition as error:
+            raise self._ask_for_position(str(error)) from error.__cause__
+        if self.context.rule.columns:
+            if (applied := self._read_applied(position)) is not None:
+                self._append_baseline(applied)
+            elif applied_events.list_source_only_columns(self.context.log):
+                self._note_unversioned(self._read_rows().filter("NOT tombstone AND version IS NULL").count())
+        self.replay.skip_to(position)
+
+    def _read_applied(self, position: Position) -> DataFrame | None:
+        try:
+            with tables.translate_errors(str(self.source)):
+                return self.events.read(position)
+        except (NotFound, Damaged):
+            self.notes.append(
+                f"The applied events of {self.source} can no longer be read, so a late event can insert a key that was"
+                " deleted before the adoption."
+            )
+            return None
+
+    def _append_baseline(self, applied: DataFrame) -> None:
+        context = self.context
+        end = context.prepare_write()
+        log = context.log
+        usable = applied.filter("is_valid AND version IS NOT NULL")
+        versions, keys = usable.selectExpr("count(DISTINCT version)", "count(DISTINCT key, version)").collect()[0]
+        if not versions and not applied.filter("NOT (is_valid AND tombstone)").isEmpty():
+            raise InvalidRequest(
+                f"{log.name}: no applied event of {self.source} is a valid record with a value for"
+                f" {', '.join(log.rule.columns)}.",
+                effect=NOTHING_LOADED,
+                fix="Correct the source's format or select, so that its columns have the topic's names and types.",
+            )
+        if (is_erased := erased_keys.select_is_erased(log, end, context.properties)) is not None:
+            applied = applied.filter(~F.coalesce(is_erased, F.lit(False)))
+        baseline = applied_events.build_baseline(log, applied, read_current_rows(context, log, end))
+        if baseline.size:
+            # The rows are the table's own, so they pass no quality rule and need no completion.
+            options = AppendOptions(as_of=end)
+            append_prepared(context, baseline.records, FileOptions(), options, rewrite=lambda _, rows, *__: rows)
+        if versions < keys:
+            adopted_keys.forget_revision_counter(log, events=keys)
+        self._note_unversioned(baseline.unversioned)
+        if baseline.contradicted:
+            # A run stores its warnings, where a key would outlast its erasure.
+            example = f" One of them is {format_json_key(baseline.example or '')}." if self.as_options else ""
+            self.notes.append(
+                f"For {format_count(baseline.contradicted, 'key')}, the table does not reflect the newest event that"
+                f" the old job has read from {self.source}. Such a key stays as it is until its next change." + example
+            )
+
+    def _note_unversioned(self, count: int) -> None:
+        if count:
+            self.notes.append(
+                f"{self.source} no longer has an event for {format_count(count, 'adopted row')}, whose"
+                f" {', '.join(self.context.rule.columns)} is therefore unknown. The next event of such a key replaces"
+                " its row, even if that event is late."
+            )
+
+    def _ask_for_position(self, reason: str) -> Refused:
+        replay = self.replay
+        option = replay.OPTION
+        everything = replay.to_option(replay.end)
+        nothing = replay.to_option(replay.start)
+        spell = _spell_adopt_option if self.as_options else spell_source_option
+        request = f"Set {locate_source_option(option)} to"
+        if self.as_options:
+            request = f"Repeat {name_invocation()}, and give in {name_option(option)}"
+        return Refused(
+            f"{self.topic.name}: cannot tell which events of {self.source} the old job has applied to the adopted"
+            f" table, because {reason}.",
+            effect=NOTHING_LOADED,
+            fix=f"{request} {replay.MEANING}: `{spell(option, everything)}` if it has applied everything, or"
+            f" `{spell(option, nothing)}` if it has applied nothing.",
+            name=POSITION_UNKNOWN,
+            source=str(self.source),
+            option=option,
+            value=everything,
+        )
+
+
+def _spell_adopt_option(name: str, value: object) -> str:
+    text = ",".join(f"{index}={offset}" for index, offset in value.items()) if isinstance(value, dict) else value
+    return choose_hint(spell_option(name, value), spell_option(name, text))

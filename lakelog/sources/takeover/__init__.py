@@ -1,5 +1,0 @@
-"""Take a source over from the job that maintained an adopted table."""
-
-from lakelog.sources.takeover.steps import take_over
-
-__all__ = ["take_over"]

@@ -1,0 +1,19 @@
+"""Modules that have moved are still importable from their released paths."""
+
+import importlib
+
+import pytest
+
+from lakelog.aliases import MOVED_MODULES
+
+
+@pytest.mark.parametrize("old", MOVED_MODULES)
+def test_both_paths_give_the_same_module(old):
+    assert importlib.import_module(old) is importlib.import_module(MOVED_MODULES[old])
+
+
+def test_names_import_as_before():
+    from lakelog.job import runs
+    from lakelog.job.commands import commands, run_command
+
+    assert (runs.__name__, run_command) == ("lakelog.job.leases.runs_table", commands.run_command)
