@@ -361,7 +361,7 @@ def measure_busy(folder: Path, feed: Feed, plan: Plan, peer_latency: float | Non
 
 def main(plan: Plan) -> None:
     """Measure the parts of a plan."""
-    from tests.api.kafka import broker, topics
+    from tests.sources.kafka import broker, topics
 
     if unknown := sorted(set(plan.parts) - set(PARTS)):
         raise SystemExit(f"Unknown name {unknown[0]!r}. Choose from {', '.join(PARTS)}.")

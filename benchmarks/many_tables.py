@@ -30,7 +30,7 @@ from benchmarks.table import Line, show
 from lakelog import Lake, local_session
 from lakelog.sources.jdbc import dialects
 from lakelog.storage.local_spark.prerequisites import fetch_driver_jars
-from tests.databases.servers import PostgreSQL
+from tests.sources.databases.servers import PostgreSQL
 
 ROWS = 1_000
 CHANGED_ROWS = 20

@@ -32,7 +32,7 @@ from lakelog.model.records import as_datetime
 from lakelog.sources.databases import safety_net
 from lakelog.sources.databases.slot_feed import SlotReader
 from lakelog.sources.jdbc.settings import JdbcSettings
-from tests.databases.servers import PostgreSQL
+from tests.sources.databases.servers import PostgreSQL
 
 SMALL_TABLE = 100_000
 SMALL_RUN = 1_000

@@ -5,14 +5,14 @@ from collections import Counter
 
 # The tests of the packages that have no folder of the same name. Both paths are prefixes, and the first match applies.
 ELSEWHERE = {
-    "lakelog/sources/kafka": ["tests/api/kafka"],
-    "lakelog/sources/jdbc": ["tests/databases"],
-    "lakelog/sources/databases": ["tests/databases"],
-    "lakelog/sources": ["tests/api/sources"],
-    "lakelog/ingest/messages": ["tests/api/kafka", "tests/ingest/debezium", "tests/ingest/change_formats"],
+    "lakelog/sources/kafka": ["tests/sources/kafka"],
+    "lakelog/sources/jdbc": ["tests/sources/databases"],
+    "lakelog/sources/databases": ["tests/sources/databases"],
+    "lakelog/sources": ["tests/sources"],
+    "lakelog/ingest/messages": ["tests/sources/kafka", "tests/ingest/debezium", "tests/ingest/change_formats"],
     "lakelog/job/config": ["tests/cli/test_init", "tests/job/test_python_init", "tests/job/test_replace"],
     "lakelog/erasure": ["tests/maintenance/test_eras"],
-    "lakelog/recovery/revert": ["tests/maintenance/revert"],
+    "lakelog/recovery/revert": ["tests/recovery/revert"],
     "lakelog/api": ["tests/api/test_"],
 }
 

@@ -23,7 +23,7 @@ ORDERS = (
 GROUPS = ("topic", "lake", "snapshot", "quarantine")
 # Commands that change the lake, in a workable order. The others run between the two lists.
 FIRST = ["topic create", "append", "merge", "snapshot create", "restore"]
-# tests/databases runs these.
+# tests/sources/databases runs these.
 WITH_DATABASE = ("replicate", "compare")
 LAST = [
     "quarantine list",

@@ -13,11 +13,11 @@ from kafka.admin import ACL, ACLOperation, ACLPermissionType, ResourcePattern, R
 
 from lakelog.sources.kafka.compaction import fetch_cleanups
 from lakelog.sources.kafka.reader import Connection
-from tests.api.kafka import topics
-from tests.api.kafka.broker import PLAIN, Broker
-from tests.databases.replicas import read_rows, run
-from tests.databases.servers import PostgreSQL
 from tests.docs.pages import parse_blocks, read_page
+from tests.sources.databases.replicas import read_rows, run
+from tests.sources.databases.servers import PostgreSQL
+from tests.sources.kafka import topics
+from tests.sources.kafka.broker import PLAIN, Broker
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("spark")]
 

@@ -8,7 +8,7 @@ from lakelog.job.interrupt import Signals
 from lakelog.job.running import steps
 from lakelog.job.running.engines import Engines, open_native
 from lakelog.job.running.run import QUIET, RunRequest, execute, record
-from tests.api.sources.inputs import write
+from tests.sources.inputs import write
 
 
 def deliver(folder, name, *names):

@@ -16,10 +16,10 @@ from lakelog.job.running.run import build_unstarted
 from lakelog.maintenance import small_files
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage.deltars import writing
-from tests.api.sources.inputs import DAY
 from tests.interleaving import run_before_first_call
 from tests.job.lazy_runs import deliver, run_lazily
 from tests.quality.test_quarantine import create_gated_topic, make_record
+from tests.sources.inputs import DAY
 
 
 def record_run(lake, topic, run_id):

@@ -11,8 +11,8 @@ import pytest
 from lakelog import Lake
 from lakelog.errors import InvalidConfig
 from lakelog.job.config.settings import load
-from tests.api.sources.inputs import write
 from tests.conftest import CliResult
+from tests.sources.inputs import write
 
 
 @pytest.mark.parametrize(

@@ -28,15 +28,15 @@ from lakelog.sources.kafka import reader as kafka_reader
 from lakelog.sources.kafka.source import WatchedKafkaSource
 from lakelog.storage import tables
 from lakelog.storage.session import collect_java_garbage
-from tests.api.kafka import topics
-from tests.api.kafka.broker import running
-from tests.api.sources.inputs import write
-from tests.databases.servers import PASSWORD, USER, PostgreSQL
-from tests.databases.workloads import change
 from tests.job.catalogs import Orders, act_as_another_process, create_schema
 from tests.job.idle_lakes import WEBHOOK, count_commits
 from tests.job.webhooks import receive_alerts
 from tests.races.processes import build_environment, kill
+from tests.sources.databases.servers import PASSWORD, USER, PostgreSQL
+from tests.sources.databases.workloads import change
+from tests.sources.inputs import write
+from tests.sources.kafka import topics
+from tests.sources.kafka.broker import running
 
 pytestmark = pytest.mark.long
 FILES = """

@@ -16,9 +16,9 @@ from lakelog.job.running.workload import is_little_work
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage.session import get_conf
 from lakelog.storage.statement import override_conf
-from tests.api.sources.inputs import DAY
 from tests.job.lazy_runs import deliver, run_lazily
 from tests.log.topics import count_jobs
+from tests.sources.inputs import DAY
 from tests.tables import unpack_lake
 
 HOUR = DAY // 24

@@ -10,7 +10,7 @@ import pytest
 from jobs import append, run
 from lakelog import Lake
 from lakelog.job.running import steps
-from tests.api.sources.inputs import write
+from tests.sources.inputs import write
 
 
 @pytest.mark.long

@@ -19,10 +19,10 @@ from lakelog.cli.html.overview import read_overview
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage.local_tables import READER_VARIABLE
 from lakelog.storage.reader import SparkReader
-from tests.api.sources.inputs import DAY, keys, write
 from tests.conftest import CliResult, Clock
 from tests.job.runs import rows, run
 from tests.races.processes import build_environment
+from tests.sources.inputs import DAY, keys, write
 
 CYCLES, EVERY = 30, 5.0
 

@@ -14,10 +14,10 @@ from lakelog.job import entry
 from lakelog.job.running import steps
 from lakelog.job.running.continuous import ContinuousRun
 from lakelog.sources.files import loading
-from tests.databases.replicas import read_rows, run, run_json
 from tests.job.idle_lakes import WEBHOOK
 from tests.job.incidents import CHOICES, INIT, deliver
 from tests.job.webhooks import receive_alerts
+from tests.sources.databases.replicas import read_rows, run, run_json
 
 REASON = "Ann's <b>export</b> at ${env:HOME} has a wrong url \\"
 

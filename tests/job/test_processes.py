@@ -13,9 +13,9 @@ from lakelog import Lake
 from lakelog.job.leases.lease import HUNG_AFTER_MS, LEASE_MS
 from lakelog.sources.configured import DirectorySource
 from lakelog.sources.files import batches
-from tests.api.sources.inputs import keys, write
 from tests.job.processes import COMMAND, JOB, ended, start
 from tests.job.runs import rows, run
+from tests.sources.inputs import keys, write
 
 # Patches that a subprocess applies before it starts the CLI or the job.
 KILLED = """

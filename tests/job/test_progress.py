@@ -18,9 +18,9 @@ from lakelog.cli.main import main
 from lakelog.job import entry
 from lakelog.storage import activity
 from lakelog.storage.activity import Activity
-from tests.api.sources.inputs import write
 from tests.job.processes import COMMAND, ended, start
 from tests.races.processes import REPOSITORY
+from tests.sources.inputs import write
 
 APPENDING = """
 import time

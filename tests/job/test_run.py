@@ -23,9 +23,9 @@ from lakelog.quality import findings
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage import tables
 from lakelog.storage.reader import open_table
-from tests.api.sources.inputs import DAY, write
 from tests.conftest import NOON, Clock
 from tests.job.runs import rows, run
+from tests.sources.inputs import DAY, write
 
 SUITE = {
     "name": "orders.table",

@@ -15,16 +15,16 @@ from lakelog import Lake
 from lakelog.api.base_lake import system_clock
 from lakelog.job.leases.holder import LeaseHolder
 from lakelog.job.running.held_leases import LEASE_MS
-from tests.api.kafka import topics
-from tests.api.kafka.broker import running
-from tests.api.sources.inputs import write
 from tests.cluster import test_s3_run as s3
 from tests.cluster.proxy import build_error, run_proxy
 from tests.cluster.servers import BUCKET, Store, run_moto
-from tests.databases.replicas import assert_equal, read_rows
-from tests.databases.servers import PASSWORD, USER, PostgreSQL
 from tests.job.test_continuous_loads import FILES, SESSION, read_published
 from tests.races.processes import build_environment, kill
+from tests.sources.databases.replicas import assert_equal, read_rows
+from tests.sources.databases.servers import PASSWORD, USER, PostgreSQL
+from tests.sources.inputs import write
+from tests.sources.kafka import topics
+from tests.sources.kafka.broker import running
 
 pytestmark = [pytest.mark.long, pytest.mark.java, pytest.mark.timeout(1800)]
 # The command, with short pauses between attempts, and a merge of `files` that hangs while the file `hang` exists.

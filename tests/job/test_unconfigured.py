@@ -18,8 +18,8 @@ from lakelog.job.running import steps
 from lakelog.log import ledger
 from lakelog.sources import unconfigured
 from lakelog.sources.configured import Lookup
-from tests.api.sources.inputs import write
 from tests.conftest import CliResult
+from tests.sources.inputs import write
 
 
 def test_lookup_explains_missing_configuration(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

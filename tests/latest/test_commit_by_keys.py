@@ -14,11 +14,11 @@ from lakelog.latest import compare, upsert
 from lakelog.model.spark_functions import F
 from lakelog.storage import replace_on, statement, tables
 from lakelog.storage.statement import override_conf
-from tests.api.kafka.servers import wait_until
 from tests.interleaving import run_before_first_call
 from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to
 from tests.races.processes import build_environment, kill
+from tests.sources.kafka.servers import wait_until
 from tests.table_sizes import set_table_size
 from tests.tiers import mark_long
 

@@ -3,8 +3,8 @@
 import pytest
 
 from lakelog.model.data_limits import MAX_LAG, choose_limits
-from tests.maintenance.people import deliver, init_people
-from tests.maintenance.topics import DAY
+from tests.compaction.topics import DAY
+from tests.erasure.people import deliver, init_people
 
 
 @pytest.mark.parametrize(

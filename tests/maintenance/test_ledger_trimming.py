@@ -13,7 +13,7 @@ from lakelog.log.stored_rows import LedgerRow
 from lakelog.maintenance import ledger_trimming
 from lakelog.sources.jdbc.state import ReadState, read_last_state
 from lakelog.sources.kafka import offsets
-from tests.maintenance.topics import DAY
+from tests.compaction.topics import DAY
 
 
 def build_kafka_entries(seed):

@@ -10,12 +10,12 @@ import pytest
 from lakelog.sources.jdbc.dialects import DIALECTS
 from lakelog.storage.local_spark.prerequisites import fetch_driver_jars
 from tests.cluster.servers import fetch_jars
-from tests.databases.servers import PostgreSQL
 from tests.platforms import behaviors
 from tests.platforms.test_metastore import HIVE, write_config
 from tests.platforms.thrift_server import run_spark_sql, run_thrift_server
 from tests.platforms.unity_catalog import CATALOG, run_unity_catalog
 from tests.races.processes import build_environment
+from tests.sources.databases.servers import PostgreSQL
 from tests.worst_settings import WORST_SETTINGS
 
 ADD_COLUMNS = '[defaults.settings]\n"unknown.columns" = "add"\n'

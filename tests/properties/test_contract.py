@@ -6,8 +6,6 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
-from tests.api.kafka.broker import running
-from tests.databases.servers import PASSWORD, PostgreSQL
 from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to
 from tests.properties.incidents.contract import (
@@ -24,6 +22,8 @@ from tests.properties.incidents.contract import (
 from tests.properties.incidents.feeds import DatabaseTable, DeltaEvents, DeltaRows, Folder, KafkaTopic
 from tests.properties.incidents.model import ORDERED
 from tests.properties.incidents.operators import Notebook, Terminal
+from tests.sources.databases.servers import PASSWORD, PostgreSQL
+from tests.sources.kafka.broker import running
 
 pytestmark = pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
 DELTA_FEEDS = {EVENTS: DeltaEvents, ROWS: DeltaRows}

@@ -3,13 +3,13 @@
 import pytest
 
 from lakelog import Lake
-from tests.api.kafka.broker import running
 from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to
 from tests.properties.incidents.episode import Episode
 from tests.properties.incidents.feeds import DeltaEvents, Folder, KafkaTopic
 from tests.properties.incidents.model import DUMPS, ORDERED, UNORDERED
 from tests.properties.incidents.operators import Notebook, Terminal
+from tests.sources.kafka.broker import running
 
 pytestmark = pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
 EVERY_STEP = "load load archive pause load recover revert undo restore run replace run".split()

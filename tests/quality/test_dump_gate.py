@@ -3,8 +3,8 @@
 import pytest
 
 from lakelog import GateFailed
-from tests.api.sources.backlogs import QUARANTINE, SMALL, Inbox
 from tests.quality.folders import rows, stock
+from tests.sources.backlogs import QUARANTINE, SMALL, Inbox
 
 ENOUGH = stock("expect_table_row_count_to_be_between", min_value=3)
 

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from lakelog import Lake
-from tests.maintenance.people import find_files_with
-from tests.maintenance.topics import DAY
+from tests.compaction.topics import DAY
+from tests.erasure.people import find_files_with
 
 SELECT = ["id", "md5(email) AS email", "age"]
 HASHED = "5ebe2294ecd0e0f08eab7690d2a6ee69"

@@ -12,8 +12,8 @@ from lakelog.erasure.targets import KeyDigests
 from lakelog.maintenance.transfer import export, export_registry, manifest
 from lakelog.publishing import state, writing
 from tests.interleaving import conflict_once, list_retries, run_before_first_call
-from tests.maintenance.revert.lakes import without_spark
 from tests.publishing.tables import create_published, put, read_published
+from tests.recovery.revert.lakes import without_spark
 
 pytestmark = pytest.mark.long
 

@@ -15,8 +15,8 @@ from lakelog.recovery.restore import restore
 from lakelog.recovery.revert import changes, steps
 from lakelog.storage import tables
 from tests.interleaving import conflict_once, list_retries, run_before_first_call
-from tests.maintenance.revert.lakes import without_spark
 from tests.publishing.tables import create_published, put, read_published
+from tests.recovery.revert.lakes import without_spark
 
 pytestmark = pytest.mark.long
 

@@ -21,10 +21,10 @@ from lakelog.sources.configured import TableSource
 from lakelog.sources.kafka import reader as kafka
 from lakelog.storage import commits, frames, history, scratch, tables
 from lakelog.storage.statement import override_conf
-from tests.api.sources.bronze import deny_commit_files
 from tests.cluster.main_path import check_main_path
 from tests.conftest import CONNECT
 from tests.serverless import simulate_serverless
+from tests.sources.table.bronze import deny_commit_files
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

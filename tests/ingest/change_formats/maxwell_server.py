@@ -16,8 +16,8 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.api.kafka.broker import JARS, _free_port
-from tests.api.kafka.servers import JAVA, JavaServer, _download_to, _run_maven, wait_until
+from tests.sources.kafka.broker import JARS, _free_port
+from tests.sources.kafka.servers import JAVA, JavaServer, _download_to, _run_maven, wait_until
 
 VERSION = "1.22.6"  # The last release on Maven Central. It does not know the character sets of MySQL 8.0.30.
 CAPTURE = Path(__file__).parents[2] / "data" / "change-formats" / "maxwell-capture.json.xz"

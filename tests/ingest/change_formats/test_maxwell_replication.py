@@ -6,9 +6,9 @@ import random
 import pytest
 
 from lakelog import Lake
-from tests.api.kafka import topics
-from tests.api.kafka.broker import running
 from tests.ingest.change_formats.maxwell_server import TABLES, VALUES, Maxwell, MySQL, read_topic, run_workload
+from tests.sources.kafka import topics
+from tests.sources.kafka.broker import running
 
 pytestmark = pytest.mark.soak
 

@@ -9,8 +9,8 @@ import re
 
 from deltalake import DeltaTable
 
-from tests.api.kafka import topics
 from tests.properties.incidents.model import CHANGES_PER_DELIVERY, DUMPS, Change
+from tests.sources.kafka import topics
 
 FIRST_DAY = datetime.date(2024, 1, 1)
 COLUMNS = "id BIGINT, qty BIGINT, rev BIGINT, op STRING"

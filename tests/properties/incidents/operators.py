@@ -7,9 +7,9 @@ from deltalake import DeltaTable
 
 from lakelog import Lake, LakelogWarning
 from lakelog.model.hints import spell_cli
-from tests.databases.replicas import LOGIN
 from tests.printed import split_command
 from tests.properties.incidents.model import DUMPS, ORDERED, UNORDERED
+from tests.sources.databases.replicas import LOGIN
 
 DELETES = "op = 'D'"
 KEYWORDS = {

@@ -1,0 +1,54 @@
+"""Rows that leave the source of an adopted table: no guess deletes their keys in silence."""
+
+import re
+
+import pytest
+
+from tests.sources.table.bronze import FEED, list_warnings
+
+pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")]
+
+
+class Pipeline:
+    """A source and a production table, which both have the ids 1 to 5."""
+
+    def __init__(self, lake, folder):
+        self.lake = lake
+        self.paths = {"source": f"{folder}/bronze", "table": f"{folder}/production"}
+        self.sql(f"CREATE TABLE {{source}} USING delta TBLPROPERTIES ({FEED}) AS SELECT id, 1 AS rev FROM range(1, 6)")
+        self.sql("CREATE TABLE {table} USING delta AS SELECT * FROM {source}")
+
+    def sql(self, statement):
+        names = {name: f"delta.`{path}`" for name, path in self.paths.items()}
+        return self.lake.spark.sql(statement.format(**names)).collect()
+
+    def adopt(self, **options):
+        result = self.lake.adopt("orders", **self.paths, key_columns="id", order_by="rev", **options)
+        self.configuration = result.configuration
+        (self.source,) = result.configuration["topics"]["orders"]["sources"]
+        return result
+
+    def run(self):
+        """Run the topic, and return the warnings of its source."""
+        (run,) = self.lake.run(self.configuration)
+        (appended,) = (step.report for step in run.steps if step.step == "append")
+        return list_warnings(appended["sources"][0]["batches"])
+
+    def read_ids(self):
+        return sorted(row["id"] for row in self.sql("SELECT id FROM {table}"))
+
+
+@pytest.fixture
+def pipeline(lake, tmp_path):
+    return Pipeline(lake, tmp_path)
+
+
+def test_expired_and_overwritten_rows_stay_in_production_with_one_warning(pipeline):
+    pipeline.adopt()
+    pipeline.sql("DELETE FROM {source} WHERE id <= 2")
+    (warning,) = pipeline.run()
+    assert re.match("Version 1 .* removed_rows='ignore'.* in lake.adopt", warning)
+    pipeline.sql("DELETE FROM {source} WHERE id = 3")
+    pipeline.sql("INSERT OVERWRITE {source} VALUES (6, 1)")
+    assert pipeline.run() == []
+    assert pipeline.read_ids() == [1, 2, 3, 4, 5, 6]

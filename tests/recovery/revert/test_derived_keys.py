@@ -1,0 +1,36 @@
+"""A revert names the keys that still depend on the load, also if the log no longer shows that."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.recovery.revert.lakes import append, compact, create, vacuum
+
+pytestmark = pytest.mark.long
+
+
+def test_partial_updates_are_reported_after_the_load_was_compacted(lake):
+    topic = create(lake)
+    append(topic, "good", [1, 2, 3])
+    topic.merge()
+    bad = append(topic, "bad", [1, 3])
+    topic.append([{"id": 1, "rev": 2}, {"id": 2, "rev": 2}], partial=True)
+    compact(topic)
+    exact = topic.revert(bad, dry_run=True)
+    assert (exact.changed, exact.derived_keys) == (1, [{"id": 1}])
+    # Without the load's record, nothing tells the two updates apart.
+    vacuum(topic.bronze)
+    cautious = topic.revert(bad, dry_run=True)
+    assert (cautious.changed, cautious.derived_keys) == (1, [{"id": 1}, {"id": 2}])
+
+
+@pytest.mark.parametrize("token", ["dump", None])
+def test_a_later_dump_is_noticed_although_it_changed_nothing(lake, token):
+    topic = create(lake)
+    append(topic, "first", [1])
+    second = append(topic, "second", [1])
+    topic.merge()
+    topic.sync([{"id": 1, "v": "second", "rev": 1}], token=token)
+    assert topic.sync([{"id": 1, "v": "second", "rev": 1}]).appended.version is None
+    result = topic.revert(second, dry_run=True)
+    assert (result.kept, result.changed, result.derived) == (1, 0, 0)

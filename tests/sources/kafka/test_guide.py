@@ -1,0 +1,152 @@
+"""The Kafka guide against a real broker: tombstones that are removed between runs, streaming, and the shell."""
+
+import json
+import re
+import subprocess
+import sys
+import time
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from lakelog import Refused
+from lakelog.model.mapping import RowMapping
+from lakelog.model.text import command_line_hints
+from lakelog.sources.databases.kafka_feed import KafkaFeed
+from lakelog.sources.kafka import compaction as kafka_compaction
+from lakelog.sources.kafka.source import KafkaSource
+from tests.sources.kafka.broker import running
+from tests.sources.kafka.logs import take
+from tests.sources.kafka.servers import wait_until
+from tests.sources.kafka.topics import Message, create, held, produce
+
+pytestmark = pytest.mark.long
+COMPACTED = {
+    "cleanup_policy": "compact",
+    "delete_retention_ms": 100,
+    "segment_ms": 100,
+    "min_cleanable_dirty_ratio": 0.01,
+}
+GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "kafka.md"
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory):
+    with running(tmp_path_factory.mktemp("kafka") / "broker") as server:
+        yield server
+
+
+def build_messages(keys, total):
+    value = None if total is None else json.dumps({"total": total}).encode()
+    return [Message(0, key.encode(), value, kafka_compaction.read_clock()) for key in keys]
+
+
+def load(lake, broker, name, **config):
+    """Load the keys a to d from a new compacted Kafka topic."""
+    create(broker, name, **COMPACTED)
+    produce(broker, name, build_messages("abcd", 1))
+    topic = lake.create_topic(name, key="id STRING", value="total INT", config=config)
+    source = KafkaSource(name, broker.address, decode={"value": "json"})
+    take(topic, source)
+    return topic, source
+
+
+def lose_deletes(broker, name, keys):
+    """Delete keys, and update d until Kafka has removed every trace of them."""
+    produce(broker, name, build_messages(keys, None))
+
+    def are_gone():
+        produce(broker, name, build_messages("d", 2))
+        return {key.decode() for key, _, _ in held(broker, name).values()}.isdisjoint(keys)
+
+    wait_until(are_gone, lambda: "Kafka did not remove the tombstones", seconds=90)
+
+
+def read_rows(topic):
+    topic.merge()
+    return sorted(map(tuple, topic.latest().select("id", "total").collect()))
+
+
+def test_lost_tombstones_stop_the_source_until_it_is_resynchronized(lake, broker, cli, tmp_path, monkeypatch):
+    topic, source = load(lake, broker, "gone")
+    lose_deletes(broker, "gone", "bc")
+    with command_line_hints(), pytest.raises(Refused, match="no longer has 2 keys") as refused:
+        take(topic, source)
+    assert refused.value.name == "SOURCE_TRUNCATED"
+    assert topic.ends() == {0: 4}
+
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "lakelog.toml").write_text(
+        f'root = "{lake.root}"\n[[topics.gone.sources]]\nkafka = "gone"\nbootstrap_servers = "{broker.address}"\n'
+        'decode = {value = "json"}\n'
+    )
+    result = cli(re.search("`lakelog (.*?)`", str(refused.value))[1])
+    assert result.code == 0, result.err
+    assert read_rows(topic) == [("a", 1), ("d", 2)]
+
+
+def test_missing_keys_are_deleted_on_request(lake, broker):
+    topic, source = load(lake, broker, "deleted", **{"compaction.strategy": "timestamp"})
+    lose_deletes(broker, "deleted", "b")
+    result = take(topic, replace(source, missing_keys="delete", mapping=RowMapping.of(where="total > 0")))
+    assert list(result.warnings.values()) == [1]
+    assert read_rows(topic) == [("a", 1), ("c", 1), ("d", 2)]
+
+
+def test_missing_keys_are_a_warning_if_the_settings_are_unknown(lake, broker, monkeypatch, cli, tmp_path):
+    load(lake, broker, "unknown")
+    lose_deletes(broker, "unknown", "b")
+    monkeypatch.setattr(kafka_compaction, "_describe_topics", lambda *arguments: 1 / 0)
+    monkeypatch.setattr(kafka_compaction, "read_clock", lambda: int(time.time() * 1000) + 25 * 3_600_000)
+    source = f'kafka = "unknown"\nbootstrap_servers = "{broker.address}"\ndecode = {{value = "json"}}'
+    (tmp_path / "lakelog.toml").write_text(f'root = "{lake.root}"\n[[topics.unknown.sources]]\n{source}')
+    result = cli(f"append unknown --config {tmp_path}/lakelog.toml")
+    (warning,) = [line for line in result.err.splitlines() if line.startswith("Warning: ")]
+    assert "no longer has 1 key that the topic has" in warning
+
+
+def test_gaps_without_lost_deletes_are_harmless(lake, broker):
+    topic, source = load(lake, broker, "harmless")
+    produce(broker, "harmless", build_messages("a", 2), build_messages("b", 9), abort=[1])
+    result = take(topic, source)
+    assert result.records == 1
+    assert not result.warnings
+
+
+def test_streaming_example_skips_aborted_transactions(lake, broker, tmp_path):
+    create(broker, "orders")
+    produce(broker, "orders", build_messages("a", 1), build_messages("ab", 9), build_messages("c", 1), abort=[1])
+    topic = lake.create_topic("orders", key="id STRING", value="total INT")
+    (example,) = re.findall(r"```python\n(from lakelog import BatchAppender.*?)```", GUIDE.read_text(), re.DOTALL)
+    for old, new in (("/data/lake", lake.root), ("/data/checkpoints", tmp_path), ("broker:9092", broker.address)):
+        example = example.replace(old, str(new))
+    exec(example, {"spark": lake.spark})
+    assert read_rows(topic) == [("a", 1), ("c", 1)]
+
+
+def test_shell_reads_kafka_after_another_command_has_started_spark(broker, tmp_path):
+    create(broker, "shell")
+    produce(broker, "shell", build_messages("ab", 1))
+    (tmp_path / "lakelog.toml").write_text(
+        'root = "./lake"\n[topics.shell]\nkey = "id STRING"\nvalue = "total INT"\n[[topics.shell.sources]]\n'
+        f'kafka = "shell"\nbootstrap_servers = "{broker.address}"\ndecode = {{value = "json"}}\n'
+    )
+    program = "import sys; from lakelog.cli.main import main; sys.exit(main(['shell']))"
+    result = subprocess.run(
+        [sys.executable, "-c", program], input="apply\nappend shell\n", cwd=tmp_path, capture_output=True, text=True
+    )
+    assert result.returncode == 0, result.stderr
+    assert "appended 2 records" in result.stdout
+
+
+def test_stream_of_a_database_warns_of_lost_tombstones(spark, broker):
+    create(broker, "tables", **COMPACTED)
+    (first,) = produce(broker, "tables", build_messages("a", 1)).values()
+    lose_deletes(broker, "tables", "a")
+    index = {"kafka": {"tables": {"0": {"end": 1, "last": [0, first[2]], "tables": {}}}}}
+    lakes, warnings = SimpleNamespace(start_spark=lambda: SimpleNamespace(spark=spark)), []
+    KafkaFeed(KafkaSource("tables", broker.address), index, lakes, warnings.append, accepts_loss=False)
+    (warning,) = warnings
+    assert "Kafka may have removed deletes from tables" in warning

@@ -1,0 +1,118 @@
+"""A Delta table of events is a log: trimming it deletes no key, and a RESTORE of it is reverted."""
+
+import re
+
+import pyarrow
+import pytest
+from deltalake import DeltaTable, write_deltalake
+
+from lakelog import InvalidRequest, Refused
+from lakelog.model.mapping import RowMapping
+from lakelog.sources.append import append_from
+from lakelog.sources.table import TableSource
+from lakelog.sources.table.removals import choose_removed_rows
+from tests.sources.table.bronze import FEED, ORDERED, Bronze, list_warnings
+
+FIRST = "(1, 10, 1, 'I', 1), (2, 20, 1, 'I', 11)"
+BAD = "(2, -1, 9, 'U', 12), (3, -1, 9, 'I', 12)"
+
+
+def test_trimming_stops_an_undeclared_source_and_a_restore_names_its_revert(lake, tmp_path):
+    bronze = Bronze(lake, tmp_path / "bronze", properties=FEED, starting_version=0)
+    bronze.insert(FIRST)
+    bronze.insert(BAD)
+    bronze.sql("DELETE FROM {} WHERE day < 10")
+    with pytest.raises(Refused, match="version 3 .* a delete condition and repeated keys.* removed_rows ?= ?.ignore"):
+        bronze.run()
+
+    bronze.source["removed_rows"] = "ignore"
+    bronze.insert("(4, -1, 9, 'I', 12)")
+    bronze.sql("RESTORE TABLE {} TO VERSION AS OF 1")
+    (warning,) = list_warnings(bronze.run())
+    assert bronze.read_published() == {1: 10, 2: -1, 3: -1}, "version 4 was taken back before it was read"
+    bronze.follow(warning)
+    assert bronze.read_published() == {1: 10, 2: 20}
+
+
+@pytest.mark.long
+def test_one_sign_of_events_warns_and_the_advice_works(lake, tmp_path):
+    bronze = Bronze(lake, tmp_path / "bronze", properties=FEED, starting_version=0)
+    bronze.insert(FIRST)
+    bronze.sql("DELETE FROM {} WHERE day < 10")
+    (warning,) = list_warnings(bronze.run())
+    assert bronze.read_published() == {2: 20}
+    bronze.follow(warning)
+    bronze.source["removed_rows"] = "delete"
+    bronze.sql("DELETE FROM {} WHERE id = 2")
+    bronze.insert("(3, 30, 1, 'I', 12), (3, 31, 2, 'U', 12)")
+    bronze.sql("DELETE FROM {} WHERE id = 3")
+    (warning,) = list_warnings(bronze.run())
+    assert re.match("Version 5 .* repeated keys", warning)
+    assert bronze.read_published() == {1: 10}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("removed_rows", "properties"), [("ignore", ""), ("delete", FEED)], ids=["ignore", "delete"])
+def test_corrected_events_load_after_a_restore_to_a_time(lake, tmp_path, removed_rows, properties):
+    bronze = Bronze(lake, tmp_path / "bronze", properties=properties, starting_version=0, removed_rows=removed_rows)
+    bronze.insert(FIRST)
+    (time,) = lake.spark.sql(f"DESCRIBE HISTORY {bronze.name}").selectExpr("string(max(timestamp))").first()
+    bronze.insert(BAD)
+    bronze.run()
+    bronze.sql(f"RESTORE TABLE {{}} TO TIMESTAMP AS OF '{time}'")
+    bronze.insert("(3, 30, 1, 'I', 12)")
+    (warning,) = list_warnings(bronze.run())
+    bronze.follow(warning)
+    assert bronze.run() == []
+    assert bronze.read_published() == {1: 10, 2: 20, 3: 30}
+
+
+@pytest.mark.long
+def test_an_update_of_events_stops_or_loads_and_deletes_nothing(lake, tmp_path):
+    bronze = Bronze(lake, tmp_path / "bronze", starting_version=0, removed_rows="ignore")
+    bronze.insert(FIRST)
+    bronze.sql("MERGE INTO {} t USING (SELECT 1 AS day) s ON t.day = s.day WHEN MATCHED THEN DELETE")
+    bronze.sql("UPDATE {} SET qty = 21")
+    with pytest.raises(Refused, match="version 3 .*UPDATE.*reload_without_feed"):
+        bronze.run()
+    bronze.source["reload_without_feed"] = True
+    bronze.sql(f"ALTER TABLE {{}} SET TBLPROPERTIES ({FEED})")
+    bronze.sql("INSERT OVERWRITE {} VALUES (2, 21, 1, 'I', 11), (3, 30, 1, 'I', 12)")
+    batches = bronze.run()
+    assert re.match("Version 3 .* may hold current rows", list_warnings(batches)[0])
+    assert [batch["records"] for batch in batches] == [1, 1], "a repeated event is not loaded again"
+    assert bronze.read_published() == {1: 10, 2: 21, 3: 30}
+
+
+def test_the_choice_follows_the_signs_and_the_history(spark, tmp_path):
+    def choose(delete_when, is_repeated):
+        source = TableSource(str(tmp_path), mapping=RowMapping(delete_when=delete_when))
+        return choose_removed_rows(spark, source, has_repeated_keys=is_repeated).value
+
+    write_deltalake(tmp_path, pyarrow.table({"id": [1, 2]}))
+    DeltaTable(tmp_path).delete("id = 1")
+    assert [choose(None, False), choose(None, True), choose("id < 0", False)] == ["delete", "ignore", "ignore"]
+    DeltaTable(tmp_path).update({"id": "3"})
+    assert [choose("id < 0", False), choose("id < 0", True)] == ["delete", "ignore"]
+
+
+def test_different_rows_of_a_key_need_an_ordering_column(lake, tmp_path):
+    topic = lake.create_topic("t", key="id BIGINT", value="a BIGINT, b BIGINT", config={"input.hazards": "fail"})
+    source = TableSource(str(tmp_path / "raw"))
+    write_deltalake(source.table, pyarrow.table({"id": [1, 1, 2, 2], "a": [5, 5, 1, None], "b": [5, 5, None, 1]}))
+    with pytest.raises(InvalidRequest, match=r'raw@v0 has different rows for the key \{"id": ?2\}\. ') as rejected:
+        append_from(topic, [source])
+    eval(re.search(r"run (lake\..*)\.$", str(rejected.value))[1], {"lake": lake})
+    assert append_from(lake.topic("t"), [source])[0].records == 4
+
+
+def test_a_delete_wins_a_tie_only_within_its_version(lake, tmp_path):
+    topic = lake.create_topic("t", key="id BIGINT", value="rev BIGINT", config=ORDERED)
+    source = TableSource(
+        str(tmp_path / "raw"), starting_version=0, removed_rows="ignore", mapping=RowMapping(delete_when="op = 'D'")
+    )
+    for keys, operations in (([1, 1], "DU"), ([2, 2, 3], "DUD"), ([3], "I")):
+        rows = pyarrow.table({"id": keys, "rev": [3] * len(keys), "op": list(operations)})
+        write_deltalake(source.table, rows, mode="append")
+    append_from(topic, [source])
+    assert [row["id"] for row in topic.latest(fresh=True).collect()] == [3]
