@@ -68,7 +68,7 @@ QUICK_SPARK = {
 QUICK = os.environ.get("LAKELOG_TEST_CODE") != "generated"
 CONNECT = os.environ.get("LAKELOG_TEST_SESSION") == "connect"
 # Seconds per test. The first tier that a test belongs to applies.
-TIME_LIMITS = {"soak": 6 * 3600, "long": 3600}
+TIME_LIMITS = {"soak": 6 * 3600, "long": 3600, "integration": 3600}
 
 
 def confine_cloud_clients(config: pytest.Config) -> None:
