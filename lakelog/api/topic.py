@@ -38,7 +38,7 @@ from lakelog.compaction.roll import roll
 from lakelog.errors import InvalidRequest, build_needs_spark_error
 from lakelog.ingest.identity import InputIdentity
 from lakelog.ingest.inputs.opening import FileOptions
-from lakelog.ingest.options import DEFAULT_DELIMITER, DEFAULT_ENCODING
+from lakelog.ingest.options import DEFAULT_DELIMITER, DEFAULT_ENCODING, select_file_options
 from lakelog.latest.bootstrap import Bootstrap
 from lakelog.latest.native_scan import METADATA_COLUMNS
 from lakelog.log import loads, read, validate_position
@@ -424,23 +424,7 @@ class Topic(Discoverable):
             >>> topic.append({"key": {"id": 1}, "value": {"item": "bolt"}})
             >>> topic.append("changes.csv", select="order_id AS id, item", delete_when="is_deleted")
         """
-        file_options: dict[str, Any] = {
-            "format": format,
-            "delimiter": delimiter,
-            "encoding": encoding,
-            "null": null,
-            "skip_lines": skip_lines,
-            "columns": columns,
-            "record_path": record_path,
-            "date_format": date_format,
-            "timestamp_format": timestamp_format,
-            "decimal_comma": decimal_comma,
-            "thousands_separator": thousands_separator,
-            "accounting_signs": accounting_signs,
-            "currency_symbol": currency_symbol,
-            "file_order": file_order,
-            "decode": decode,
-        }
+        file_options = {**select_file_options(locals()), "file_order": file_order, "decode": decode}
         mapping_options: dict[str, Any] = {
             "select": select,
             "where": where,
@@ -590,22 +574,7 @@ class Topic(Discoverable):
                 files changed while they were read. Nothing was written.
         """
         mapping = RowMapping.of(select, where, delete_when)
-        files = FileOptions.of(
-            format=format,
-            delimiter=delimiter,
-            encoding=encoding,
-            null=null,
-            skip_lines=skip_lines,
-            columns=columns,
-            record_path=record_path,
-            date_format=date_format,
-            timestamp_format=timestamp_format,
-            decimal_comma=decimal_comma,
-            thousands_separator=thousands_separator,
-            accounting_signs=accounting_signs,
-            currency_symbol=currency_symbol,
-            file_order=file_order,
-        )
+        files = FileOptions.of(**select_file_options(locals()), file_order=file_order)
         return bulk_load.load_files(
             self._context,
             source,

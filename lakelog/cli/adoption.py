@@ -56,9 +56,6 @@ def adopt(
     starting_version: Annotated[
         int | None, typer.Option(min=0, help="The first version of a Delta source that the old job has not applied.")
     ] = None,
-    starting_after: Annotated[
-        str | None, typer.Option(metavar="FILE", help="The last file that the old job has applied, or '' for none.")
-    ] = None,
     starting_offsets: Annotated[
         str | None,
         typer.Option(metavar="PARTITION=OFFSET,...", help="The first Kafka offsets that the old job has not applied."),
@@ -94,9 +91,7 @@ def adopt(
     check_topic_name(topic)
     settings = {**(ALL_VECTORS if deletion_vectors else {}), **parse_settings(setting)}
     offsets = [f"starting_offsets.{item.strip()}" for item in starting_offsets.split(",")] if starting_offsets else []
-    options = setup.parse_source_options(
-        flags, inputs, *offsets, starting_version=starting_version, starting_after=starting_after
-    )
+    options = setup.parse_source_options(flags, inputs, *offsets, starting_version=starting_version)
     if location is None:
         choices = {"trial": trial or None, "correct": correct, "replace": start_over or None}
         _require_unused(**choices, delete_when=delete_when, sync=flags.sync, types=flags.types, **options)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import importlib.util
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -16,6 +16,9 @@ from lakelog.cli.console.input import parse_settings
 from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.job.commands.flags import Flags, flag
 from lakelog.model.names import to_local_path
+from lakelog.model.options import Option, select_fields
+from lakelog.model.toml_tables import NonEmpty
+from lakelog.sources.files.options import FOLDER_OPTIONS
 
 if TYPE_CHECKING:
     from lakelog.setup.draft import ConfigDraft
@@ -32,27 +35,37 @@ SourceInputs = Annotated[
 
 @dataclass(frozen=True)
 class SourceFlags(Flags):
-    """The options that say how to read a source, besides its `SourceInputs`."""
+    """The options that say how to read a source, besides its `SourceInputs`. ``folder`` has the `FOLDER_OPTIONS`."""
 
-    sync: bool | None = flag(None, "Each file is a full dump, so the rows that it lacks are deleted.", negatable=True)
+    folder: Mapping[str, Any]
     types: str | None = flag(
         None, "Types to use in place of inferred ones: 'zip STRING, price DECIMAL(18,4)'.", metavar="DDL"
     )
-    pattern: str | None = flag(None, "Load only files whose names match, such as '*.csv'.")
-    recursive: bool = flag(False, "Also load the files in subdirectories.")
-    exclude: list[str] | None = flag(None, "Skip the files whose names match. Repeatable.", metavar="PATTERN")
-    file_order: str | None = flag(
-        None,
-        "What makes a file newer: auto, name, year_first, month_first, day_first, modified or arrival.",
-        metavar="ORDER",
-    )
-    done_file: str | None = flag(None, "The file that completes a dump in parts, or '' for none.", metavar="NAME")
-    parts_by_date: bool | None = flag(None, "With --sync, the files of one date are one dump.", negatable=True)
     source_option: list[str] | None = flag(
         None,
         "Any other option of the source, such as options.kafka.security.protocol=SSL. Repeatable.",
         metavar="NAME=VALUE",
     )
+
+    @classmethod
+    def declare(cls) -> list[Option]:
+        """List the options, including those of a folder."""
+        return [*super().declare(), *(option.without_default() for option in FOLDER_OPTIONS.values())]
+
+    @classmethod
+    def of(cls, parsed: Mapping[str, Any]) -> SourceFlags:
+        """Pick the values out of what a parser returned. Empty text counts only where it has a meaning."""
+        folder = {
+            name: parsed[name]
+            for name, option in FOLDER_OPTIONS.items()
+            if parsed[name] or not (option.kind is list or option.setting_type is NonEmpty)
+        }
+        return cls(folder, **select_fields(cls, parsed))
+
+    @property
+    def sync(self) -> bool | None:
+        """The one option of a folder that is among the `Choices` of a setup."""
+        return self.folder.get("sync")
 
 
 def parse_source_options(flags: SourceFlags, inputs: Inputs, *assignments: str, **own: object) -> dict[str, Any]:
@@ -61,16 +74,8 @@ def parse_source_options(flags: SourceFlags, inputs: Inputs, *assignments: str, 
     from lakelog.setup import keywords
 
     assigned = parse_settings([*(flags.source_option or ()), *assignments], "--source-option")
-    given = {
-        "pattern": flags.pattern or None,
-        "recursive": flags.recursive,
-        "exclude": flags.exclude or None,
-        "file_order": flags.file_order,
-        "done_file": flags.done_file,
-        "parts_by_date": flags.parts_by_date,
-        **own,
-        **keywords.parse_source_assignments(assigned),
-    }
+    folder = {name: value for name, value in flags.folder.items() if name in keywords.SOURCE_KEYWORDS}
+    given = {**folder, **own, **keywords.parse_source_assignments(assigned)}
     return {**keywords.parse_source_keywords(given), **to_toml_types(inputs)}
 
 

@@ -4,100 +4,15 @@ from __future__ import annotations
 
 import codecs
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from lakelog.errors import InvalidRequest
+from lakelog.model.options import Option, list_options, option
 from lakelog.model.text import choose_hint
-from lakelog.model.toml_tables import NonEmpty, SettingType
+from lakelog.model.toml_tables import NonEmpty
 
-
-@dataclass(frozen=True)
-class InputOption:
-    """An option for reading input, under its name in `Topic.append` and lakelog.toml.
-
-    Attributes:
-        kind: ``str``, ``int``, ``bool``, or ``list`` for text that can be repeated.
-        metavar: The placeholder for its value in the help.
-        choices: The only values that it takes, if there are few.
-    """
-
-    name: str
-    kind: type
-    metavar: str | None
-    help: str
-    choices: tuple[str, ...] = ()
-
-    @property
-    def flag(self) -> str:
-        """The option's name on a command line."""
-        return f"--{self.name.replace('_', '-')}"
-
-    @property
-    def setting_type(self) -> SettingType:
-        """The option's type in lakelog.toml."""
-        if self.name in ("columns", "date_format", "timestamp_format"):
-            return NonEmpty, list
-        return NonEmpty if self.kind is str and self.name != "null" else self.kind
-
-    def parse(self, value: Any) -> Any:
-        """Return the value that a user means. A tab is hard to type, so ``\\t`` stands for it."""
-        if self.name.endswith("_format") and isinstance(value, list) and len(value) == 1:
-            return value[0]
-        return "\t" if self.name == "delimiter" and value == "\\t" else value
-
-
-def _by_name(*options: InputOption) -> dict[str, InputOption]:
-    return {option.name: option for option in options}
-
-
-# How files are written. Each is also a keyword of `FileOptions.of`.
-FILE_OPTIONS = _by_name(
-    InputOption("format", str, "ndjson|csv|parquet", "File format. Default: by extension."),
-    InputOption("delimiter", str, "CHAR", "CSV delimiter, for example ';' or '\\t' (tab). Default: detected."),
-    InputOption("encoding", str, "NAME", "CSV encoding, for example cp1252. Default: by byte order mark, or utf-8."),
-    InputOption(
-        "null", str, "TEXT", "The unquoted CSV text that means NULL; '' for an empty field. A NULL value is a delete."
-    ),
-    InputOption("skip_lines", int, "N", "Number of lines above the CSV header. Default: detected."),
-    InputOption("columns", str, "NAMES", "The columns of CSV files that have no header, separated by commas."),
-    InputOption("record_path", str, "PATH", "The array of records inside a JSON object: data, or result.items."),
-    InputOption("date_format", list, "PATTERN", "Date pattern, for example dd/MM/yyyy. Repeatable."),
-    InputOption("timestamp_format", list, "PATTERN", "Timestamp pattern, for example 'dd/MM/yyyy HH:mm'. Repeatable."),
-    InputOption("decimal_comma", bool, None, "Numbers have a decimal comma, as in 19,90."),
-    InputOption("thousands_separator", str, "CHAR", "The character that groups digits, for example ',' in 1,250.50."),
-    InputOption("accounting_signs", bool, None, "Negative numbers may be (42.10), 42.10- or have a typographic minus."),
-    InputOption("currency_symbol", str, "TEXT", "The text that may precede or follow a number, such as '$' or EUR."),
-)
-# All options of an append, in the order of the help.
-INPUT_OPTIONS = _by_name(
-    InputOption("mirror", bool, None, "Keep Kafka's partitions, offsets and timestamps."),
-    InputOption("resync", bool, None, "Delete the keys that the Kafka topic no longer has."),
-    InputOption(
-        "decode",
-        str,
-        "FORMAT",
-        "Decode messages as json, avro, protobuf, connect, debezium, mongodb, maxwell, canal, ogg, dms or dynamodb, or"
-        " per side: key=json,value=avro:FILE. Add decoder options as ,NAME=VALUE.",
-    ),
-    InputOption("select", list, "SQL", "Columns to keep, rename or cast: 'order_id AS id, item'. Repeatable."),
-    InputOption("where", str, "SQL", "Read only the rows that match."),
-    InputOption("delete_when", str, "SQL", "Treat matching rows as deletes."),
-    InputOption("preset", str, "dms", "Read AWS DMS files: LOAD* first, and Op = 'D' is a delete.", ("dms",)),
-    InputOption("partial", bool, None, "An absent column keeps the key's current value."),
-    InputOption("ignore_nulls", bool, None, "An absent column and a NULL both keep the current value."),
-    *FILE_OPTIONS.values(),
-    InputOption(
-        "file_order",
-        str,
-        "path|given",
-        "Load the files sorted by path (default), or as given. A source has its own file_order in lakelog.toml.",
-        ("path", "given"),
-    ),
-)
-# The options that only a Kafka source has.
-KAFKA_OPTIONS = ("mirror", "resync")
 THOUSANDS_SEPARATORS = (",", ".", " ", "'", "_", "\u00a0", "\u202f", "\u2019")
 # A symbol is dropped from numbers, so it cannot be a digit, a sign or a separator.
 CURRENCY_SYMBOL = r"[^\d\s.,()+\u2212-]+\.?"
@@ -123,12 +38,20 @@ def format_option(name: str, value: object) -> str:
 class ValueFormats:
     """How a file writes dates, timestamps and numbers as text. A format is one or more Spark datetime patterns."""
 
-    date_format: str | Sequence[str] | None = None
-    timestamp_format: str | Sequence[str] | None = None
-    decimal_comma: bool = False
-    thousands_separator: str | None = None
-    accounting_signs: bool = False
-    currency_symbol: str | None = None
+    date_format: str | Sequence[str] | None = option(
+        None, "Date pattern, for example dd/MM/yyyy. Repeatable.", kind=list, metavar="PATTERN"
+    )
+    timestamp_format: str | Sequence[str] | None = option(
+        None, "Timestamp pattern, for example 'dd/MM/yyyy HH:mm'. Repeatable.", kind=list, metavar="PATTERN"
+    )
+    decimal_comma: bool = option(False, "Numbers have a decimal comma, as in 19,90.")
+    thousands_separator: str | None = option(
+        None, "The character that groups digits, for example ',' in 1,250.50.", metavar="CHAR"
+    )
+    accounting_signs: bool = option(False, "Negative numbers may be (42.10), 42.10- or have a typographic minus.")
+    currency_symbol: str | None = option(
+        None, "The text that may precede or follow a number, such as '$' or EUR.", metavar="TEXT"
+    )
 
     def __post_init__(self) -> None:
         for name, example in (("date_format", "dd/MM/yyyy"), ("timestamp_format", "dd/MM/yyyy HH:mm:ss")):
@@ -145,18 +68,18 @@ class ValueFormats:
         symbol = self.currency_symbol
         if symbol is not None and not (isinstance(symbol, str) and re.fullmatch(CURRENCY_SYMBOL, symbol)):
             raise InvalidRequest(f"{format_option('currency_symbol', symbol)}: must be a symbol or code, such as EUR.")
-        option = format_option("thousands_separator", self.thousands_separator)
+        separator = format_option("thousands_separator", self.thousands_separator)
         if self.thousands_separator not in (None, *THOUSANDS_SEPARATORS):
-            raise InvalidRequest(f"{option}: must be a comma, a period, a space, an apostrophe or an underscore.")
+            raise InvalidRequest(f"{separator}: must be a comma, a period, a space, an apostrophe or an underscore.")
         if self.thousands_separator == ("," if self.decimal_comma else "."):
             raise InvalidRequest(
-                f"{option}: this is also the decimal separator."
+                f"{separator}: this is also the decimal separator."
                 f" {'Leave out' if self.decimal_comma else 'Add'} {format_option('decimal_comma', True)}."
             )
 
-    def list_patterns(self, option: str) -> list[str]:
+    def list_patterns(self, name: str) -> list[str]:
         """List the patterns of ``date_format`` or ``timestamp_format``."""
-        given = getattr(self, option)
+        given = getattr(self, name)
         return [given] if isinstance(given, str) else list(given or ())
 
 
@@ -177,11 +100,31 @@ def parse_columns(columns: object) -> tuple[str, ...] | None:
 class CsvOptions:
     """CSV reader options. ``null`` is the unquoted text for NULL; None means an empty field, where that is safe."""
 
-    delimiter: str = DEFAULT_DELIMITER
-    encoding: str = DEFAULT_ENCODING
-    null: str | None = None
-    skip_lines: int | None = None
-    columns: tuple[str, ...] | None = None
+    delimiter: str = option(
+        DEFAULT_DELIMITER, "CSV delimiter, for example ';' or '\\t' (tab). Default: detected.", metavar="CHAR"
+    )
+    encoding: str = option(
+        DEFAULT_ENCODING, "CSV encoding, for example cp1252. Default: by byte order mark, or utf-8.", metavar="NAME"
+    )
+    null: str | None = option(
+        None,
+        "The unquoted CSV text that means NULL; '' for an empty field. In a key,value file, a NULL value is a delete.",
+        metavar="TEXT",
+        toml=str,
+    )
+    skip_lines: int | None = option(
+        None, "Number of lines above the CSV header. Default: detected.", metavar="N", minimum=0
+    )
+    columns: tuple[str, ...] | None = option(
+        None,
+        "The columns of CSV files that have no header, separated by commas.",
+        kind=str,
+        metavar="NAMES",
+        toml=(NonEmpty, list),
+    )
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "columns", parse_columns(self.columns))
 
     def check(self) -> None:
         """Raise `InvalidRequest` if an option is invalid."""
@@ -211,3 +154,71 @@ class CsvOptions:
                 f"{format_option('encoding', self.encoding)}: there is no such text encoding. Use, for example, utf-8,"
                 " cp1252 or utf-16."
             )
+
+
+@dataclass(frozen=True)
+class FileFormat:
+    """How files are written. Each `option` of this class and its two parts is one of the `FILE_OPTIONS`."""
+
+    form: str | None = option(None, "File format. Default: by extension.", name="format", metavar="ndjson|csv|parquet")
+    record_path: str | None = option(
+        None, "The array of records inside a JSON object: data, or result.items.", metavar="PATH"
+    )
+    csv: CsvOptions = CsvOptions()
+    formats: ValueFormats = ValueFormats()
+
+    def check(self) -> None:
+        """Raise `InvalidRequest` if an option is invalid."""
+        self.csv.check()
+        path = self.record_path
+        if path is not None and not (isinstance(path, str) and path):
+            raise InvalidRequest(f"{format_option('record_path', path)}: must name an array, such as 'data'.")
+
+
+def _by_name(*options: Option) -> dict[str, Option]:
+    return {item.name: item for item in options}
+
+
+FILE_OPTIONS = list_options(FileFormat, CsvOptions, ValueFormats)
+# All options of an append, in the order of the help.
+INPUT_OPTIONS = _by_name(
+    Option("mirror", bool, None, "Keep Kafka's partitions, offsets and timestamps."),
+    Option("resync", bool, None, "Delete the keys that the Kafka topic no longer has."),
+    Option(
+        "decode",
+        str,
+        "FORMAT",
+        "Decode messages as json, avro, protobuf, connect, debezium, mongodb, maxwell, canal, ogg, dms or dynamodb, or"
+        " per side: key=json,value=avro:FILE. Add decoder options as ,NAME=VALUE.",
+        # An empty value would mean no decoding.
+        may_be_empty=False,
+    ),
+    Option("select", list, "SQL", "Columns to keep, rename or cast: 'order_id AS id, item'. Repeatable."),
+    Option("where", str, "SQL", "Read only the rows that match."),
+    Option("delete_when", str, "SQL", "Treat matching rows as deletes."),
+    Option("preset", str, "dms", "Read AWS DMS files: LOAD* first, and Op = 'D' is a delete.", ("dms",)),
+    Option("partial", bool, None, "An absent column keeps the key's current value."),
+    Option("ignore_nulls", bool, None, "An absent column and a NULL both keep the current value."),
+    *FILE_OPTIONS.values(),
+    Option(
+        "file_order",
+        str,
+        "path|given",
+        "Load the files sorted by path (default), or as given. A source has its own file_order in lakelog.toml.",
+        ("path", "given"),
+    ),
+)
+# The options that only a Kafka source has.
+KAFKA_OPTIONS = ("mirror", "resync")
+
+
+def parse_value(name: str, value: Any) -> Any:
+    """Return what a user means by an option's value. A tab is hard to type, so ``\\t`` stands for it."""
+    if name.endswith("_format") and isinstance(value, list) and len(value) == 1:
+        return value[0]
+    return "\t" if name == "delimiter" and value == "\\t" else value
+
+
+def select_file_options(arguments: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the `FILE_OPTIONS` among a public function's arguments, given its ``locals()``."""
+    return {name: arguments[name] for name in FILE_OPTIONS if name in arguments}

@@ -25,6 +25,7 @@ from lakelog.model.text import get_hinted_topic
 from lakelog.model.widening import build_struct
 from lakelog.publishing.target import SETTING, is_enabled
 from lakelog.setup import sample_checks
+from lakelog.sources.files.options import FOLDER_OPTIONS
 from lakelog.sources.sample import Additions, Chosen, Sample, Sampler
 from lakelog.storage import frames, tables
 
@@ -39,17 +40,13 @@ KEYWORDS = ("and", "or", "not", "in", "is", "like", "null", "true", "false", NON
 PARTS_BY_DATE = "parts_by_date"
 # The options of a source that do not affect how a row is read. Changing one does not make it another topic.
 ADJUSTABLE = (
-    "file_order",
-    "exclude",
-    "done_file",
-    PARTS_BY_DATE,
+    *(name for name, option in FOLDER_OPTIONS.items() if option.adjustable),
     "options",
     "starting_offsets",
     "max_offsets",
     "missing_keys",
     "resync",
     "starting_version",
-    "starting_after",
     "reload_without_feed",
     "removed_rows",
 )

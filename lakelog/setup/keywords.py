@@ -14,8 +14,9 @@ from lakelog.job.config.source_options import parse_decode_option
 from lakelog.model import config
 from lakelog.model.config import did_you_mean
 from lakelog.model.toml_tables import SettingType, flatten_table
-from lakelog.setup.init import NONE, PARTS_BY_DATE
+from lakelog.setup.init import NONE
 from lakelog.sources.configured import COMMON_SETTINGS
+from lakelog.sources.files.options import FOLDER_OPTIONS
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.sources.table.settings import TableSettings
@@ -61,8 +62,8 @@ def parse_source_keywords(keywords: Mapping[str, Any]) -> dict[str, Any]:
                 effect=NOTHING_WRITTEN,
                 fix=f"Use one of {', '.join(KEYWORDS)}.",
             )
-        # False is the default of every flag but this one, whose proposal it declines.
-        if value is not None and (value is not False or name == PARTS_BY_DATE):
+        is_negatable = name in FOLDER_OPTIONS and FOLDER_OPTIONS[name].negatable
+        if value is not None and (value is not False or is_negatable):
             settings[name] = to_toml_types(value)
     if isinstance(decode := settings.get("decode"), str):
         settings["decode"] = parse_decode_option(decode, Path.cwd())

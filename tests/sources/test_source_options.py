@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 
-from lakelog import InvalidConfig, InvalidRequest, Topic
+from lakelog import InvalidConfig, InvalidRequest, Topic, types_like
 from lakelog.cli import running
+from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.options import FILE_OPTIONS, INPUT_OPTIONS
 from lakelog.job.commands.parameters import parse
 from lakelog.job.config.settings import Settings
@@ -74,3 +75,16 @@ def test_job_and_toml_take_the_options_of_the_cli() -> None:
 def test_every_input_option_is_a_keyword_of_append() -> None:
     assert set(INPUT_OPTIONS) - set(inspect.signature(Topic.append).parameters) == {"mirror", "resync"}
     assert set(FILE_OPTIONS) <= set(inspect.signature(Topic.load).parameters)
+
+
+@pytest.mark.parametrize("function", [Topic.append, Topic.load, types_like])
+def test_public_signatures_have_the_declared_defaults(function: Callable[..., Any]) -> None:
+    for name, parameter in inspect.signature(function).parameters.items():
+        assert name not in FILE_OPTIONS or parameter.default is FILE_OPTIONS[name].default, name
+
+
+def test_file_options_reach_their_fields_and_unknown_ones_are_rejected() -> None:
+    options = FileOptions.of(format="csv", columns="id, item", currency_symbol="$")
+    assert (options.form, options.csv.columns, options.formats.currency_symbol) == ("csv", ("id", "item"), "$")
+    with pytest.raises(TypeError, match=r"'delimeter'.*delimiter"):
+        FileOptions.of(delimeter=";")

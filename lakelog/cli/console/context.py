@@ -15,10 +15,11 @@ from typer.core import TyperCommand
 from lakelog.cli.console import output
 from lakelog.cli.console.input import require_choice
 from lakelog.errors import NOTHING_WRITTEN, UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
-from lakelog.job.commands.flags import INPUT_FLAGS, Flag, Flags
+from lakelog.job.commands.flags import INPUT_FLAGS, Flags
 from lakelog.job.config.invocation import address_advice
 from lakelog.job.config.source_options import parse_inputs
 from lakelog.job.interrupt import Signals
+from lakelog.model.options import Option
 from lakelog.model.text import hints_for_topic
 from lakelog.storage.errors import translate_error
 from lakelog.storage.object_store import describe_concurrency_risk, get_startup_conf
@@ -69,15 +70,15 @@ COMMON_OPTIONS: dict[str, Any] = {"root": Root, "config": Config, "json": Json, 
 LEADING_SQL_COMMENT = re.compile(r"--(?![A-Za-z][\w-]*(?:=|\Z)|\Z)")
 
 
-def _build_flag_parameter(flag: Flag) -> inspect.Parameter:
+def _build_flag_parameter(option: Option) -> inspect.Parameter:
     """Build the Typer parameter of an option that the command shares with its job."""
-    spelling = f"{flag.spelling}/--no-{flag.spelling[2:]}" if flag.negatable else flag.spelling
-    metavar = "|".join(flag.choices) or flag.metavar
-    declaration = typer.Option(spelling, metavar=metavar, help=flag.help, min=flag.minimum)
-    kind: Any = list[str] if flag.kind is list else flag.kind
-    kind = kind | None if flag.default is None else kind
+    spelling = f"{option.flag}/--no-{option.flag[2:]}" if option.negatable else option.flag
+    metavar = "|".join(option.choices) or option.metavar
+    declaration = typer.Option(spelling, metavar=metavar, help=option.help, min=option.minimum)
+    kind: Any = list[str] if option.kind is list else option.kind
+    kind = kind | None if option.default is None else kind
     return inspect.Parameter(
-        flag.name, inspect.Parameter.KEYWORD_ONLY, default=flag.default, annotation=Annotated[kind, declaration]
+        option.name, inspect.Parameter.KEYWORD_ONLY, default=option.default, annotation=Annotated[kind, declaration]
     )
 
 

@@ -33,7 +33,7 @@ from lakelog.ingest.inputs.tabular import CORRUPT, LINE, SRC, TabularInput
 from lakelog.ingest.limits import TOO_DEEP, check_json_schema, drop_if_too_deep, is_too_deep
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.kafka import DerivedTopic, derive_topic
-from lakelog.ingest.options import DEFAULT_DELIMITER, DEFAULT_ENCODING, ValueFormats
+from lakelog.ingest.options import DEFAULT_DELIMITER, DEFAULT_ENCODING, ValueFormats, select_file_options
 from lakelog.ingest.request import Request
 from lakelog.ingest.values import numbers, times
 from lakelog.model.config import did_you_mean
@@ -87,20 +87,7 @@ def types_like(
         InvalidRequest: The source is unsupported, empty or unreadable, or lacks a key column.
     """
     key_columns = [key_columns] if isinstance(key_columns, str) else list(key_columns)
-    options = FileOptions.of(
-        format=format,
-        delimiter=delimiter,
-        encoding=encoding,
-        skip_lines=skip_lines,
-        record_path=record_path,
-        date_format=date_format,
-        timestamp_format=timestamp_format,
-        decimal_comma=decimal_comma,
-        thousands_separator=thousands_separator,
-        accounting_signs=accounting_signs,
-        currency_symbol=currency_symbol,
-        columns=columns,
-    )
+    options = FileOptions.of(**select_file_options(locals()))
     return split_schema(spark, _infer_schema(spark, source, options, key_columns)[0], key_columns)
 
 

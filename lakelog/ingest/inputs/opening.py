@@ -42,12 +42,11 @@ from lakelog.ingest.limits import MAX_RECORD_BYTES, check_schema
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.options import (
-    DEFAULT_DELIMITER,
-    DEFAULT_ENCODING,
+    FILE_OPTIONS,
     CsvOptions,
+    FileFormat,
     ValueFormats,
     format_option,
-    parse_columns,
 )
 from lakelog.ingest.request import FILE_NOTES, LEADING_ZEROS, PADDED_NUMBERS, RecordSource, Request
 from lakelog.ingest.values import leading_zeros
@@ -55,6 +54,7 @@ from lakelog.ingest.values.texts import has_usual_spelling, is_number, is_parsed
 from lakelog.model.config import did_you_mean
 from lakelog.model.mapping import DMS, RowMapping, find_references
 from lakelog.model.names import TableRef, quote_identifier, to_local_path
+from lakelog.model.options import select_fields
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
@@ -71,7 +71,7 @@ ORDER = ("src", "block", "row_order")
 
 
 @dataclass(frozen=True)
-class FileOptions:
+class FileOptions(FileFormat):
     """How to read files: their format (by default from the extension), CSV dialect, decoding, values and order.
 
     ``mapping`` is what will be applied to the rows. Its preset and the columns that it reads affect the reading.
@@ -79,52 +79,31 @@ class FileOptions:
     the first rows, so large CSV files are not cut into pieces.
     """
 
-    form: str | None = None
-    csv: CsvOptions = CsvOptions()
     decode: str | Mapping[str, Any] | None = None
-    formats: ValueFormats = ValueFormats()
     order: str | None = None
     mapping: RowMapping = field(default=RowMapping(), compare=False)
-    record_path: str | None = None
     aliases: Mapping[str, str] = field(default_factory=dict, compare=False)
     is_sample: bool = field(default=False, compare=False)
 
     @classmethod
     def of(
-        cls,
-        *,
-        format: str | None = None,
-        delimiter: str = DEFAULT_DELIMITER,
-        encoding: str = DEFAULT_ENCODING,
-        null: str | None = None,
-        skip_lines: int | None = None,
-        columns: str | Sequence[str] | None = None,
-        record_path: str | None = None,
-        date_format: str | Sequence[str] | None = None,
-        timestamp_format: str | Sequence[str] | None = None,
-        decimal_comma: bool = False,
-        thousands_separator: str | None = None,
-        accounting_signs: bool = False,
-        currency_symbol: str | None = None,
-        file_order: str | None = None,
-        decode: str | Mapping[str, Any] | None = None,
+        cls, *, file_order: str | None = None, decode: str | Mapping[str, Any] | None = None, **given: Any
     ) -> FileOptions:
-        """Validate and group the file arguments of `Topic.append`."""
-        dialect = CsvOptions(delimiter, encoding, null, skip_lines, parse_columns(columns))
-        dialect.check()
+        """Validate and group the file arguments of `Topic.append`. ``given`` has any of the `FILE_OPTIONS`."""
+        for name in given:
+            if name not in FILE_OPTIONS:
+                raise TypeError(f"Got an unexpected keyword argument {name!r}.{did_you_mean(name, FILE_OPTIONS)}")
         if file_order not in (None, "path", "given"):
             raise InvalidRequest(f"{format_option('file_order', file_order)}: must be 'path' or 'given'.")
-        formats = ValueFormats(
-            date_format=date_format,
-            timestamp_format=timestamp_format,
-            decimal_comma=decimal_comma,
-            thousands_separator=thousands_separator,
-            accounting_signs=accounting_signs,
-            currency_symbol=currency_symbol,
+        options = cls(
+            **select_fields(FileFormat, given),
+            csv=CsvOptions(**select_fields(CsvOptions, given)),
+            formats=ValueFormats(**select_fields(ValueFormats, given)),
+            decode=decode,
+            order=file_order,
         )
-        if record_path is not None and not (isinstance(record_path, str) and record_path):
-            raise InvalidRequest(f"{format_option('record_path', record_path)}: must name an array, such as 'data'.")
-        return cls(format, dialect, decode, formats, file_order, record_path=record_path)
+        options.check()
+        return options
 
 
 def parse_request(spark: SparkSession, source: Any, options: FileOptions | None, types: Types) -> Request:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, fields
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, get_args, get_type_hints
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.options import INPUT_OPTIONS
+from lakelog.model.options import Option, list_options, option, select_fields
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
@@ -16,59 +17,12 @@ if TYPE_CHECKING:
 
 F = TypeVar("F", bound="Flags")
 NO_PUBLISH = "Leave the published table as it is until the next run or publish."
+INPUT_FLAGS = {name: item.without_default() for name, item in INPUT_OPTIONS.items()}
 
 
-class Flag(NamedTuple):
-    """One option of a command and its job.
-
-    Attributes:
-        kind: ``bool``, ``int``, ``float``, ``str``, or ``list`` for text that can be repeated.
-        metavar: The placeholder for its value in the help.
-        minimum: The lowest value of a number.
-        choices: The only values that it takes, if there are few.
-        required: Whether a job needs it. A command reports that in its own words.
-        may_be_empty: Whether a job accepts an empty value, which a scheduler passes for an unset parameter.
-        negatable: Whether the command also has ``--no-NAME``.
-        word: Its name on a command line, if that is reserved in Python.
-    """
-
-    name: str
-    kind: type
-    default: Any
-    help: str
-    metavar: str | None = None
-    minimum: int | None = None
-    choices: tuple[str, ...] = ()
-    required: bool = False
-    may_be_empty: bool = False
-    negatable: bool = False
-    word: str | None = None
-
-    @property
-    def spelling(self) -> str:
-        """The option's name on a command line."""
-        return f"--{self.word or self.name.replace('_', '-')}"
-
-
-INPUT_FLAGS = {
-    name: Flag(
-        name,
-        option.kind,
-        default=False if option.kind is bool else None,
-        help=option.help,
-        metavar=option.metavar,
-        minimum=0 if option.kind is int else None,
-        choices=option.choices,
-        # An empty --decode would mean no decoding. Other empty values are meant, or rejected later.
-        may_be_empty=name != "decode",
-    )
-    for name, option in INPUT_OPTIONS.items()
-}
-
-
-def flag(default: Any, help: str, **attributes: Any) -> Any:
-    """Declare a field of `Flags`. ``attributes`` are further attributes of `Flag`."""
-    return field(default=default, metadata={"help": help, **attributes})
+def flag(default: Any, help: str, *, may_be_empty: bool = False, **attributes: Any) -> Any:
+    """Declare a field of `Flags`: an `option` for which a job, by default, rejects an empty value."""
+    return option(default, help, may_be_empty=may_be_empty, **attributes)
 
 
 @dataclass(frozen=True)
@@ -76,17 +30,14 @@ class Flags:
     """The values of a command's options. A subclass has one `flag` field for each."""
 
     @classmethod
-    def declare(cls) -> list[Flag]:
+    def declare(cls) -> list[Option]:
         """List the options, for a parser."""
-        hints = get_type_hints(cls)
-        # The kind of ``int | None`` is int.
-        kinds = {name: next(iter(get_args(hint)), hint) for name, hint in hints.items()}
-        return [Flag(item.name, kinds[item.name], item.default, **item.metadata) for item in fields(cls)]
+        return list(list_options(cls).values())
 
     @classmethod
     def of(cls: type[F], parsed: Mapping[str, Any]) -> F:
         """Pick the values out of what a parser returned. Raises `InvalidRequest` if they contradict each other."""
-        return cls(**{item.name: parsed[item.name] for item in fields(cls)})
+        return cls(**select_fields(cls, parsed))
 
 
 @dataclass(frozen=True)

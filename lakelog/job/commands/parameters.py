@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from typing import NoReturn
 
 from lakelog.errors import InvalidRequest
-from lakelog.job.commands.flags import INPUT_FLAGS, JOB_FLAGS, Flag, Flags
+from lakelog.job.commands.flags import INPUT_FLAGS, JOB_FLAGS, Flags
+from lakelog.model.options import Option
 
 COMMANDS = (
     "run",
@@ -127,21 +128,21 @@ def _build_parser() -> Parser:
     return parser
 
 
-def _add_flag(command: Parser, flag: Flag) -> None:
-    if flag.kind is bool:
-        command.add_argument(flag.spelling, action="store_true", help=flag.help)
+def _add_flag(command: Parser, option: Option) -> None:
+    if option.kind is bool:
+        command.add_argument(option.flag, action="store_true", help=option.help)
         return
-    kind = str if flag.kind is list else flag.kind
+    kind = str if option.kind is list else option.kind
     command.add_argument(
-        flag.spelling,
-        dest=flag.name,
-        action="append" if flag.kind is list else "store",
-        type=_require_nonempty if kind is str and not flag.may_be_empty else kind,
-        default=flag.default,
-        choices=flag.choices or None,
-        required=flag.required,
-        metavar=flag.metavar,
-        help=flag.help,
+        option.flag,
+        dest=option.name,
+        action="append" if option.kind is list else "store",
+        type=_require_nonempty if kind is str and not option.may_be_empty else kind,
+        default=option.default,
+        choices=option.choices or None,
+        required=option.required,
+        metavar=option.metavar,
+        help=option.help,
     )
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest
-from lakelog.ingest.options import INPUT_OPTIONS, KAFKA_OPTIONS
+from lakelog.ingest.options import INPUT_OPTIONS, KAFKA_OPTIONS, parse_value
 from lakelog.model.hints import name_option, spell_option
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping
 
@@ -25,8 +25,8 @@ def parse_inputs(given: Mapping[str, Any]) -> dict[str, Any]:
         InvalidConfig: A mapping or decoder option is invalid.
     """
     inputs = {
-        name: option.parse(value)
-        for name, option in INPUT_OPTIONS.items()
+        name: parse_value(name, value)
+        for name in INPUT_OPTIONS
         if (value := given.get(name)) is not None and value is not False and value != []
     }
     mapping = RowMapping.of(*(inputs.pop(name, None) for name in MAPPING_OPTIONS))

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.ingest.inputs.opening import FORMATS
 from lakelog.ingest.messages.decoding import normalize_decode
-from lakelog.ingest.options import FILE_OPTIONS
+from lakelog.ingest.options import FILE_OPTIONS, parse_value
 from lakelog.model.names import resolve_folder, to_local_path
 from lakelog.model.results import Taken
 from lakelog.sources.files import loading, uploads
@@ -54,7 +54,7 @@ class DirectorySource(DirectorySettings):
 
     def override(self, options: Mapping[str, Any]) -> DirectorySource:
         """Return the source with some of its settings replaced."""
-        files = {name: FILE_OPTIONS[name].parse(value) for name, value in options.items() if name in FILE_OPTIONS}
+        files = {name: parse_value(name, value) for name, value in options.items() if name in FILE_OPTIONS}
         others = {name: value for name, value in options.items() if name not in files}
         return replace(self, files={**self.files, **files}, **others)
 

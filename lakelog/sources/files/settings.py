@@ -15,9 +15,10 @@ from lakelog.ingest.inputs.opening import FORMATS
 from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.model.hints import spell_source_option
 from lakelog.model.mapping import RowMapping
-from lakelog.model.toml_tables import NonEmpty, SettingType
+from lakelog.model.toml_tables import SettingType
 from lakelog.sources.files.listing import File, list_files
 from lakelog.sources.files.name_order import AUTO, FILE_ORDERS, NameOrder, strip_codec
+from lakelog.sources.files.options import FOLDER_OPTIONS, FolderOptions
 from lakelog.sources.protocol import Source, list_identities
 
 # Names of files that are still being written. Hadoop uses ._COPYING_; suffixes are compared in lower case.
@@ -26,55 +27,28 @@ UNFINISHED_ENDS = (".tmp", ".part", ".partial", ".filepart", ".crdownload", "._c
 
 
 @dataclass(frozen=True)
-class DirectorySettings(Source):
+class DirectorySettings(FolderOptions, Source):
     """Which files of a directory to load, and how to read them.
 
     Attributes:
         name: The source's name in the ledger; defaults to its path. A named source can be moved.
-        pattern: A shell pattern for the file names to include. A pattern with a slash matches relative paths.
-        recursive: Include subdirectories, except symbolic links. A file's name is then its relative path.
         files: The `FILE_OPTIONS` that are set.
         decode: How to decode files of messages, as in `Topic.append`.
-        sync: Each file is a full dump, as in `Topic.sync`. With None, a run warns if the first files look like dumps.
         declared: The ledger keys of all the topic's sources, if this one is from lakelog.toml.
-        exclude: Shell patterns for the files to skip.
-        file_order: What decides which file is newer, one of `FILE_ORDERS`. With `AUTO`, the names do, and a file that
-            arrives out of order is a hazard. None is the same, except that changes without an ordering column load in
-            the order of their arrival, with a warning.
-        done_file: The name of the file that completes a dump in parts, or "" if the sender writes none.
-        parts_by_date: With ``sync``, all files whose names have the same date are one dump. With None, an error
-            suggests this option if such files share no keys.
-        starting_after: The first load skips the files up to this one. "" states that it skips none.
     """
 
     KIND: ClassVar[str] = "directory"
     SETTINGS: ClassVar[Mapping[str, SettingType]] = {
-        "pattern": NonEmpty,
-        "recursive": bool,
-        **{name: option.setting_type for name, option in FILE_OPTIONS.items()},
+        **{name: option.setting_type for name, option in (FOLDER_OPTIONS | FILE_OPTIONS).items()},
         "decode": (str, dict),
-        "sync": bool,
-        "exclude": (list, NonEmpty),
-        "file_order": NonEmpty,
-        "done_file": str,
-        "parts_by_date": bool,
-        "starting_after": str,
     }
 
     directory: str
     name: str | None = None
-    pattern: str = "*"
-    recursive: bool = False
     files: Mapping[str, Any] = field(default_factory=dict)
     decode: str | Mapping[str, str] | None = None
     mapping: RowMapping = RowMapping()
-    sync: bool | None = None
     declared: tuple[str, ...] = field(default=(), compare=False)
-    exclude: tuple[str, ...] = ()
-    file_order: str | None = None
-    done_file: str = "_SUCCESS"
-    parts_by_date: bool | None = None
-    starting_after: str | None = None
 
     def __post_init__(self) -> None:
         if self.file_order not in (None, *FILE_ORDERS):

@@ -1,0 +1,57 @@
+"""The options of a directory source. Each field is a key in lakelog.toml, and an option of ``init`` and ``adopt``."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from lakelog.model.options import list_options, option
+from lakelog.model.toml_tables import NonEmpty
+
+
+@dataclass(frozen=True, kw_only=True)
+class FolderOptions:
+    """Which files of a directory to load, and in which order."""
+
+    # With None, a run warns if the first files look like dumps.
+    sync: bool | None = option(None, "Each file is a full dump, so the rows that it lacks are deleted.", negatable=True)
+    # A pattern with a slash matches relative paths.
+    pattern: str = option("*", "Load only files whose names match, such as '*.csv'.", metavar="PATTERN")
+    # Symbolic links are not followed. A file's name is then its relative path.
+    recursive: bool = option(False, "Also load the files in subdirectories.")
+    exclude: tuple[str, ...] = option(
+        (),
+        "Skip the files whose names match. Repeatable.",
+        kind=list,
+        metavar="PATTERN",
+        toml=(list, NonEmpty),
+        adjustable=True,
+    )
+    # With auto, the names decide, and a file that arrives out of order is a hazard. None is the same, except that
+    # changes without an ordering column load in the order of their arrival, with a warning.
+    file_order: str | None = option(
+        None,
+        "What makes a file newer: auto, name, year_first, month_first, day_first, modified or arrival.",
+        metavar="ORDER",
+        adjustable=True,
+    )
+    done_file: str = option(
+        "_SUCCESS",
+        "The file that completes a dump in parts, or '' for none.",
+        metavar="NAME",
+        toml=str,
+        adjustable=True,
+    )
+    # With None, an error suggests this option if the files of one date share no keys.
+    parts_by_date: bool | None = option(
+        None, "With --sync, the files of one date are one dump.", negatable=True, adjustable=True
+    )
+    starting_after: str | None = option(
+        None,
+        "Skip the files up to this one, such as the last that an old job has applied; '' for none.",
+        metavar="FILE",
+        toml=str,
+        adjustable=True,
+    )
+
+
+FOLDER_OPTIONS = list_options(FolderOptions)
