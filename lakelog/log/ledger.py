@@ -17,7 +17,11 @@ from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from lakelog.ingest.identity import InputIdentity
-from lakelog.log.source_positions import find_superseded
+from lakelog.log.source_positions import (
+    SourcePosition,
+    find_superseded,
+    parse_position,
+)
 from lakelog.log.stored_rows import LEDGER_ROW_TYPE, LedgerRow, build_entry_key, select_entries
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, Token, encode_result, read_token_rows
 from lakelog.model.names import format_sql_list
@@ -69,7 +73,7 @@ class LedgerEntry:
         content: The SHA-256 digest of its content.
         modified: Its modification time in nanoseconds.
         taken_ms: The ingestion time in milliseconds.
-        more: Source-specific state needed to resume after it.
+        more: The stored form of its `position`.
         reverted: The file's records were reverted. A file with other content may take its name.
         reload: The reverted file is to be loaded again, even if it is unchanged.
         unplaced: The reverted file's load is no longer in the log, so only its name can position a correction.
@@ -98,6 +102,11 @@ class LedgerEntry:
     unplaced: bool = False
     is_empty: bool = field(default=False, compare=False)
     earlier: tuple[LedgerEntry, ...] = field(default=(), compare=False, repr=False)
+
+    @property
+    def position(self) -> SourcePosition | None:
+        """What the source needs to resume after this item, or None for a file."""
+        return parse_position(self.more)
 
     @property
     def delivery(self) -> str:
@@ -339,7 +348,7 @@ def index_entries(entries: Iterable[LedgerEntry]) -> dict[str, LedgerEntry]:
         name: replace(last, earlier=tuple(earlier)) if earlier and not last.more else last
         for name, (*earlier, last) in revisions.items()
     }
-    superseded = find_superseded([entry.more for entry in by_name.values()])
+    superseded = find_superseded([entry.position for entry in by_name.values()])
     return {name: entry for index, (name, entry) in enumerate(by_name.items()) if index not in superseded}
 
 

@@ -9,7 +9,6 @@ from graphlib import CycleError, TopologicalSorter
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from lakelog.log.source_positions import parse_kafka_ranges
 from lakelog.log.stored_rows import LedgerRow, StoredRow, decode_row, select_entries
 from lakelog.log.tokens import TOKEN_PARTITION
 from lakelog.metadata.log_rows import open_log
@@ -131,15 +130,7 @@ def _list_files(rows: Sequence[BatchRow]) -> list[str]:
 
 def _describe_position(entry: LedgerRow) -> str:
     """Describe what a ledger entry consumed of a table, a database, a Kafka topic or a stream."""
-    if "label" in entry.position:
-        return str(entry.position["label"])
-    reached = entry.position.get("to")
-    if isinstance(reached, int):
-        return f"version {reached}"
-    if not isinstance(reached, dict):
-        return entry.name
-    ranges = parse_kafka_ranges(entry.name, entry.position)
-    return ", ".join(f"partition {index} [{first}, {end})" for index, (first, end) in ranges.items())
+    return entry.name if entry.position is None else entry.position.describe(entry.name)
 
 
 def read_loads(log: TopicLog, limit: int | None) -> list[Load]:

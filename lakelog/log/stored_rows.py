@@ -20,6 +20,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple, TypeVar
 
+from lakelog.log.source_positions import (
+    SourcePosition,
+    parse_position,
+)
 from lakelog.metadata.log_rows import WITHDRAWN_SEGMENT, build_control_row
 
 TOKEN_PARTITION = -1
@@ -182,14 +186,14 @@ class LedgerRow(StoredRow):
         return int(self.content.get("taken", self.appended_ms))
 
     @property
-    def position(self) -> Mapping[str, Any]:
-        """What the source needs to resume after this input, in the source's own format. Empty for a file."""
-        return self.content["more"] or {}
+    def position(self) -> SourcePosition | None:
+        """What the source needs to resume after this input, or None for a file."""
+        return parse_position(self.content["more"])
 
     @property
     def is_file(self) -> bool:
         """Whether the input is a file."""
-        return not self.position
+        return self.position is None
 
     @property
     def dump(self) -> str:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from lakelog.log.stored_rows import ROW_COLUMNS, LedgerRow, RowAddress, StoredRow, decode_row, select_entries
 from lakelog.log.tokens import TOKEN_PARTITION, compute_expiry_cutoff, read_token_rows
@@ -86,11 +86,6 @@ def read_withdrawn_rows(log: TopicLog, version: int) -> list[LedgerRow]:
         f" WHERE `partition` = {TOKEN_PARTITION} AND control IS NOT NULL AND segment = {WITHDRAWN_SEGMENT}"
     )
     return select_entries(map(decode_row, rows))
-
-
-def read_resume_states(log: TopicLog, source: str) -> list[Mapping[str, Any]]:
-    """Read the resume state of a source's withdrawn entries."""
-    return [entry.position for entry in read_withdrawn_entries(log, source)]
 
 
 def read_withdrawn_entries(log: TopicLog, source: str) -> list[LedgerRow]:

@@ -15,6 +15,9 @@ from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.log import ledger, withdrawn
 from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.log.source_positions import (
+    StreamingBatch,
+)
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.mapping import RowMapping
 from lakelog.model.spark_functions import F
@@ -80,7 +83,7 @@ class BatchAppender:
         """
         spark = batch.sparkSession
         mapping = RowMapping.of(self.select, self.where, self.delete_when, self.preset, self.partial, self.ignore_nulls)
-        entry = LedgerEntry(f"batch {number}", 0, "", more={"number": number})
+        entry = LedgerEntry(f"batch {number}", 0, "", more=StreamingBatch(number).encode())
         topic = BaseLake(spark, self.root).topic(self.topic)
         query = f"stream {read_query_id(spark, self.checkpoint)}"
         source: DataFrame | KafkaRecords = batch
@@ -158,7 +161,7 @@ def find_rewound_batches(
     """
     batches: dict[int, list[LedgerRow]] = {}
     for entry in withdrawn_entries:
-        earlier = int(entry.position.get("number", entry.name.removeprefix("batch ")))
+        earlier = StreamingBatch.of(entry).number if entry.position else int(entry.name.removeprefix("batch "))
         if earlier < number and entry.name not in known:
             batches.setdefault(earlier, []).append(entry)
     return dict(sorted(batches.items()))

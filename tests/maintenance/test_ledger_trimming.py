@@ -8,7 +8,10 @@ from lakelog import Lake
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.loads import Appends
-from lakelog.log.source_positions import find_superseded
+from lakelog.log.source_positions import (
+    find_superseded,
+    parse_position,
+)
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.maintenance import ledger_trimming
 from lakelog.sources.jdbc.state import ReadState, read_last_state
@@ -35,7 +38,7 @@ def build_kafka_entries(seed):
 
 def read_kafka_position(entries):
     by_name = {entry.name: entry for entry in entries}
-    starts = offsets.find_original_starts(entry.more for entry in entries)
+    starts = offsets.find_original_starts(entry.position for entry in entries)
     readers = offsets.find_consumed_offsets, offsets.find_last_messages, offsets.find_catch_up_time
     return starts, [read(by_name) for read in readers]
 
@@ -43,7 +46,7 @@ def read_kafka_position(entries):
 @pytest.mark.parametrize("seed", range(10))
 def test_a_few_entries_give_the_same_kafka_position_as_all(seed):
     entries = build_kafka_entries(seed)
-    superseded = find_superseded([entry.more for entry in entries])
+    superseded = find_superseded([entry.position for entry in entries])
     kept = [entry for index, entry in enumerate(entries) if index not in superseded]
     assert read_kafka_position(kept) == read_kafka_position(entries)
     assert len(kept) <= 13
@@ -61,7 +64,7 @@ def test_a_few_entries_give_the_same_kafka_position_as_all(seed):
     ids=["jdbc", "delta", "change stream", "streaming batches", "files"],
 )
 def test_superseded_entries_of_each_kind(states, superseded):
-    assert find_superseded(states) == superseded
+    assert find_superseded(list(map(parse_position, states))) == superseded
 
 
 def select_unneeded(restore_points=(), epochs=(0, 0, 0, 0), **fields):

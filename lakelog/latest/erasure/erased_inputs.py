@@ -19,6 +19,11 @@ from lakelog.latest.erasure import erased
 from lakelog.latest.erasure.erased import Erasure, Note
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.log.source_positions import (
+    ChangeStreamOffsets,
+    KafkaOffsets,
+    TableVersion,
+)
 from lakelog.log.stored_rows import select_entries
 from lakelog.log.tokens import read_token_rows
 from lakelog.metadata.tail import LogEnd, read_log_end
@@ -41,14 +46,15 @@ def _name_content(entry: LedgerEntry) -> list[str]:
 
 def list_positions(source: str, entry: LedgerEntry) -> Positions:
     """Return what a ledger entry has consumed. A database or a streaming query has no position that it reads twice."""
-    state = entry.more
-    if not state:
+    position = entry.position
+    if position is None:
         return dict.fromkeys([_name(source, entry.name), *_name_content(entry)], 1)
-    if "offsets" in state:  # a table in a database's change stream
-        return {_name(source, f"{topic}-{partition}"): end for topic, partition, end in state["offsets"]}
-    if isinstance(state.get("to"), int):  # a Delta table, by its id
-        return {_name(entry.content): state["to"] + 1}
-    return list_offsets(source, state.get("to", {}))
+    if isinstance(position, ChangeStreamOffsets):
+        return {_name(source, f"{topic}-{partition}"): end for (topic, partition), end in position.ends.items()}
+    if isinstance(position, TableVersion):
+        # The entry's content is the table's id.
+        return {_name(entry.content): position.version + 1}
+    return list_offsets(source, position.ends) if isinstance(position, KafkaOffsets) else {}
 
 
 def list_offsets(source: str | None, ends: Mapping[Any, int]) -> Positions:
@@ -79,14 +85,12 @@ class Load(NamedTuple):
     @property
     def starts(self) -> Positions:
         """The positions before a load from Kafka or Delta, whose entry is named after them. Otherwise empty."""
-        name = self.entry.name
-        end = (self.entry.more or {}).get("to")
-        if end is None:
-            return {}
-        if isinstance(end, int):
-            return {_name(self.entry.content): int(name) + 1}
-        pairs = [pair.split(":") for pair in name.split(",") if ":" in pair]
-        return list_offsets(self.source, {partition: int(offset) for partition, offset in pairs})
+        position = self.entry.position
+        if isinstance(position, TableVersion):
+            return {_name(self.entry.content): int(self.entry.name) + 1}
+        if isinstance(position, KafkaOffsets):
+            return list_offsets(self.source, position.parse_previous(self.entry.name))
+        return {}
 
 
 def _read_loads(log: TopicLog) -> list[Load]:
@@ -206,18 +210,18 @@ class SourceInput:
     def find_first_new_line(self, src: str, consumed: Consumed, erasure: str) -> int:
         """Return the ``line`` from which the records of a request's ``src`` had not been consumed before an erasure."""
         entries = self.token.entries if self.token else ()
-        state = (entries[0].more or {}) if entries else {}
-        if self.token is not None and not state:
+        position = entries[0].position if entries else None
+        if self.token is not None and position is None:
             files = self._find_files(self.token, src)
             names = [name for file in files for name in _name_content(file)]
             if self.token.compared == ledger.CORRECTION and not self.token.repeats_file:
                 names += [_name(self.source, file.name) for file in files]
             return LONG_MAX if consumed.find_position(erasure, names) else 0
-        if isinstance(state.get("to"), int):
+        if isinstance(position, TableVersion):
             named = parse_table_version(src)
-            version = state["to"] if named is None else named
+            version = position.version if named is None else named
             return LONG_MAX if version < consumed.find_position(erasure, [_name(entries[0].content)]) else 0
-        partition = src if "offsets" in state else src.rpartition("-")[2]
+        partition = src if isinstance(position, ChangeStreamOffsets) else src.rpartition("-")[2]
         return consumed.find_position(erasure, [_name(self.source, partition)])
 
     def may_repeat(self, src: str, consumed: Consumed, erasure: str) -> bool:
@@ -229,7 +233,7 @@ class SourceInput:
         token = self.token
         if token is None or not token.entries:
             return False
-        if token.entries[0].more:
+        if token.entries[0].position is not None:
             return token.entries[0].name == WHOLE_TABLE
         files = [file for file in self._find_files(token, src) if token.repeats_file or not file.revision]
         return bool(consumed.find_position(erasure, [_name(self.source, file.name) for file in files]))

@@ -10,6 +10,9 @@ from urllib.parse import unquote
 from lakelog.errors import InvalidRequest
 from lakelog.log import ledger, withdrawn
 from lakelog.log.loads import Appends
+from lakelog.log.source_positions import (
+    TableVersion,
+)
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.hints import spell_command
 from lakelog.model.loads import SHORT_ID_LENGTH, Load
@@ -104,7 +107,7 @@ def list_removals(appends: Appends, batches: Iterable[str], entries: Sequence[Le
             is_overwritten = (source, entry.name, entry.revision + 1) in revisions
             removed = RemovedInput(entry.name, source, entry.batch, _count_records(appends, entry.batch, path))
             removals.append(Removal(removed, is_overwritten or listing.lacks(path), entry, path))
-        elif load is not None and isinstance(entry.position.get("to"), int) and len(load.files) > 1:
+        elif load is not None and isinstance(entry.position, TableVersion) and len(load.files) > 1:
             removals += _list_versions(appends, load, entry)
         elif load is not None and load.position is not None:
             removed = RemovedInput(load.position, source, load.id, _count_records(appends, load.id))

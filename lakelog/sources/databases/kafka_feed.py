@@ -20,6 +20,9 @@ from lakelog.ingest.messages.routing import NAMELESS
 from lakelog.ingest.messages.tables import parse_origin
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.log.source_positions import (
+    ChangeStreamOffsets,
+)
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.hints import compare_hint
 from lakelog.model.spark_functions import F
@@ -147,7 +150,7 @@ class KafkaFeed(Feed[KafkaDemand]):
         loaded = dict[Partition, int]()
         spans = Spans()
         for entry in entries.values():
-            for name, index, offset in (entry.more or {})["offsets"]:
+            for (name, index), offset in ChangeStreamOffsets.of(entry).ends.items():
                 loaded[name, index] = max(offset, loaded.get((name, index), 0))
         for name, partitions in self._index.items():
             if fnmatch.fnmatchcase(name, self._source.topic):
@@ -271,7 +274,8 @@ class KafkaFeed(Feed[KafkaDemand]):
             for (topic, index), (first, end) in spans.items()
         ]
         names = [f"{topic}-{index} [{first}, {end})" for (topic, index), (first, end) in spans.items()]
-        state = {"offsets": [[*partition, end] for partition, (_, end) in spans.items()], "label": ", ".join(names)}
+        ends = {partition: end for partition, (_, end) in spans.items()}
+        state = ChangeStreamOffsets(ends, label=", ".join(names)).encode()
         # Only one append can follow a given entry.
         token = SourceToken.of(demand.source, [LedgerEntry(f"range {demand.number + 1}", 0, "", more=state)])
         return Share(functools.reduce(operator.or_, conditions), token, demand.epoch, names, 0, spans == demand.spans)

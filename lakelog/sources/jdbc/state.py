@@ -15,6 +15,9 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.log.source_positions import (
+    DatabaseRead,
+)
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
@@ -66,10 +69,10 @@ class ReadState:
 
 def read_last_state(log: TopicLog, source: str) -> ReadState | None:
     """Read a source's newest entry, or return None if it has not loaded the topic."""
-    entries = [entry.more or {} for entry in ledger.read_entries(log, source).values()]
-    if not entries:
+    reads = [DatabaseRead.of(entry) for entry in ledger.read_entries(log, source).values()]
+    if not reads:
         return None
-    last = max(entries, key=lambda entry: entry["number"])
+    last = max(reads, key=lambda read: read.number).state
     return ReadState(**{field.name: last[field.name] for field in fields(ReadState) if field.name in last})
 
 

@@ -23,6 +23,9 @@ from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.log import bronze, ledger, withdrawn
 from lakelog.log.append import AppendOptions
 from lakelog.log.ledger import SourceToken
+from lakelog.log.source_positions import (
+    KafkaOffsets,
+)
 from lakelog.log.state import change_state, require_writable
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.mirroring import MirroredRanges, require_mirror_source
@@ -98,8 +101,8 @@ def find_position(topic: Topic, source: KafkaSettings) -> KafkaPosition:
     at = _prepare_mirror(topic, source, connection, ends) if source.mirror else offsets.find_consumed_offsets(entries)
     unknown = [index for index in ends if index not in at]
     # After a restore to before the first message, resume at the original start offsets, not at Kafka's current ones.
-    resumed = withdrawn.read_resume_states(topic.log, source.identity) if unknown and epoch else ()
-    starts = offsets.choose_start_offsets(unknown, at, offsets.find_original_starts(resumed))
+    resumed = withdrawn.read_withdrawn_entries(topic.log, source.identity) if unknown and epoch else ()
+    starts = offsets.choose_start_offsets(unknown, at, offsets.find_original_starts(map(KafkaOffsets.of, resumed)))
     if offsets.find_past_end({**at, **starts}, ends):
         # Another process may have consumed messages that arrived after the end offsets were fetched.
         ends = kafka.fetch_end_offsets(topic.spark, connection)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, Refused
 from lakelog.log.ledger import LedgerEntry
+from lakelog.log.source_positions import (
+    KafkaOffsets,
+)
 from lakelog.model.hints import locate_source_option, spell_source_option
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.kafka.settings import KafkaSettings
@@ -182,41 +184,31 @@ def build_start_step(firsts: Offsets) -> OffsetBatch:
 def build_ledger_entry(
     known: Offsets, step: OffsetBatch, last: LastMessages | None = None, caught_up_ms: int | None = None
 ) -> LedgerEntry:
-    """Build the ledger entry of a step. It is named after the previous position, so only one step can follow that.
-
-    The entry stores the new position (``to``), the start offsets of new partitions (``from``), and the last message
-    read from each partition (``last``). If the step reaches the end offsets, it stores when those were fetched.
-    """
+    """Build the entry of a step. It is named after the previous position, so only one step can follow that."""
     name = ",".join(f"{index}:{offset}" for index, offset in sorted(known.items())) or "start"
-    details: dict[str, Any] = {
-        "to": {str(index): offset for index, offset in sorted(step.ends.items())},
-        "from": {str(index): first for index, (first, _) in sorted(step.spans.items()) if index not in known},
-    }
-    if last:
-        details["last"] = {str(index): list(message) for index, message in sorted(last.items())}
-    if caught_up_ms is not None:
-        details["caught_up_ms"] = caught_up_ms
-    return LedgerEntry(name, 0, "", more=details)
+    starts = {index: first for index, (first, _) in step.spans.items() if index not in known}
+    position = KafkaOffsets(ends=step.ends, starts=starts, last=last or {}, caught_up_ms=caught_up_ms)
+    return LedgerEntry(name, 0, "", more=position.encode())
 
 
 def find_last_messages(entries: Mapping[str, LedgerEntry]) -> LastMessages:
     """Return the last consumed message of each partition for which the ledger records one."""
-    messages = [item for stored in entries.values() for item in (stored.more or {}).get("last", {}).items()]
-    return {int(index): (offset, timestamp) for index, (offset, timestamp) in sorted(messages)}
+    messages = [item for stored in entries.values() for item in KafkaOffsets.of(stored).last.items()]
+    return {index: (offset, timestamp) for index, (offset, timestamp) in sorted(messages)}
 
 
 def find_catch_up_time(entries: Mapping[str, LedgerEntry]) -> int | None:
     """Return the last time at which no message was unread, if the ledger records one."""
-    times = [(stored.more or {}).get("caught_up_ms") for stored in entries.values()]
+    times = [KafkaOffsets.of(stored).caught_up_ms for stored in entries.values()]
     return max(filter(None, times), default=None)
 
 
-def find_original_starts(withdrawn: Iterable[Mapping[str, Any]]) -> dict[int, int]:
+def find_original_starts(withdrawn: Iterable[KafkaOffsets]) -> dict[int, int]:
     """Return a source's original start offsets from the ledger entries that a restore withdrew."""
     starts: dict[int, int] = {}
-    for details in withdrawn:
-        for index, offset in details.get("from", {}).items():
-            starts[int(index)] = min(int(offset), starts.get(int(index), int(offset)))
+    for position in withdrawn:
+        for index, offset in position.starts.items():
+            starts[index] = min(offset, starts.get(index, offset))
     return starts
 
 
@@ -238,6 +230,6 @@ def find_consumed_offsets(entries: Mapping[str, LedgerEntry]) -> dict[int, int]:
     """Return the read position recorded in the ledger. It is empty before the first run."""
     position: dict[int, int] = {}
     for stored in entries.values():
-        for index, offset in (stored.more or {})["to"].items():
-            position[int(index)] = max(int(offset), position.get(int(index), 0))
+        for index, offset in KafkaOffsets.of(stored).ends.items():
+            position[index] = max(offset, position.get(index, 0))
     return dict(sorted(position.items()))

@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING
 from lakelog.api.topic import Topic
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.messages.decoding import Decoding
-from lakelog.log.source_positions import parse_kafka_ranges
+from lakelog.log.source_positions import (
+    KafkaOffsets,
+)
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.spark_functions import F
 from lakelog.sources.kafka import reader
@@ -49,6 +51,6 @@ def select_expired_ranges(source: KafkaSettings, entries: Sequence[LedgerRow]) -
         for entry in entries
         if any(
             max(first, source.starting_offsets.get(index, 0)) < starts.get(index, 0) or end > ends.get(index, 0)
-            for index, (first, end) in parse_kafka_ranges(entry.name, entry.position).items()
+            for index, (first, end) in KafkaOffsets.of(entry).list_ranges(entry.name).items()
         )
     ]

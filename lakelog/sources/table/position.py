@@ -9,6 +9,9 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import NOTHING_WRITTEN, Refused
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry
+from lakelog.log.source_positions import (
+    TableVersion,
+)
 from lakelog.metadata.commit_metadata import describe_commit
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.hints import spell_option
@@ -141,7 +144,7 @@ def select_pending(topic: Topic, source: TableSettings, last: LedgerEntry | None
 
 
 def _get_warned(entry: LedgerEntry | None) -> Collection[str]:
-    return () if entry is None else (entry.more or {}).get("warned", ())
+    return () if entry is None else TableVersion.of(entry).warned
 
 
 def advise_reload() -> str:
@@ -166,7 +169,7 @@ def find_consumed_version(source: TableSettings, last: LedgerEntry | None) -> in
 
 def get_version(entry: LedgerEntry) -> int:
     """Return the last version that a ledger entry covers."""
-    return int((entry.more or {})["to"])
+    return TableVersion.of(entry).version
 
 
 def report_versions(topic: str, source: TableSettings, done: Sequence[TakenBatch], position: int | None) -> Taken:

@@ -9,6 +9,9 @@ from lakelog.errors import NotFound
 from lakelog.ingest.inputs.mapping import parse_known_columns
 from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.log.loads import Appends
+from lakelog.log.source_positions import (
+    TableVersion,
+)
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.hints import locate_source_option
 from lakelog.recovery.restore.removed_inputs import Directories
@@ -47,7 +50,7 @@ def _can_repeat_from(topic: Topic, source: TableSettings, first: int) -> bool:
     if not entries:
         return True
     # Maintenance trims old entries, so the newest one is stretched over all versions.
-    whole = max(entries, key=lambda entry: entry.position["to"]).with_fields(name=str(first - 1))
+    whole = max(entries, key=lambda entry: TableVersion.of(entry).version).with_fields(name=str(first - 1))
     return select_expired_versions(topic.spark, source, [whole]) == []
 
 
@@ -74,7 +77,7 @@ def select_expired_versions(
     if oldest < 0 and source.starting_version is None:
         return _select_trimmed(source, entries, commits)
 
-    spans = [range(int(entry.name) + 1, entry.position["to"] + 1) for entry in entries]
+    spans = [range(int(entry.name) + 1, TableVersion.of(entry).version + 1) for entry in entries]
     versions = sorted({version for span in spans for version in span})
     expired = {version for version in versions if version not in commits}
     # Only a commit other than an append lets VACUUM remove a file.
@@ -96,7 +99,7 @@ def _select_trimmed(source: TableSettings, entries: Sequence[LedgerRow], commits
         return []
     removals = [version for version, commit in commits.items() if changes_rows(commit) and not is_append(commit)]
     last_removal = max(removals, default=min(commits) - 1)
-    return [entry for entry in entries if entry.position["to"] < last_removal]
+    return [entry for entry in entries if TableVersion.of(entry).version < last_removal]
 
 
 def _find_expired_feeds(spark: SparkSession, source: TableSettings, versions: Sequence[int]) -> set[int]:

@@ -13,6 +13,9 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import EXTRA
 from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.log.source_positions import (
+    TableVersion,
+)
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.spark_functions import F
 from lakelog.sources.append import try_record
@@ -84,7 +87,9 @@ class TableReplay(Replay):
     def skip_to(self, position: Position) -> None:
         """Record a first read that ends before the position."""
         if position != self.start:
-            entry = LedgerEntry(str(NO_VERSION), 0, self._table_id, more={"to": position[ONLY_PARTITION] - 1})
+            entry = LedgerEntry(
+                str(NO_VERSION), 0, self._table_id, more=TableVersion(position[ONLY_PARTITION] - 1).encode()
+            )
             try_record(self._topic, SourceToken.of(self._source.identity, [entry]), self._epoch)
 
     def to_option(self, position: Position) -> int:

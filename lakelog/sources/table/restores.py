@@ -13,6 +13,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.errors import NotFound
 from lakelog.log.loads import Appends
+from lakelog.log.source_positions import (
+    TableVersion,
+)
 from lakelog.metadata.adoption import Takeover
 from lakelog.metadata.commit_metadata import is_restore
 from lakelog.model.hints import spell_command, spell_option
@@ -113,7 +116,7 @@ def _list_loaded_versions(appends: Appends, source: TableSettings) -> list[Loade
                 loaded.append(LoadedVersion(version, name, name in load.reverted_files))
         if not load.files:
             for entry in appends.get_entries(load.id):
-                loaded.append(LoadedVersion(entry.position["to"], load.id[:SHORT_ID_LENGTH], load.reverted))
+                loaded.append(LoadedVersion(TableVersion.of(entry).version, load.id[:SHORT_ID_LENGTH], load.reverted))
     return sorted(loaded)
 
 
@@ -122,7 +125,7 @@ def _find_first_read(appends: Appends, source: TableSettings) -> int:
     if source.starting_version is not None:
         return NO_VERSION
     entries = (entry for entry in appends.entries if entry.source in source.identities)
-    return next((int(entry.position["to"]) for entry in entries if entry.name == str(NO_VERSION)), NO_VERSION)
+    return next((TableVersion.of(entry).version for entry in entries if entry.name == str(NO_VERSION)), NO_VERSION)
 
 
 def explain_restore(topic: Topic, source: TableSettings, restore: Restore) -> list[str]:

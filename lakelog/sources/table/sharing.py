@@ -10,6 +10,9 @@ from typing import TYPE_CHECKING
 from lakelog.ingest.files.file_order import RANK_FORMAT
 from lakelog.ingest.inputs.tabular import BLOCK, INTERNAL, SRC, UNORDERED
 from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.log.source_positions import (
+    TableVersion,
+)
 from lakelog.model.names import quote_identifier
 from lakelog.model.segments import MAX_NAMED_FILES
 from lakelog.model.spark_functions import F
@@ -50,13 +53,12 @@ def build_token(
 ) -> VersionsToken:
     """Build the token that moves the position from ``consumed`` to the last of ``versions``."""
     steps = itertools.pairwise([NO_VERSION if consumed is None else consumed, *versions])
-    singles = [LedgerEntry(str(previous), 0, table_id, more={"to": version}) for previous, version in steps]
-    state: dict[str, object] = {"to": versions[-1]}
-    if len(versions) > 1:
-        state["label"] = f"versions {versions[0]} to {versions[-1]}"
-    if warned:
-        state["warned"] = sorted(warned)
-    entry = LedgerEntry(singles[0].name, 0, table_id, more=state)
+    singles = [
+        LedgerEntry(str(previous), 0, table_id, more=TableVersion(version).encode()) for previous, version in steps
+    ]
+    label = f"versions {versions[0]} to {versions[-1]}" if len(versions) > 1 else None
+    position = TableVersion(versions[-1], warned=sorted(warned), label=label)
+    entry = LedgerEntry(singles[0].name, 0, table_id, more=position.encode())
     return VersionsToken(
         SourceToken.of(source.identity, singles).text,
         source=source.identity,

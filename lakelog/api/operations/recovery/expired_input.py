@@ -6,7 +6,9 @@ import logging
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
-from lakelog.log.source_positions import is_database_read
+from lakelog.log.source_positions import (
+    DatabaseRead,
+)
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.topic_log import TopicLog
 from lakelog.recovery.restore.removed_inputs import Removal
@@ -35,7 +37,12 @@ def check_removals(log: TopicLog, removals: Sequence[Removal], sources: Sequence
     positions: dict[str, list[LedgerRow]] = {}
     for removal in removals:
         entry = removal.entry
-        if entry is not None and entry.position and not removal.is_lost and not is_database_read(entry.position):
+        if (
+            entry is not None
+            and entry.position
+            and not removal.is_lost
+            and not isinstance(entry.position, DatabaseRead)
+        ):
             positions.setdefault(entry.source, []).append(entry)
     declared = {identity: source for source in sources for identity in source.identities}
     expired: set[str] = set()

@@ -7,7 +7,9 @@ from dataclasses import replace
 
 from lakelog.log import ledger
 from lakelog.log.loads import Appends
-from lakelog.log.source_positions import is_database_read
+from lakelog.log.source_positions import (
+    DatabaseRead,
+)
 from lakelog.model.hints import spell_command
 from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.results import Restored
@@ -123,7 +125,7 @@ def add_requeues(log: TopicLog, result: Restored) -> Restored:
 
 def _is_database_read(removal: Removal) -> bool:
     """Return whether the source will read the table as it is by then, and not repeat what it had read."""
-    return removal.entry is not None and is_database_read(removal.entry.position)
+    return removal.entry is not None and isinstance(removal.entry.position, DatabaseRead)
 
 
 def _is_dump(removal: Removal) -> bool:
