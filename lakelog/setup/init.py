@@ -16,12 +16,12 @@ from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.ingest.staging import hazards
 from lakelog.model import proposals
 from lakelog.model.config import AUTO_VECTORS, INFERRED, QUARANTINE_RAW, did_you_mean
-from lakelog.model.data_limits import MAX_LAG, choose_limits
 from lakelog.model.hints import command_hint, name_invocation, name_option, spell_option, spell_options
 from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, PADDED_KEY
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping, find_references
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
 from lakelog.model.text import get_hinted_topic
+from lakelog.model.topic_defaults import MAX_LAG, choose_for_init, choose_limits
 from lakelog.model.widening import build_struct
 from lakelog.publishing.target import SETTING, is_enabled
 from lakelog.setup import sample_checks
@@ -195,26 +195,23 @@ def build_section(
     Raises:
         InvalidRequest: A condition is invalid, or a choice does not fit the source.
     """
-    settings: dict[str, Any] = {} if SETTING in defaults else {SETTING: True}
-    # Without a published table or a view, other tools read the latest table, and may not support deletion vectors.
-    if AUTO_VECTORS not in defaults and (in_catalog or is_enabled(defaults.get(SETTING, True))):
-        settings[AUTO_VECTORS] = True
     order = list(chosen.order)
-    drift = {} if "unknown.columns" in defaults else {"unknown.columns": "add"}
+    settings = choose_for_init(
+        defaults,
+        is_latest_private=in_catalog or is_enabled(defaults.get(SETTING, True)),
+        has_gaps=isinstance(sample, DerivedTopic) or sample.has_gaps,
+        has_log_order=isinstance(sample, DerivedTopic) and not order,
+    )
     if isinstance(sample, DerivedTopic):
         types = {"key": sample.key, "value": sample.value}
         warnings = list(sample.warnings)
-        settings |= drift if order else {**sample.config, **drift}
-        # Under an ordering column, a redelivery after a tombstone would publish the deleted row again.
-        if order and hazards.SETTING not in defaults:
-            settings[hazards.SETTING] = "fail_except_missing"
+        if not order:
+            settings |= sample.config
     else:
         types, inferred, warnings = _derive_types(spark, sample, chosen.keys, order, chosen.source_table)
-        if hazards.SETTING not in defaults:
-            settings[hazards.SETTING] = "fail_except_missing" if sample.has_gaps else "fail"
         if ALLOWED_HAZARDS not in defaults and sample_checks.has_fixed_width_keys(sample, chosen.keys):
             settings[ALLOWED_HAZARDS] = PADDED_KEY
-        settings |= {**drift, INFERRED: ",".join(inferred)}
+        settings[INFERRED] = ",".join(inferred)
     additions = declare()
     content = {
         **types,

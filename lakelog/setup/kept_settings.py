@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from lakelog.api.operations.topics.inheritance import Inheritance
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.staging import hazards
+from lakelog.model import topic_defaults
 from lakelog.model.config import AUTO_VECTORS, INFERRED, format_setting
 from lakelog.model.input_settings import ALIASES, ALLOWED_HAZARDS, format_aliases, parse_aliases
 from lakelog.model.mapping import find_references
@@ -22,7 +23,7 @@ from lakelog.sources.databases.config import REPLICA_OF
 STRATEGY = "compaction.strategy"
 ORDERING = (STRATEGY, "compaction.strategy.column", "compaction.strategy.header", "compaction.header.encoding")
 # What `init` sets only as a starting point. Its other settings follow from the sample or the user's choices.
-STARTING_POINTS = {target.SETTING: "true", AUTO_VECTORS: "true", hazards.SETTING: "fail", "unknown.columns": "add"}
+STARTING_POINTS = {name: format_setting(value) for name, value in topic_defaults.INIT.items()}
 LITERAL = r"'(?:[^'\\]|\\.)*'"
 COLUMN_NAME = re.compile(r"`((?:[^`]|``)*)`(?=\s)|(\w+)(?=\s)")
 
@@ -44,7 +45,7 @@ def keep_settings(
     declared = {name: _join(value) for name, value in flatten_table(existing.get("settings", {}))}
     earlier = {**old.settings, **declared}
     for name, start in STARTING_POINTS.items():
-        initial = (start, "fail_except_missing") if name == hazards.SETTING else (start,)
+        initial = (start, topic_defaults.HAZARDS_WITH_GAPS) if name == hazards.SETTING else (start,)
         if format_setting(declared.get(name)) in initial and old.settings.get(name, start) != start:
             earlier[name] = old.settings[name]
     settings = dict(derived.get("settings", {}))

@@ -22,7 +22,7 @@ from lakelog.latest.erasure import erased_keys
 from lakelog.latest.erasure.erased_inputs import has_unrecorded_limits, save_reconstructed_limits
 from lakelog.latest.views import find_reader_view
 from lakelog.metadata.pause import PAUSED, parse_pause
-from lakelog.model import config, data_limits
+from lakelog.model import config, topic_defaults
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import spell_option
 from lakelog.model.names import TableRef
@@ -134,14 +134,16 @@ class Replacement:
         return {**kept.section, "sources": [source if item is self._source else item for item in self._sources]}
 
     def _settle_limits(self, derived: dict[str, Any]) -> dict[str, Any]:
-        """Fit a new topic's `data_limits` to the lake's defaults. A replaced topic keeps the limits that it had."""
+        """Fit a new topic's `LIMITS` to the lake's defaults. A replaced topic keeps the limits that it had."""
         given = self._request.settings
-        wanted = {} if self.old.uuid else data_limits.choose_limits({**self._lake._context.table.defaults(), **given})
+        wanted = (
+            {} if self.old.uuid else topic_defaults.choose_limits({**self._lake._context.table.defaults(), **given})
+        )
         settings = dict(derived.get("settings", {}))
-        for name in set(data_limits.NAMES) & settings.keys() - given.keys():
+        for name in set(topic_defaults.LIMITS) & settings.keys() - given.keys():
             if name not in wanted:
                 del settings[name]
-            elif name == data_limits.MAX_LAG:
+            elif name == topic_defaults.MAX_LAG:
                 settings[name] = max(settings[name], wanted[name])
         return {**derived, "settings": settings}
 

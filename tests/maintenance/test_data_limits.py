@@ -2,7 +2,7 @@
 
 import pytest
 
-from lakelog.model.data_limits import MAX_LAG, choose_limits
+from lakelog.model.topic_defaults import MAX_LAG, choose_limits
 from tests.compaction.topics import DAY
 from tests.erasure.people import deliver, init_people
 

@@ -24,7 +24,7 @@ from lakelog.sources.kafka.source import KafkaSource
 
 # The topic setting that ties a topic to its table.
 REPLICA_OF = "replica.of"
-TOPIC_DEFAULTS = {"unknown.columns": "add", "publish.table": "true"}
+
 
 # The settings that a database gives all its tables, and that a table's own section can replace.
 SHARED_TYPES: Mapping[str, SettingType] = {

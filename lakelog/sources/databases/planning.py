@@ -31,8 +31,8 @@ from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.inference import combine_settings
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.ingest.messages.events import TableName
-from lakelog.model.config import AUTO_VECTORS, did_you_mean, parse
-from lakelog.model.data_limits import choose_limits
+from lakelog.model import topic_defaults
+from lakelog.model.config import did_you_mean, parse
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import configure_hint
 from lakelog.model.mapping import DMS, RowMapping
@@ -41,7 +41,7 @@ from lakelog.model.records import format_ddl
 from lakelog.model.results import Taken
 from lakelog.model.results.databases import DatabaseReport
 from lakelog.publishing import target
-from lakelog.sources.databases.config import REPLICA_OF, TOPIC_DEFAULTS, Database, matches
+from lakelog.sources.databases.config import REPLICA_OF, Database, matches
 from lakelog.sources.databases.readers import DatabaseReader, DatabaseSource, DmsReader, Lakes
 from lakelog.sources.databases.slot_feed import open_jdbc_reader
 from lakelog.sources.databases.streams import StreamReader
@@ -276,7 +276,7 @@ class DatabasePlan:
     def _build_settings(self, table: TableName) -> dict[str, Any]:
         own = self.database.resolve(table)["settings"]
         return {
-            **TOPIC_DEFAULTS,
+            **topic_defaults.REPLICATE,
             **self._reader.SETTINGS,
             **self._defaults,
             **own,
@@ -309,10 +309,10 @@ class DatabasePlan:
                 fix=f"Correct {self.database.format_section(table)}.",
             )
         settings = combine_settings(derived, parse(self._build_settings(table)))
-        settings = {**settings, **parse(choose_limits({**lake._context.table.defaults(), **settings}))}
+        settings = {**settings, **parse(topic_defaults.choose_limits({**lake._context.table.defaults(), **settings}))}
         # Other tools may read the latest table of an existing or unpublished topic, so that keeps its protocol.
         if target.is_enabled(settings[target.SETTING]):
-            settings = {AUTO_VECTORS: "true", **settings}
+            settings = {**parse(topic_defaults.PRIVATE_LATEST), **settings}
         declaration = TopicDeclaration(sides["key"], sides["value"], options.get("partitions"), settings)
         try:
             apply_declarations(lake, {name: declaration}, dry_run=True)

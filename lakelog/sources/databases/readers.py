@@ -22,12 +22,12 @@ from lakelog.model.mapping import DMS, RowMapping
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import UNUSED_FIELD, format_ddl
 from lakelog.model.text import format_count
+from lakelog.model.topic_defaults import REPLICATE_OVER_JDBC
 from lakelog.model.widening import build_struct
 from lakelog.sources.databases.config import FILE_TYPES, Database, matches
 from lakelog.sources.files.directory import DirectorySource, sort_names
 from lakelog.sources.jdbc import access, catalog, following
 from lakelog.sources.jdbc.reading import JdbcTableReader
-from lakelog.sources.jdbc.settings import REPLICA_SETTINGS
 from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.sources.jdbc.survey import Survey, SurveyedSource
 from lakelog.sources.protocol import Source
@@ -145,7 +145,7 @@ class DatabaseReader(ABC):
 class JdbcReader(DatabaseReader):
     """Reads the catalog once. For a database with an unknown catalog, the tables are those named in ``include``."""
 
-    SETTINGS: ClassVar[Mapping[str, str]] = REPLICA_SETTINGS
+    SETTINGS: ClassVar[Mapping[str, str]] = REPLICATE_OVER_JDBC
 
     @cached_property
     def _tables(self) -> dict[TableName, catalog.SourceTable]:

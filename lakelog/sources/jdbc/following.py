@@ -18,10 +18,10 @@ from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.maintenance import configure
 from lakelog.model.records import format_ddl
 from lakelog.model.spark_functions import F
+from lakelog.model.topic_defaults import REPLICATE_OVER_JDBC
 from lakelog.model.widening import build_struct, find_common_type, plan_type_changes
 from lakelog.sources.jdbc import rebuild
 from lakelog.sources.jdbc.reading import JdbcColumn, JdbcTableReader
-from lakelog.sources.jdbc.settings import REPLICA_SETTINGS
 from lakelog.sources.jdbc.state import ReadState, hash_layout
 from lakelog.storage import frames
 
@@ -123,9 +123,9 @@ def _follow_comments(topic: Topic, reader: JdbcTableReader) -> None:
 
 
 def lift_limits(topic: Topic) -> None:
-    """Give a replica that an earlier release created the `REPLICA_SETTINGS` that nobody has set."""
+    """Give a replica that an earlier release created the `REPLICATE_OVER_JDBC` settings that nobody has set."""
     unset = {item.name for item in topic.config.effective() if item.origin == "default"}
-    if settings := {name: text for name, text in REPLICA_SETTINGS.items() if name in unset}:
+    if settings := {name: text for name, text in REPLICATE_OVER_JDBC.items() if name in unset}:
         topic.configure(settings)
 
 

@@ -27,8 +27,6 @@ READ_SETTINGS: Mapping[str, SettingType] = {
     "rename_columns": dict,
     "allow_row_security": bool,
 }
-# A replica's topic takes rows of any size that a database sends.
-REPLICA_SETTINGS = {"max.message.bytes": str(1 << 30)}
 
 
 @dataclass(frozen=True)

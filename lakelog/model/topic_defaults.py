@@ -1,0 +1,84 @@
+"""The settings with which ``init``, ``adopt`` and ``replicate`` start a topic. The settings reference lists them.
+
+A default in `config.SETTINGS` applies to existing topics too, so it never changes. A better default goes here, and is
+stored with each new topic. What follows from a source's sample, such as the ordering rule, is not a default.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from lakelog.model.config import AUTO_VECTORS, PUBLISHED_LAYOUT, QUARANTINE_RAW, TopicConfig, Value, parse
+
+PUBLISH = "publish.table"
+HAZARDS = "input.hazards"
+UNKNOWN_COLUMNS = "unknown.columns"
+MAX_MESSAGE_BYTES = "max.message.bytes"
+MAX_LAG = "max.compaction.lag.ms"
+MIN_LAG = "min.compaction.lag.ms"
+SNAPSHOT_RETENTION = "snapshot.retention.ms"
+
+# All three commands limit the storage of deleted and dropped values. See `choose_limits`.
+LIMITS: Mapping[str, Value] = {MAX_LAG: TopicConfig({}).number(SNAPSHOT_RETENTION), QUARANTINE_RAW: "mapped"}
+# For a topic whose latest table only lakelog reads. Other tools may not support deletion vectors.
+PRIVATE_LATEST: Mapping[str, Value] = {AUTO_VECTORS: True}
+
+INIT: Mapping[str, Value] = {PUBLISH: True, **PRIVATE_LATEST, HAZARDS: "fail", UNKNOWN_COLUMNS: "add"}
+# For a source whose records may lack columns.
+HAZARDS_WITH_GAPS = "fail_except_missing"
+
+ADOPT: Mapping[str, Value] = {**PRIVATE_LATEST, PUBLISHED_LAYOUT: "keep"}
+# With a source, an adoption starts from the settings of init. The adopted table keeps its columns.
+ADOPT_WITH_SOURCE: Mapping[str, Value] = {UNKNOWN_COLUMNS: "ignore"}
+
+REPLICATE: Mapping[str, str] = {UNKNOWN_COLUMNS: "add", PUBLISH: "true"}
+# A replica takes rows of any size that a database sends.
+REPLICATE_OVER_JDBC: Mapping[str, str] = {MAX_MESSAGE_BYTES: str(1 << 30)}
+
+# For the reference: all that each command may set, and when a value differs.
+BY_COMMAND: Mapping[str, Mapping[str, Value]] = {
+    "init": {**INIT, **LIMITS},
+    "adopt": {**INIT, **ADOPT, **ADOPT_WITH_SOURCE, **LIMITS, PUBLISH: "TABLE"},
+    "replicate": {**REPLICATE, **PRIVATE_LATEST, **REPLICATE_OVER_JDBC, **LIMITS},
+}
+EXCEPTIONS = {
+    AUTO_VECTORS: "Not set if the topic has no published table, except by `init` in a catalog.",
+    HAZARDS: f"`{HAZARDS_WITH_GAPS}` if records may lack columns, as Kafka messages do. Not set for change events"
+    " without `--order-by`, or by `adopt` without `--from`.",
+    UNKNOWN_COLUMNS: "Not set by `adopt` without `--from`.",
+    MAX_LAG: f"Raised to `{MIN_LAG}` or `{SNAPSHOT_RETENTION}` if one of them is longer.",
+    MAX_MESSAGE_BYTES: "Only over JDBC.",
+}
+
+
+def choose_for_init(
+    given: Mapping[str, Any], *, is_latest_private: bool, has_gaps: bool, has_log_order: bool
+) -> dict[str, Any]:
+    """Return the `INIT` settings of a new topic, apart from those in the ``given`` settings and defaults.
+
+    Args:
+        is_latest_private: Readers have a published table or a view, and so do not read the latest table.
+        has_gaps: Records may lack columns.
+        has_log_order: The records are change events in the order of their log, for which hazards only warn. Under an
+            ordering column, a redelivery after a tombstone would publish the deleted row again.
+    """
+    settings = dict(INIT)
+    if not is_latest_private:
+        del settings[AUTO_VECTORS]
+    if has_log_order:
+        del settings[HAZARDS]
+    elif has_gaps:
+        settings[HAZARDS] = HAZARDS_WITH_GAPS
+    return {name: value for name, value in settings.items() if name not in given}
+
+
+def choose_limits(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the `LIMITS` of a new topic, apart from those in the ``given`` settings and defaults.
+
+    Without a maximum lag, a quiet topic is never compacted, and keeps its deleted rows. The lag is at least as long as
+    the two settings that give the time for reverts.
+    """
+    config = TopicConfig(parse({name: given[name] for name in (MIN_LAG, SNAPSHOT_RETENTION) if name in given}))
+    lag = max(config.number(MIN_LAG), config.number(SNAPSHOT_RETENTION), int(LIMITS[MAX_LAG]))
+    return {name: value for name, value in {**LIMITS, MAX_LAG: lag}.items() if name not in given}
