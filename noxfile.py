@@ -49,6 +49,13 @@ def pythons(session: nox.Session) -> None:
     session.run("pytest", "-m", "fast or smoke", *session.posargs, env=ENVIRONMENT)
 
 
+@nox.session
+def newest(session: nox.Session) -> None:
+    """Run the default tests without CI's constraints, on the newest versions that the `test` extra allows."""
+    session.install("--no-compile", "-e", ".[test]")
+    session.run("pytest", *session.posargs, env=ENVIRONMENT)
+
+
 @nox.session(python="3.10")
 def lowest(session: nox.Session) -> None:
     """Check the lowest versions that pyproject.toml allows, with the commands and tests that need no Spark."""
