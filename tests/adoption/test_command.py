@@ -66,6 +66,7 @@ def trial(spark, cli, table):
 KEPT = {4: (46, 6, "c"), 5: (50, 5, "b"), 9: (90, 1, "x")}
 
 
+@pytest.mark.long
 def test_switch_asks_before_it_corrects_and_can_keep_the_mistakes(spark, cli, table, trial):
     assert "The table lacks the source's agent" in trial.out
     configuration = Path("lakelog.toml").read_text()
@@ -123,6 +124,7 @@ def test_interrupted_switch_resumes_and_a_running_job_stops_it(spark, cli, table
     assert read_rows(spark, table)[5] == (58, 8, "b", None, "m")
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_killed_switch_leaves_the_table_as_it_was_and_can_be_repeated(spark, cli, table, trial):
     command = [sys.executable, "-c", KILLED_BEFORE_PUBLISHING, *shlex.split(ADOPT), "--yes"]

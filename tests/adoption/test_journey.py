@@ -65,7 +65,11 @@ def feed(request, client, tmp_path):
         yield Folder(client, tmp_path) if request.param == "folder" else Bronze(client, tmp_path, "journey.events")
 
 
-@pytest.mark.parametrize(("feed", "seed"), [("bronze", 0), ("folder", 1), ("kafka", 2)], indirect=["feed"])
+@pytest.mark.parametrize(
+    ("feed", "seed"),
+    [("bronze", 0), ("folder", 1), pytest.param("kafka", 2, marks=pytest.mark.integration)],
+    indirect=["feed"],
+)
 def test_switch_corrects_exactly_the_mistakes_and_can_be_taken_back(client, feed, seed):
     days, edited = plan_days(seed)
     old_job = OldJob(feed, PRODUCTION)

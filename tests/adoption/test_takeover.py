@@ -123,12 +123,13 @@ def shop(request, lake, spark, clock, tmp_path):
     return Shop(lake, create_source[request.param](), str(tmp_path / "orders"))
 
 
-def with_sources(*long, default=None):
-    cases = [*filter(None, [default]), *(pytest.param(kind, marks=pytest.mark.long) for kind in long)]
+def with_sources(*kinds):
+    needs = {"kafka": [pytest.mark.integration]}
+    cases = [pytest.param(kind, marks=[pytest.mark.long, *needs.get(kind, [])]) for kind in kinds]
     return pytest.mark.parametrize("shop", cases, indirect=True)
 
 
-@with_sources("folder", "kafka", "catalog", default="table")
+@with_sources("folder", "kafka", "catalog", "table")
 def test_stored_versions_tell_the_position(shop):
     shop.create_table()
     shop.source.send(PENDING)
@@ -164,7 +165,7 @@ def test_a_metadata_column_of_the_source_does_not_hide_the_times_of_its_files(sh
     assert shop.read() == EXPECTED
 
 
-@with_sources("table", "kafka", "catalog", default="folder")
+@with_sources("table", "kafka", "catalog", "folder")
 def test_applied_events_supply_the_versions_that_the_table_lacks(shop):
     shop.create_table(columns="id, qty")
     with pytest.raises(InvalidRequest, match="add its type"):

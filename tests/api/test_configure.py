@@ -123,6 +123,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(table_properties, "CREATE_TIMEOUT_SECONDS", 0)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("impatient")
 def test_create_completes_unregistered_topic(lake: Lake) -> None:
     topic = lake.create_topic("t")
@@ -175,6 +176,7 @@ def test_first_log_defines_topic(lake: Lake) -> None:
     )
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("impatient")
 def test_create_reports_leftover_files(lake: Lake) -> None:
     """Files at a table's location may belong to a concurrent creation or to someone else."""

@@ -96,6 +96,7 @@ def test_file_names_are_literal(lake: Lake, tmp_path: Path) -> None:
     assert sorted(row["key"] for row in topic.read().collect()) == ["mine", "of a partition"]
 
 
+@pytest.mark.long
 def test_relative_roots(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     assert [Lake(lake.spark, root).root for root in ("lake/", "./lake", "a/../lake", "s3a://bucket/lake/", "lake")] == [
@@ -111,6 +112,7 @@ def test_relative_roots(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPa
     assert Lake(lake.spark, "lake/").create_topic("t").bronze.path == str(tmp_path / "lake" / "t" / "bronze")
 
 
+@pytest.mark.long
 def test_field_names_may_contain_type_names(lake: Lake) -> None:
     topic = lake.create_topic(
         "t", key="variant_id BIGINT, roadmap_id STRING, array_size INT", value="interval_days INT, collated STRING"

@@ -64,6 +64,7 @@ def test_session_views_are_preserved(lake: Lake) -> None:
             spark.catalog.dropTempView(name)
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_session_leaves_no_files_behind(tmp_path: Path) -> None:
     repository = Path(__file__).parent.parent.parent

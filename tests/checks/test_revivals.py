@@ -9,7 +9,6 @@ from lakelog.checks.revivals import SKIPPED, UNKNOWN_VERSION
 from lakelog.sources.append import append_from
 from lakelog.sources.files.directory import DirectorySource
 from tests.printed import run_printed
-from tests.tiers import mark_long
 
 CONFIG = """
 root = "./lake"
@@ -38,7 +37,8 @@ def load(topic, folder):
     return {text: count for batch in taken.batches for text, count in batch.warnings.items()}
 
 
-@pytest.mark.parametrize("reading", ["tombstone.skip.older", *mark_long("revived_key")])
+@pytest.mark.long
+@pytest.mark.parametrize("reading", ["tombstone.skip.older", "revived_key"])
 def test_run_stops_and_the_advice_for_each_reading_publishes_its_rows(spark, cli, tmp_path, monkeypatch, reading):
     def read_published():
         table = spark.read.format("delta").load(str(tmp_path / "lake/orders/published"))

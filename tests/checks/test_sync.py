@@ -80,6 +80,7 @@ def test_confirming_a_dump_uses_the_options_of_its_source(lake, cli, tmp_path):
     assert str(topic.get(3, fresh=True)["price"]) == "1.50"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("encoding", ["int64", "text", "varlong"])
 def test_version_headers_round_trip(spark, encoding):
     rule, numbers = OrderingRule("header", "seq", encoding), [0, 1, -1, 63, 64, -65, 2**40, 2**63 - 1, -(2**63)]
@@ -88,6 +89,7 @@ def test_version_headers_round_trip(spark, encoding):
     assert [version for (version,) in rows.select(rule.version()).collect()] == numbers
 
 
+@pytest.mark.long
 def test_maps_and_variants_are_compared_by_content(spark):
     values = {"a": "'x', 1, 'y', 2", "b": "'y', 2, 'x', 1", "c": "'x', 2, 'y', 1"}
     rows = spark.range(1).selectExpr(

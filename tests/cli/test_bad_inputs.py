@@ -598,6 +598,7 @@ def test_cases_are_unique() -> None:
     assert len(calls) > 300
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("group", ["ROOTS", "TOPICS", "FLAGS", "FILES", "SQL", "CONFIG"])
 def test_rejected_without_spark(group: str, inside: Path, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
     from lakelog.job.config import settings
@@ -607,6 +608,7 @@ def test_rejected_without_spark(group: str, inside: Path, cli: Cli, monkeypatch:
         check(case, cli)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "case", BY_SPARK, ids=[f"{case.name} {case.call} {case.stdin.strip()}".strip() for case in BY_SPARK]
 )
@@ -614,12 +616,14 @@ def test_rejected_with_spark(case: Case, inside: Path, cli: Cli) -> None:
     check(case, cli)
 
 
+@pytest.mark.long
 def test_verify_reports_damaged_topic(inside: Path, cli: Cli) -> None:
     answer = cli(f"verify hurt {IN}")
     assert answer.code == 70
     assert "1 problem" in answer.out and "the control rows that track merge progress are missing" in answer.out
 
 
+@pytest.mark.long
 def test_problems_file_lists_every_bad_record(place: Path, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(place)
     write_lines(place / "worse.ndjson", *['{"key": "b", "value": "2"}', "{}"] * 30)

@@ -142,6 +142,7 @@ def test_invalid_settings_are_reported(
     assert "Did you mean root?" in report["checks"][-1]["found"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "inherited", [(), ("SPARK_CONNECT_MODE_ENABLED", "SPARK_LOCAL_REMOTE"), ("SPARK_API_MODE", "SPARK_REMOTE")]
 )
@@ -158,6 +159,7 @@ def test_java_start_failure_is_explained(inherited: Sequence[str]) -> None:
     assert "Invalid maximum heap size: -Xmxlots." in answer.stderr
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_connect_mode_variable_is_ignored() -> None:
     """``bin/pyspark`` passes the variable to its children. Installing pyspark-connect has the same effect."""
@@ -173,6 +175,7 @@ def test_connect_mode_variable_is_ignored() -> None:
     assert answer.stdout == "3 local[*]\n", answer.stderr
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("spark")
 def test_spark_check(cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)

@@ -62,6 +62,7 @@ def records(tmp_path: Path) -> str:
     return str(file)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("number", "code", "verb"),
     [
@@ -119,6 +120,7 @@ def test_ctrl_c_during_imports(module: str) -> None:
     assert json.loads(ended.stdout)["error"] == "INTERRUPTED"
 
 
+@pytest.mark.integration
 def test_signal_while_reading_stdin(tmp_path: Path, spark: object) -> None:
     lake = Lake(spark, str(tmp_path / "lake"))  # type: ignore[arg-type]
     lake.create_topic("orders", key="STRING", value="STRING")

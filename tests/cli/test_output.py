@@ -98,6 +98,7 @@ def test_read_includes_offsets(here: Path, cli: Cli) -> None:
     assert cli("sql 'SELECT 1 AS a, 2 AS a' --format csv").out == "a,a\n1,2\n"
 
 
+@pytest.mark.long
 def test_describe_fits_100_columns(here: Path, cli: Cli) -> None:
     fields = ", ".join(f"a_long_field_{number} STRING" for number in range(30))
     cli(["topic", "create", "wide", "--key", "BIGINT", "--value", fields])
@@ -129,6 +130,7 @@ def test_rows_too_wide_for_the_terminal_have_one_field_per_line(capsys, monkeypa
     assert len(show(32, is_terminal=True)) == len(show(31, is_terminal=False)) == 4
 
 
+@pytest.mark.long
 @pytest.mark.classic("Spark Connect clients cannot see task progress")
 def test_progress_only_on_terminal(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:
     from pyspark.sql import functions as F
@@ -178,6 +180,7 @@ def test_operations_and_retries_are_logged(
     assert entries[3] == ("INFO", "orders: configured {'segment.ms': 5000}")
 
 
+@pytest.mark.long
 def test_lake_and_topic_repr(lake: Lake) -> None:
     assert repr(lake) == f"<Lake {lake.root}>"
     assert "<table>" in lake._repr_html_()
@@ -238,6 +241,7 @@ def test_csv_output_round_trips(here: Path, cli: Cli) -> None:
     assert cli("sql 'SELECT NULL AS x' --engine duckdb --format csv").out == 'x\n""\n'
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "fragment"),
     [

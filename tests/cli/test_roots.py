@@ -199,6 +199,7 @@ def test_configured_catalog_or_connector_passes() -> None:
         ] == []
 
 
+@pytest.mark.long
 def test_unusable_root_in_python(spark: SparkSession, place: Path) -> None:
     for named, kind, fragment in (
         (f"{place}/afile", InvalidRequest, "is a file. The root of a lake must be a directory"),

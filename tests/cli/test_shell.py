@@ -346,6 +346,7 @@ def test_script_output_matches_commands(cli: Callable[..., CliResult], root: str
     assert (ended.code, ended.out, ended.err.splitlines()[0]) == (2, "orders\npeople\n", wrong.err.strip())
 
 
+@pytest.mark.long
 def test_topic_and_column_completion(root: str) -> None:
     shell = Shell(Calls(), [], VERBS, lambda: Lake(root))
     assert shell.list_completions("status ") == ["orders", "people"]

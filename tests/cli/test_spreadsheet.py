@@ -22,6 +22,7 @@ def test_value_is_unchanged(value):
     assert protect_value(value) is value
 
 
+@pytest.mark.long
 def test_only_excel_csv_changes_values(spark, capsys):
     rows = spark.sql("""SELECT '=1+1' `=a`, -5 b, 'é";=2' c, DATE'2020-01-02' d, NULL e, binary('=3') f""")
     print_frame(rows, "csv")

@@ -38,6 +38,7 @@ def worked(pid: int) -> float:
     return sum(sum(process.cpu_times()[:2]) for process in processes)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("engine", ["duckdb", "spark"])
 def test_ctrl_c_cancels_only_the_statement(lake: Lake, tmp_path: Path, engine: str) -> None:
     """Interrupt Spark's start and two queries, the last with a double Ctrl-C. The next query gets its own result."""
@@ -143,6 +144,7 @@ def typed(shown: list[str]) -> Iterator[tuple[str, bool]]:
             yield line[9:], "INTERRUPTED" in following
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(shutil.which("tmux") is None, reason="tmux is not installed")
 def test_documented_transcript_matches(prices: Lake, tmp_path: Path) -> None:
     """Also use Tab to complete names, and the up arrow to recall an earlier statement."""

@@ -50,6 +50,7 @@ def expect(spark, cli, tmp_path, monkeypatch):
     return run
 
 
+@pytest.mark.long
 def test_every_entry_point_shows_a_warning(expect, spark, tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(
         mounts, "MOUNT_TABLE", write("mounts", f"43 22 0:43 / {tmp_path.resolve()} rw - fuse.s3fs b rw")

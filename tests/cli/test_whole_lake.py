@@ -48,6 +48,7 @@ def test_restore_to_a_time_skips_new_topics_and_leaves_unchanged_ones(two_topics
     assert "each topic has its own versions" in cli(f"restore --all --to 1 --yes {root}").err
 
 
+@pytest.mark.long
 def test_a_failed_topic_does_not_stop_the_others(two_topics, cli, spark):
     lake, root = two_topics, f"--root {two_topics.root}"
     spark.sql(f"DELETE FROM delta.`{lake.root}/a/bronze`")

@@ -69,6 +69,7 @@ def upload_lake(store: Store, folder: Path) -> None:
             client.put_object(Bucket=BUCKET, Key=f"lake/{file.relative_to(folder)}", Body=file.read_bytes())
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_read_s3_without_jvm(
     store: Store, lake: Lake, cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -123,6 +124,7 @@ def test_read_s3_without_jvm(
         Lake(f"s3://{BUCKET}/nowhere").topics()
 
 
+@pytest.mark.integration
 @pytest.mark.classic("the LogStore of a remote session is unknown")
 def test_interrupted_run_is_recorded_on_s3_without_spark(
     store: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spark: SparkSession

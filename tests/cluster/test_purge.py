@@ -25,6 +25,7 @@ def drive(master, path):
     history.purge(spark, table)
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_no_live_file_keeps_a_deleted_row(tmp_path):
     table = tmp_path / "table"

@@ -36,6 +36,7 @@ def main(endpoint):
     print(json.dumps([remote, follow_folder(spark, store, "classic")]))
 
 
+@pytest.mark.integration
 @pytest.mark.long
 @pytest.mark.java
 def test_session_keys_suffice(tmp_path):

@@ -42,6 +42,7 @@ def read_published(store: Store) -> dict[int, str]:
     return {row["id"]: row["status"] for row in table.to_pyarrow_dataset().to_table().to_pylist()}
 
 
+@pytest.mark.integration
 def test_load_merge_publish_and_revert(tmp_path: Path) -> None:
     write_configuration(tmp_path, ROOT, TOPIC)
     with run_moto(tmp_path) as store, run_proxy(store.endpoint) as proxy:

@@ -25,7 +25,7 @@ from tests.cluster.proxy import Handler, Proxy, Request, Response, build_error, 
 from tests.cluster.servers import BUCKET, Store, run_minio
 from tests.races.processes import kill
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 ROOT = f"s3a://{BUCKET}/lake"
 LOG_COMMIT = re.compile(r"lake/orders/bronze/_delta_log/\d+\.json")
 # The connector behaves in this bucket as it did before Hadoop 3.4.2.

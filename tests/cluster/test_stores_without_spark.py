@@ -107,10 +107,12 @@ def check_same_answers(root: str, stored: Lake, cli: Callable[..., CliResult]) -
             assert local.code == 0 and cli(f"--root {root} {command}") == local
 
 
+@pytest.mark.integration
 def test_commands_read_without_spark(root: str, stored: Lake, cli: Callable[..., CliResult]) -> None:
     check_same_answers(root, stored, cli)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["my lake/données+1", "repeated//slash"])
 def test_root_with_an_unusual_name(proxy: Proxy, stored: Lake, cli: Callable[..., CliResult], name: str) -> None:
     root, command = upload(stored, f"s3a://{BUCKET}/{name}"), f"latest {stored.topics()[0]} --format csv"
@@ -118,6 +120,7 @@ def test_root_with_an_unusual_name(proxy: Proxy, stored: Lake, cli: Callable[...
     assert cli(f"--root {shlex.quote(root)} {command}") == cli(f"--root {stored.root} {command}")
 
 
+@pytest.mark.integration
 def test_source_is_listed_with_one_request(proxy: Proxy, store: Store) -> None:
     store.client().put_object(Bucket=BUCKET, Key="drop/new orders/1+1.csv", Body=b"id\n")
     list_files(f"s3://{BUCKET}/drop//new orders", recursive=True)
@@ -127,6 +130,7 @@ def test_source_is_listed_with_one_request(proxy: Proxy, store: Store) -> None:
     assert len(proxy.requests) == 1
 
 
+@pytest.mark.integration
 def test_source_without_files(root: str) -> None:
     assert list_files(f"{root}/nothing", recursive=False) == []
     with pytest.raises(InvalidRequest, match="is a Delta table"):
@@ -136,10 +140,12 @@ def test_source_without_files(root: str) -> None:
             list_files(location, recursive=False)
 
 
+@pytest.mark.integration
 def test_one_of_several_runs_gets_the_lease(root: str) -> None:
     check_one_lease_per_topic(root)
 
 
+@pytest.mark.integration
 def test_each_file_is_fetched_once(root: str, proxy: Proxy) -> None:
     table = runs_table.get_runs_table(root)
     rows = Table(table).query_rows("SELECT count(report) AS n FROM t")
@@ -149,6 +155,7 @@ def test_each_file_is_fetched_once(root: str, proxy: Proxy) -> None:
     assert [request.kind for request in proxy.requests] == ["LIST"]
 
 
+@pytest.mark.integration
 def test_query_copies_only_the_files_that_it_reads(root: str, stored: Lake, proxy: Proxy) -> None:
     query = 'SELECT "offset" FROM t WHERE "partition" = 0 ORDER BY 1'
     log, local = (TableRef.of(place, stored.topics()[0], "bronze") for place in (root, stored.root))
@@ -179,6 +186,7 @@ def read_ids(table: TableRef) -> list[int]:
     return [row["id"] for row in Table(table).query_rows("SELECT id FROM t ORDER BY id")]
 
 
+@pytest.mark.integration
 def test_query_of_many_bytes_is_read_in_place(numbers: TableRef, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(native_table, "MAX_COPIED_BYTES", Table(numbers).size() // 2)
 
@@ -186,6 +194,7 @@ def test_query_of_many_bytes_is_read_in_place(numbers: TableRef, monkeypatch: py
     assert len(list(mirror.require(numbers).folder.rglob("*.parquet"))) == 2
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("limit", ["MAX_FILES", "MAX_BYTES", "MAX_SECONDS"])
 def test_copy_is_replaced_at_a_limit(numbers: TableRef, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
     read_ids(numbers)
@@ -196,6 +205,7 @@ def test_copy_is_replaced_at_a_limit(numbers: TableRef, monkeypatch: pytest.Monk
     assert mirror.require(numbers).folder != folder
 
 
+@pytest.mark.integration
 def test_copy_is_removed_when_the_keys_rotate(numbers: TableRef, monkeypatch: pytest.MonkeyPatch) -> None:
     read_ids(numbers)
     folder = mirror.require(numbers).folder
@@ -206,6 +216,7 @@ def test_copy_is_removed_when_the_keys_rotate(numbers: TableRef, monkeypatch: py
     assert not folder.exists()
 
 
+@pytest.mark.integration
 def test_copy_does_not_hide_that_a_version_was_vacuumed(numbers: TableRef) -> None:
     read_ids(numbers)
     original = open_original(numbers)
@@ -218,6 +229,7 @@ def test_copy_does_not_hide_that_a_version_was_vacuumed(numbers: TableRef) -> No
     assert raised.value.name == "SNAPSHOT_NOT_FOUND"
 
 
+@pytest.mark.integration
 def test_removed_copy_is_fetched_again(numbers: TableRef) -> None:
     read_ids(numbers)
     folder = mirror.require(numbers).folder
@@ -238,6 +250,7 @@ def test_copies_of_killed_processes_are_removed(tmp_path: Path, monkeypatch: pyt
     assert {path.name for path in tmp_path.iterdir()} == {"lakelog-mirror-recent", "other", copy.folder.name}
 
 
+@pytest.mark.integration
 def test_commits_before_a_checkpoint_in_parts_are_not_read(numbers: TableRef, proxy: Proxy) -> None:
     open_original(numbers).create_checkpoint()
     client, key = stores.connect(None, numbers.path), f"{stores.get_key(numbers.path)}/_delta_log"
@@ -255,6 +268,7 @@ def test_commits_before_a_checkpoint_in_parts_are_not_read(numbers: TableRef, pr
     assert f"{key}/{0:020}.json" not in {request.key for request in proxy.requests}
 
 
+@pytest.mark.integration
 def test_new_keys_in_a_profile_are_used(
     numbers: TableRef, proxy: Proxy, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -271,6 +285,7 @@ def test_new_keys_in_a_profile_are_used(
         assert {request.headers["x-amz-security-token"] for request in proxy.requests} == {key}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("variable", ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT"])
 def test_endpoint_in_the_settings_overrides_the_environment(
     numbers: TableRef, store: Store, monkeypatch: pytest.MonkeyPatch, variable: str
@@ -285,6 +300,7 @@ def test_endpoint_in_the_settings_overrides_the_environment(
         assert other.requests == []
 
 
+@pytest.mark.integration
 def test_recreated_table_is_noticed(root: str, store: Store, stored: Lake) -> None:
     log = TableRef.of(root, stored.topics()[0], "bronze")
     before, seen = Table(log), commit_file.find_latest(None, log)
@@ -296,6 +312,7 @@ def test_recreated_table_is_noticed(root: str, store: Store, stored: Lake) -> No
     assert (Table(log).version, Table(log).id != before.id) == (0, True)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("fault", ["lost reply", "put in progress"])
 def test_commit_survives(root: str, proxy: Proxy, fault: str) -> None:
     lake, table = open_native(root, system_clock), runs_table.get_runs_table(root)
@@ -311,6 +328,7 @@ def test_commit_survives(root: str, proxy: Proxy, fault: str) -> None:
     assert proxy.handle is None and Table(table).version == before + 1
 
 
+@pytest.mark.integration
 def test_file_that_another_process_loads_during_a_run_is_loaded_once(root: str) -> None:
     content, topic = io.BytesIO(), open_native(root, system_clock).topic("orders")
     revision = pyarrow.array([1], pyarrow.int32())
@@ -327,6 +345,7 @@ def test_file_that_another_process_loads_during_a_run_is_loaded_once(root: str) 
     assert sum(topic.ends().values()) == before + 1
 
 
+@pytest.mark.integration
 def test_write_outlasts_throttling(root: str, proxy: Proxy) -> None:
     lake, refusals = open_native(root, system_clock), [build_error(503, "SlowDown")] * 6
     proxy.handle = lambda request: refusals.pop() if refusals and request.kind == "PUT" else proxy.forward(request)
@@ -335,6 +354,7 @@ def test_write_outlasts_throttling(root: str, proxy: Proxy) -> None:
     assert refusals == []
 
 
+@pytest.mark.integration
 def test_loser_of_a_commit_leaves_no_file(root: str, proxy: Proxy) -> None:
     lake, table = open_native(root, system_clock), runs_table.get_runs_table(root)
     intercept_commit(proxy, lambda request: lease.acquire(lake, "new", "theirs") and proxy.forward(request))
@@ -347,6 +367,7 @@ def test_loser_of_a_commit_leaves_no_file(root: str, proxy: Proxy) -> None:
     assert (lost in files, won in files) == (False, True)
 
 
+@pytest.mark.integration
 def test_unanswered_commit_has_an_unknown_outcome(root: str, proxy: Proxy) -> None:
     lake = open_native(root, system_clock)
 
@@ -358,6 +379,7 @@ def test_unanswered_commit_has_an_unknown_outcome(root: str, proxy: Proxy) -> No
         lease.acquire(lake, "new", "ours")
 
 
+@pytest.mark.integration
 def test_checkpoints_and_compaction_keep_the_table_short(root: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checkpoints, "CLEANUP_INTERVAL", 10)
     monkeypatch.setattr(checkpoints, "DEFAULT_LOG_RETENTION", "interval 0 seconds")
@@ -374,6 +396,7 @@ def test_checkpoints_and_compaction_keep_the_table_short(root: str, monkeypatch:
     assert any(name.endswith("_last_checkpoint") for name in names)
 
 
+@pytest.mark.integration
 def test_store_that_ignores_the_condition_is_left_to_spark(root: str, proxy: Proxy) -> None:
     def ignore_condition(request: Request) -> Response:
         request.headers.pop("if-none-match", None)
@@ -387,6 +410,7 @@ def test_store_that_ignores_the_condition_is_left_to_spark(root: str, proxy: Pro
     assert check.state == "warn" and "ignores the condition" in check.found
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "conf",
     [
@@ -399,6 +423,7 @@ def test_settings_that_only_spark_follows_cause_no_request(proxy: Proxy, conf: d
     assert proxy.requests == []
 
 
+@pytest.mark.integration
 def test_refused_credentials_are_tried_once(proxy: Proxy) -> None:
     proxy.handle = lambda request: build_error(403, "AccessDenied")
     settings = Settings(root=f"s3://{BUCKET}/lake")
@@ -430,6 +455,7 @@ def azure_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]
     stores.use_settings({})
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_azure(azure_root: str, stored: Lake, cli: Callable[..., CliResult]) -> None:
     root = upload(stored, azure_root)

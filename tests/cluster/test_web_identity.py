@@ -91,6 +91,7 @@ def serve_web_identity(folder, store):
         }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "program",
     [pytest.param(SPARK_PROGRAM, id="spark", marks=pytest.mark.java), pytest.param(NATIVE_PROGRAM, id="native")],

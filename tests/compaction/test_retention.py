@@ -22,6 +22,7 @@ from tests.tables import read_versions
 DAY = 86_400_000
 
 
+@pytest.mark.long
 def test_retention_deletes_old_segments(lake: Lake, clock: Clock) -> None:
     topic = lake.create_topic("t", config={"cleanup.policy": "delete", "retention.ms": str(DAY)})
     topic.append([{"key": None, "value": b"1"}, {"key": b"b", "value": b"1"}])

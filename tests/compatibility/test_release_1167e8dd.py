@@ -34,6 +34,7 @@ def test_opens_without_spark(folder, clock):
     assert {"merge", "restore", "revert"} <= {version.operation for version in orders.versions()}
 
 
+@pytest.mark.long
 def test_run_continues_without_what_was_undone(spark, folder, clock):
     write_changes(folder, "5.csv", "2,late,2,U", "5,new,1,I")
     Lake(spark, str(folder / "lake"), clock=clock).run(folder / "lakelog.toml", topic="orders")

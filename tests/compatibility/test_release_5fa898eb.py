@@ -34,6 +34,7 @@ def test_opens_without_spark(folder, clock):
     assert lake.topic("people").status().published.state == "current"
 
 
+@pytest.mark.long
 def test_run_continues(spark, folder, clock):
     """The reverted file stays out, and the published table is updated in place."""
     table = str(folder / "lake" / "orders" / "published")

@@ -66,6 +66,7 @@ def test_opens_without_spark(folder):
     assert [(erasure.keys, erasure.held) for erasure in status.erasures] == [(1, [UNCHECKED])]
 
 
+@pytest.mark.long
 def test_delta_source_continues_at_its_position(lake, folder):
     write_events(folder, (2, "late", 1, "U"), (6, "new", 1, "I"))
     assert run_topic(lake, folder, "orders")["appended"] == 2

@@ -126,6 +126,7 @@ def test_troubleshooting_commands(follow, cli):
         run(cli, command)
 
 
+@pytest.mark.integration
 def test_kafka_needs_no_consumer_group(follow, cli, spark, tmp_path, monkeypatch, request):
     broker = Broker(tmp_path / "broker", {"lakelog": "of-the-reader"})
     with broker.settings.open("a") as settings:
@@ -161,6 +162,7 @@ def test_kafka_needs_no_consumer_group(follow, cli, spark, tmp_path, monkeypatch
     assert fetch_cleanups(spark, connection, ["orders"])["orders"].policy == "compact"
 
 
+@pytest.mark.integration
 def test_postgresql_privileges_suffice_and_a_slot_survives_a_backup(follow, cli):
     reading, slot = read_blocks("privileges", "sql")
     with PostgreSQL() as server:

@@ -53,6 +53,7 @@ def test_wrong_files_of_keys(tmp_path, content, problem):
         list_keys(None, tmp_path / "k.csv", ID, topic="t", limit=9)
 
 
+@pytest.mark.long
 def test_a_condition_spares_a_key_that_has_passed_to_someone_else(lake, cli):
     topic = lake.create_topic("people", key="id INT", value="email STRING")
     emails = [(1, "ann"), (2, "ann"), (3, "ann"), (4, "bob"), (3, "eve")]

@@ -111,6 +111,7 @@ def test_features_that_hide_keys_from_a_search(monkeypatch, properties, searchab
     assert [files.retention_ms for files in described] == [7 * DAY, 14 * DAY + 1507]
 
 
+@pytest.mark.long
 def test_dropped_copies_are_listed(spark, clock):
     """Only Databricks has SHOW TABLES DROPPED, so its result is imitated."""
     assert old_files.list_recoverable_tables(spark, "default", datetime.date.max) == []

@@ -25,6 +25,7 @@ def read_rows(topic):
     return sorted(topic.latest(fresh=True).select("id", "email").collect())
 
 
+@pytest.mark.long
 def test_a_dump_leaves_the_key_out_until_it_is_appended(lake, cli, tmp_path):
     topic = create_with_erased_key(lake)
     (tmp_path / "dump.csv").write_text("id,email\n1,a\n2,b\n")

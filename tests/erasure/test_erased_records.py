@@ -54,6 +54,7 @@ def play_late_rows_and_recovery(lake, folder):
     return config
 
 
+@pytest.mark.long
 def test_late_rows_stay_out_and_newer_rows_return(lake, tmp_path):
     play_late_rows_and_recovery(lake, tmp_path / "in")
     (erasure,) = Lake(lake.root).topic("people").status().erasures
@@ -275,6 +276,7 @@ def test_versions_decide_in_a_whole_table_that_adds_a_column(lake, tmp_path):
     assert [tuple(row["value"]) for row in topic.read().collect()] == [("new", 3, 1)]
 
 
+@pytest.mark.long
 def test_the_native_writer_computes_the_same_digests(spark):
     rows = spark.sql("""
         SELECT struct(1L AS a, 'é"' AS b, X'6162' AS c, 1.50 AS d, DATE '2026-05-06' AS e, true AS f, int(NULL) AS g,

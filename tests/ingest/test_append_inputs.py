@@ -156,6 +156,7 @@ def test_file_formats_are_equivalent(shared_lake: Lake, spark: SparkSession, tmp
     assert sorted(row[1:] for row in logs[0]) == rows
 
 
+@pytest.mark.long
 def test_offsets_follow_file_order(shared_lake: Lake, spark: SparkSession, tmp_path: Path) -> None:
     """Offsets follow path and line order without gaps, however Spark splits and schedules the files."""
     topic = shared_lake.create_topic("splits", key="STRING", value="BIGINT", partitions=2)
@@ -182,6 +183,7 @@ def test_offsets_follow_file_order(shared_lake: Lake, spark: SparkSession, tmp_p
     ]
 
 
+@pytest.mark.long
 def test_frame_order_is_preserved(shared_lake: Lake, spark: SparkSession) -> None:
     """A sorted frame arrives sorted."""
     topic = shared_lake.create_topic("sorted_frame", key="STRING", value="BIGINT")
@@ -338,6 +340,7 @@ def test_variant_null_becomes_sql_null(shared_lake: Lake) -> None:
     ]
 
 
+@pytest.mark.long
 @pytest.mark.classic("a Connect server has its own working directory")
 def test_relative_path_follows_the_working_directory(lake: Lake, tmp_path: Path, monkeypatch) -> None:
     topic = lake.create_topic("parts", key="id INT", value="item STRING")

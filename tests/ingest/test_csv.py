@@ -20,7 +20,6 @@ from tests.conftest import CliResult
 from tests.quality.folders import rows, write
 from tests.strategies import limit_examples
 from tests.tables import read_versions
-from tests.tiers import keep_in_default
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -132,12 +131,14 @@ WRONG: dict[str, tuple[str | bytes, tuple[str, ...]]] = {
 }
 
 
-@pytest.mark.parametrize("what", keep_in_default(WRONG, "a quote that is not closed"))
+@pytest.mark.long
+@pytest.mark.parametrize("what", WRONG)
 def test_malformed_csv_is_reported_by_file_and_line(what: str, text: Topic, tmp_path: Path) -> None:
     content, words = WRONG[what]
     _assert_rejected(text, _write_file(tmp_path / "some file.csv", content), "some file.csv", *words)
 
 
+@pytest.mark.long
 def test_files_with_different_headers_are_rejected(text: Topic, tmp_path: Path) -> None:
     first_file, other = (
         _write_file(tmp_path / "a.csv", "key,value\n" + "a,1\n" * 9),

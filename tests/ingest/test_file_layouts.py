@@ -79,14 +79,12 @@ def test_partitions_are_the_wanted_folders_below_the_directory():
     assert find_partitions(uris, ["/x/depot=all/in/Depot=a%2Fb c/day=1/f"], ["depot"]) == {}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "files",
     [
         {"depot=north/day=1/a.csv": "id,stock\n1,10\n", "depot=s%2Fw/day=1/a.csv": "id,stock\n1,20\n"},
-        pytest.param(
-            {"depot=north/a.json": '{"id":1,"stock":10}', "depot=x/a.json": '{"id":1,"stock":20,"depot":"s/w"}'},
-            marks=pytest.mark.long,
-        ),
+        {"depot=north/a.json": '{"id":1,"stock":10}', "depot=x/a.json": '{"id":1,"stock":20,"depot":"s/w"}'},
     ],
 )
 def test_named_directory_with_partition_folders(read_texts, tmp_path, files, locate):

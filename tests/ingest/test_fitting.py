@@ -29,6 +29,7 @@ CASES = [
 ]
 
 
+@pytest.mark.long
 def test_types_widen_without_loss(spark, parse_rows, write_file):
     names = [f"c{index}" for index in range(len(CASES))]
     lines = [",".join(["1", *(texts[row] for _, texts, _ in CASES)]) for row in (0, 1)]
@@ -40,6 +41,7 @@ def test_types_widen_without_loss(spark, parse_rows, write_file):
     assert len(plan_type_changes(value, fitted)) == 8
 
 
+@pytest.mark.long
 def test_append_widens_an_inferred_column(lake, write_file):
     topic = lake.create_topic("t", key="id INT", value="n INT", config={"inferred.columns": "n"})
     (notice,) = topic.append(write_file("1.csv", "id,n", "1,1.125")).warnings

@@ -66,6 +66,7 @@ def test_pandas_defaults_with_other_spellings_of_the_names(read_texts, orders, t
     assert read_texts(tmp_path / f"in.{form}", KEY, VALUE) == ORDERS
 
 
+@pytest.mark.long
 def test_flat_rows_and_records_mix(parse_rows):
     records = [
         {"id": 1, "key": "OPS-1", "value": 5, "_timestamp": "1970-01-01T00:00:01Z"},

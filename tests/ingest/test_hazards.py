@@ -17,6 +17,7 @@ CODE_HAS_ZEROS = "code has leading zeros, which BIGINT drops. If they matter, th
 NO_REVISION = "has no ordering column rev, so its updates lose to rows that have one."
 
 
+@pytest.mark.long
 def test_column_missing_from_a_whole_file_is_reported(lake, write_file):
     topic = lake.create_topic("t", key=KEY, value=VALUE, config=BY_REVISION)
     files = {
@@ -91,6 +92,7 @@ def list_warnings(rows):
     return [" ".join(filter(None, row)) for row in rows.select(list_warning_columns(rows)).collect()]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("column", "condition", "texts", "doubtful"),
     [
@@ -109,6 +111,7 @@ def test_doubtful_deletes_are_marked(parse_rows, write_file, column, condition, 
     assert [text for text, warning in zip(texts, warnings, strict=True) if warning] == doubtful
 
 
+@pytest.mark.long
 def test_leading_zeros_of_numbers_are_marked(parse_rows, tmp_path):
     folder = tmp_path / "in" / "month=01"
     folder.mkdir(parents=True)
@@ -123,6 +126,7 @@ def test_leading_zeros_of_numbers_are_marked(parse_rows, tmp_path):
     ]
 
 
+@pytest.mark.long
 def test_leading_zeros_are_marked_in_every_format(spark, parse_rows, write_file, tmp_path):
     rows = [{"code": "7", "zip": "01067"}, {"code": "007", "zip": "1"}]
     parquet.write_table(pyarrow.Table.from_pylist(rows), tmp_path / "in.parquet")

@@ -133,6 +133,7 @@ BAD = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("text", "columns", "message"), BAD)
 def test_invalid_sample_creates_nothing(
     lake: Lake, tmp_path: Path, text: str, columns: list[str], message: str
@@ -144,6 +145,7 @@ def test_invalid_sample_creates_nothing(
     assert not lake.is_lake()
 
 
+@pytest.mark.long
 def test_invalid_like_arguments(lake: Lake, tmp_path: Path) -> None:
     lines = tmp_path / "bad.ndjson"
     for text, message in [

@@ -65,6 +65,7 @@ def test_other_errors_are_not_crashes():
     assert translate_crash(ValueError("java.lang.OutOfMemoryError")) is None
 
 
+@pytest.mark.integration
 @pytest.mark.long
 @pytest.mark.classic("starts and kills its own JVM")
 def test_small_heap_survives_oversized_input(tmp_path):

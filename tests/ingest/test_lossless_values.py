@@ -70,6 +70,7 @@ def find_mismatches(parse_rows, path, cases, **options):
     return mismatches
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("cases", "options"),
     [
@@ -78,21 +79,18 @@ def find_mismatches(parse_rows, path, cases, **options):
             EUROPEAN,
             {"decimal_comma": True, "thousands_separator": ".", "date_format": "d/M/yyyy"},
             id="european",
-            marks=pytest.mark.long,
         ),
         pytest.param(
             AMERICAN,
             {"thousands_separator": ",", "date_format": "epoch_millis", "timestamp_format": "M/d/yyyy h:mm a XXX"},
             id="american",
-            marks=pytest.mark.long,
         ),
         pytest.param(
             ACCOUNTING,
             {"thousands_separator": ",", "accounting_signs": True, "currency_symbol": "$"},
             id="accounting",
-            marks=pytest.mark.long,
         ),
-        pytest.param(EPOCH, {"timestamp_format": "epoch_seconds"}, id="epoch", marks=pytest.mark.long),
+        pytest.param(EPOCH, {"timestamp_format": "epoch_seconds"}, id="epoch"),
     ],
 )
 def test_text_is_read_alike_in_csv_and_json(spark, parse_rows, tmp_path, cases, options):
@@ -108,7 +106,8 @@ def test_text_is_read_alike_in_csv_and_json(spark, parse_rows, tmp_path, cases, 
     assert not mismatches, "\n".join(map(str, mismatches))
 
 
-@pytest.mark.parametrize("options", [{}, pytest.param({"decimal_comma": True}, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("options", [{}, {"decimal_comma": True}])
 def test_json_numbers(parse_rows, tmp_path, options):
     cases = [
         ("i", "3.0", "3"),
@@ -146,6 +145,7 @@ def test_text_for_missing_values_names_the_option(read_texts, write_file):
     assert read_texts([{"id": 1, "n": "NA"}], *types) == ['value.n should be int but is "NA"']
 
 
+@pytest.mark.long
 def test_typed_columns_are_converted_by_value(read_texts):
     good = {"id": "1", "i": 3.0, "m": 19.9, "x": 7, "d": datetime.datetime(2026, 3, 14)}
     changes = [{}, {"i": 3.5}, {"i": 2.0**53}, {"m": 0.1 + 0.2}, {"x": 2**53 + 1}, {"d": good["d"].replace(hour=10)}]

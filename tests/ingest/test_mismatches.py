@@ -5,6 +5,7 @@ import pytest
 from lakelog import InvalidRecords, InvalidRequest
 
 
+@pytest.mark.long
 def test_the_kind_does_not_depend_on_the_wording(lake, write_file):
     topic = lake.create_topic("t", key="id INT", value="n INT")
     lines = ('{"id": 1, "n": "x"}', '{"id": 2, "n should be int but is x": 1}')

@@ -94,6 +94,7 @@ def test_the_size_limit_applies_to_each_record_of_a_document():
         split(json.dumps({"data": [{"id": "x" * 50}]}), "data", limit=50)
 
 
+@pytest.mark.long
 def test_spark_reads_archives_and_documents(read_texts, tmp_path, locate):
     pandas.DataFrame({"id": [1], "qty": [5]}).to_csv(tmp_path / "d.csv.zip", index=False)
     assert read_texts(locate(tmp_path / "d.csv.zip"), "id INT", "qty INT") == ["{1} {5}"]
@@ -101,6 +102,7 @@ def test_spark_reads_archives_and_documents(read_texts, tmp_path, locate):
     assert read_texts(locate(path), "id INT", "qty INT", record_path="data") == ["{1} {5}"]
 
 
+@pytest.mark.long
 def test_several_patterns_must_agree(read_texts, write_file):
     path = write_file("d.csv", "id,at", "1,1/22/2026 17:00", "2,1/23/26 17:00", "3,2/2/26 1:00", "4,2/4/26 1:00")
     patterns = ["M/d/yyyy H:mm", "M/d/yy H:mm", "d/M/yy H:mm"]
@@ -109,6 +111,7 @@ def test_several_patterns_must_agree(read_texts, write_file):
     assert 'read it differently; to accept several, pass timestamp_format = ["M/d/yyyy H:mm", ' in rejected
 
 
+@pytest.mark.long
 def test_pandas_columns_without_values_are_null(read_texts, tmp_path, locate):
     empty = str(tmp_path / "1.parquet")
     filled = str(tmp_path / "2.parquet")

@@ -333,6 +333,7 @@ def test_non_string_map_keys_require_frame(shared_lake: Lake, tmp_path: Path) ->
     assert topic.append(frame).records == 1
 
 
+@pytest.mark.long
 def test_duplicate_columns_are_rejected(shared_lake: Lake) -> None:
     topic = shared_lake.create_topic("twice", key="k STRING", value="a STRING")
     spark_frame = shared_lake.spark.sql("SELECT 'k' AS k, '1' AS a, '2' AS A")

@@ -41,6 +41,7 @@ def test_a_column_may_not_have_two_of_its_names():
         match_aliases(["Title", "Name"], {"title": "name"})
 
 
+@pytest.mark.long
 def test_only_top_level_json_fields_are_renamed(spark):
     inner = '"a": {"full_name": [{"full_name": "}"}]}, "b": "\\"full_name\\":", "c": "full_name"'
     long = '"a": [' + '{"b": "c"}, ' * 50_000 + "1.10]"
@@ -100,6 +101,7 @@ def test_a_sender_renames_and_adds_columns(spark, cli, tmp_path, monkeypatch, fo
     ]
 
 
+@pytest.mark.long
 def test_a_suspicious_new_column_loads_once_it_is_listed(lake, write_file):
     settings = {"unknown.columns": "add", "inferred.columns": "*", "input.hazards": "fail_except_missing"}
     topic = lake.create_topic("t", key="id INT", value="name STRING", config=settings)

@@ -37,6 +37,7 @@ def _append_while_replaced(topic: Topic, path: Path, records: int) -> Any:
     )
 
 
+@pytest.mark.long
 def test_file_that_gained_records_is_rejected(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("gains", key="STRING", value="STRING")
     path = tmp_path / "a.parquet"

@@ -66,6 +66,7 @@ def expect(unit, first):
     return [f"{unit} {number}{problem}" for number, problem in enumerate(PROBLEMS, first + len(HARMLESS))]
 
 
+@pytest.mark.long
 def test_both_writers_name_the_row_and_the_value(lake, write_csv):
     topic = create_topic(lake)
     path = write_csv(HARMLESS + HARMFUL)
@@ -82,6 +83,7 @@ def test_both_writers_name_the_row_and_the_value(lake, write_csv):
     assert native.append(to_records(HARMLESS)).offsets == {0: (4, 8)}
 
 
+@pytest.mark.long
 def test_padded_composite_key_in_json(lake, write_file):
     """The check joins on the parsed key. If Spark traces it back to the text, planning runs out of memory."""
     key = "site STRING, aisle STRING, shelf STRING, day DATE"
@@ -145,6 +147,7 @@ def test_a_clean_batch_costs_no_job(lake, write_file):
     assert jobs[0][0] == jobs[1][0]
 
 
+@pytest.mark.long
 def test_a_total_is_suspicious_but_not_a_company_of_that_name(lake, write_file):
     topic = lake.create_topic("t", key="id STRING", value="city STRING, qty INT", config={"input.hazards": "fail"})
     path = write_file("in.csv", "id,city,qty", "Total,Paris,1", "Eni,,2", "Grand Total,,3")

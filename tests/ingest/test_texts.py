@@ -139,6 +139,7 @@ def test_session_timestamp_type_is_ignored(lake: Lake, tmp_path: Path) -> None:
     assert topic.latest().filter(f"unix_micros(t) = {MIDNIGHT}").count() == 3
 
 
+@pytest.mark.long
 def test_lossy_or_ambiguous_values_are_rejected(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic(
         "texts", key="k STRING", value=", ".join(f"{name} {kind}" for name, kind in TYPES.items())

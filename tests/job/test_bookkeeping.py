@@ -163,6 +163,7 @@ def test_small_files_of_the_quarantine_are_combined(lake, tmp_path, monkeypatch)
     assert topic.quarantined().count() == 2
 
 
+@pytest.mark.long
 def test_a_lease_through_spark_is_conditional_and_all_or_nothing(lake, monkeypatch):
     monkeypatch.setenv("LAKELOG_METADATA_READER", "spark")
     lake._context.table.create()

@@ -244,6 +244,7 @@ def test_growing_file_of_a_database_waits_for_its_end(spark, tmp_path, monkeypat
     assert list_keys() == [1, 2, 3]
 
 
+@pytest.mark.integration
 def test_database_is_followed_through_a_restart(spark, tmp_path, monkeypatch):
     monkeypatch.setenv("DB_PASSWORD", PASSWORD)
     config = tmp_path / "lakelog.toml"
@@ -302,6 +303,7 @@ class Service:
                 child.kill()
 
 
+@pytest.mark.integration
 @pytest.mark.timeout(1500)
 def test_kills_an_outage_and_a_revert_end_with_the_right_tables(spark, tmp_path, monkeypatch, cli):
     expected = {}
@@ -387,6 +389,7 @@ def test_kills_an_outage_and_a_revert_end_with_the_right_tables(spark, tmp_path,
     assert [lake.topic(name).verify().problems for name in ("files", "stream")] == [[], []]
 
 
+@pytest.mark.integration
 def test_process_follows_the_changes_of_another_and_stops_during_a_merge(spark, tmp_path):
     config = tmp_path / "lakelog.toml"
     config.write_text('root = "./lake"\n' + FILES % "" + SESSION)

@@ -44,6 +44,7 @@ def fake_lake(root, clock):
     return SimpleNamespace(spark=None, has_session=False, root=root, clock=clock, topics=list)
 
 
+@pytest.mark.long
 def test_apply_then_run_all(lake, toml, cli, tmp_path):
     assert cli("apply --dry-run").out.startswith("broken: would create\n  key: string\n")
     assert not (tmp_path / "lake").exists()

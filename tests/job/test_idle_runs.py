@@ -191,6 +191,7 @@ def test_invalid_options(tmp_path, cli, options, message):
     assert (result.code, message in result.err) == (2, True), result
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["run", "compare"])
 def test_topic_in_place_of_the_configuration_file(spark, stored, method):
     with pytest.raises(InvalidConfig, match="orders is a topic.*topic='orders'"):

@@ -35,6 +35,7 @@ def run_elsewhere(action):
     thread.join()
 
 
+@pytest.mark.long
 def test_restored_topic_is_skipped_until_it_is_resumed(spark, cli):
     run(cli, INIT)
     run(cli, "run --all")

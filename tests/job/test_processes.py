@@ -17,6 +17,8 @@ from tests.job.processes import COMMAND, JOB, ended, start
 from tests.job.runs import rows, run
 from tests.sources.inputs import keys, write
 
+pytestmark = pytest.mark.integration
+
 # Patches that a subprocess applies before it starts the CLI or the job.
 KILLED = """
 import os, signal

@@ -116,6 +116,7 @@ def test_long_load_prints_bytes_and_rows_without_terminal(
     assert re.search(line, capsys.readouterr().err)
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_run_prints_steps(lake: Lake, tmp_path: Path) -> None:
     lake.create_topic("orders", key="STRING", value="STRING")

@@ -186,6 +186,7 @@ def test_recording_failure_keeps_outcome(lake: Lake, monkeypatch: pytest.MonkeyP
     assert re.match("The metrics file .* cannot be written", refused.error["message"])
 
 
+@pytest.mark.long
 def test_unexpected_error_and_retries_are_reported(lake: Lake, monkeypatch: pytest.MonkeyPatch, caplog) -> None:
     from lakelog.job.running import steps
 

@@ -34,6 +34,7 @@ print(json.dumps({"driver": lakelog.__file__, "executor": rows[0]["file"], "mast
 """
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_spark_submit_with_zipped_wheel(tmp_path: Path) -> None:
     archive = tmp_path / "lakelog.zip"

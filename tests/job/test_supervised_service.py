@@ -122,6 +122,7 @@ class Supervisor:
         limit(psutil.RLIM_INFINITY)
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="limits the file size of another process")
 def test_published_tables_equal_their_sources_after_every_fault(spark, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
@@ -214,6 +215,7 @@ def test_published_tables_equal_their_sources_after_every_fault(spark, tmp_path,
     assert [lake.topic(name).verify().problems for name in ("files", "stream", "orders")] == [[], [], []]
 
 
+@pytest.mark.integration
 def test_keys_that_rotate_in_a_profile_are_picked_up(tmp_path):
     credentials = tmp_path / "credentials"
 

@@ -76,6 +76,7 @@ def test_overlapping_checks_restore_the_warning_filters_and_log_levels(monkeypat
     assert (warnings.filters, logger.level) == before
 
 
+@pytest.mark.long
 @pytest.mark.classic("Spark Connect has an active session for each thread")
 def test_threads_neither_keep_a_temporary_setting_nor_displace_the_active_session(spark, lake):
     shared = Engines.of(lake)
@@ -94,6 +95,7 @@ def test_threads_neither_keep_a_temporary_setting_nor_displace_the_active_sessio
     assert type(spark).active() is spark
 
 
+@pytest.mark.long
 def test_each_thread_has_a_session_of_its_own(lake):
     shared = Engines.of(lake)
     both_work = threading.Barrier(2, timeout=60)

@@ -20,7 +20,6 @@ from tests.platforms.connect_server import connect_to
 from tests.races.processes import build_environment, kill
 from tests.sources.kafka.servers import wait_until
 from tests.table_sizes import set_table_size
-from tests.tiers import mark_long
 
 MERGE_IN_ANOTHER_PROCESS = """
 import sys, pytest, lakelog
@@ -68,7 +67,8 @@ def was_committed_by_keys(topic):
     return "replaceOnCond" in tables.read_history(topic.spark, topic.silver, 1)[0]["operationParameters"]
 
 
-@pytest.mark.parametrize("topic", [PLACES[0], *mark_long(*PLACES[1:])], indirect=True)
+@pytest.mark.long
+@pytest.mark.parametrize("topic", [PLACES[0], *PLACES[1:]], indirect=True)
 def test_the_condition_alone_detects_a_merge_before_the_transaction(topic, monkeypatch):
     monkeypatch.setattr(upsert, "guard_control_rows", lambda control, *_: control)
     run_before_first_call(monkeypatch, replace_on, "replace_matches", lambda: overtake(topic))
@@ -111,6 +111,7 @@ def test_a_merge_during_the_transaction_conflicts_without_a_lock(topic, monkeypa
     assert read_rows(topic) == [(1, 3), (2, 1), (3, 3)]
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_a_kill_between_the_deletes_and_the_inserts_loses_no_row(topic):
     command = [sys.executable, "-c", MERGE_IN_ANOTHER_PROCESS, topic.log.root]
@@ -165,6 +166,7 @@ def test_partitions_buckets_and_key_fields_of_many_types(lake, monkeypatch):
         assert sorted(rows.select("n", "rev").collect()) == [(number, int(number >= 4)) for number in range(16)]
 
 
+@pytest.mark.long
 def test_a_setting_that_delta_does_not_know_is_no_sign_of_support(spark, monkeypatch):
     assert replace_on.is_supported(spark)
     monkeypatch.setattr(replace_on, "ENABLED", "spark.databricks.delta.ofALaterRelease")

@@ -24,7 +24,8 @@ def plan(topic):
     return plan_merge(topic.log, MergeOptions(), now=topic.clock(), known=None)
 
 
-@pytest.mark.parametrize("reader", ["spark", pytest.param("", marks=pytest.mark.long, id="delta-rs")])
+@pytest.mark.long
+@pytest.mark.parametrize("reader", ["spark", pytest.param("", id="delta-rs")])
 def test_skipped_files_stop_the_merge(lake, monkeypatch, reader):
     topic = lake.create_topic("t", key="INT", value="STRING", config={"deletion.vectors": True})
     write(topic, 1, 2, 3)

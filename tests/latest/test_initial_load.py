@@ -85,7 +85,8 @@ def test_fast_path_matches_regular_merge(lake: Lake, monkeypatch: pytest.MonkeyP
         monkeypatch.undo()
 
 
-@pytest.mark.parametrize("key", keep_in_default(["BIGINT", "id BIGINT", "id BIGINT, flag BOOLEAN"], "id BIGINT"))
+@pytest.mark.long
+@pytest.mark.parametrize("key", ["BIGINT", "id BIGINT", "id BIGINT, flag BOOLEAN"])
 def test_repeats_are_found_among_integer_keys(lake: Lake, key: str) -> None:
     ids = [-(2**63), -65, -64, -1, 0, 1, 31, 32, 63, 64, 2**63 - 1]
     repeats = [63, -1]

@@ -39,7 +39,8 @@ def list_data_files(lake: Lake, version: int) -> dict[str, set[str]]:
     }
 
 
-@pytest.mark.parametrize("vectors", [pytest.param(False, marks=pytest.mark.long), True])
+@pytest.mark.long
+@pytest.mark.parametrize("vectors", [False, True])
 def test_merge_rewrites_only_changed_files(lake: Lake, vectors: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     set_table_size(monkeypatch, "small")
     topic = lake.create_topic(
@@ -138,9 +139,10 @@ def test_winners_are_broadcast_only_if_small(lake: Lake, monkeypatch: pytest.Mon
     assert plans == [True, True, False, True, True]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("vectors", "way"),
-    [(False, "replace"), *[pytest.param(True, way, marks=pytest.mark.long) for way in ("replace", "merge")]],
+    [(False, "replace"), (True, "replace"), (True, "merge")],
 )
 def test_merge_retries_if_overtaken_before_its_transaction(
     lake: Lake, monkeypatch: pytest.MonkeyPatch, vectors: bool, way: str

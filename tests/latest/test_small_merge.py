@@ -42,11 +42,12 @@ def count_data_files(topic):
     return sum("bucket=-1" not in path for path in DeltaTable(topic.silver.path).file_uris())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "shape",
     [
         pytest.param({"config": CONFIG}, id="one partition"),
-        pytest.param({"partitions": 3, "config": CONFIG | {"silver.buckets": 4}}, id="buckets", marks=pytest.mark.long),
+        pytest.param({"partitions": 3, "config": CONFIG | {"silver.buckets": 4}}, id="buckets"),
     ],
 )
 def test_small_and_large_plans_agree(lake, tmp_path, monkeypatch, shape):

@@ -14,7 +14,6 @@ from pyarrow import parquet
 from lakelog.errors import InvalidConfig, InvalidRecords, Refused
 from lakelog.log import append as append_module
 from tests.tables import read_versions, write_lines
-from tests.tiers import keep_in_default
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -31,7 +30,8 @@ SWAPPED: dict[str, dict[str, Any]] = {
 }
 
 
-@pytest.mark.parametrize("what", keep_in_default(SWAPPED, "a null key"))
+@pytest.mark.long
+@pytest.mark.parametrize("what", SWAPPED)
 def test_file_replaced_after_validation_is_rejected(
     what: str, lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -61,6 +61,7 @@ def test_file_replaced_after_validation_is_rejected(
     assert read_versions(lake.root, "swapped") == before
 
 
+@pytest.mark.long
 def test_conditional_file_records_are_written_as_validated(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -119,6 +120,7 @@ UNUSABLE = {
 }
 
 
+@pytest.mark.long
 def test_unsupported_type_or_name_is_rejected_at_creation(lake: Lake) -> None:
     lake.create_topic("there")
     for text, word in UNUSABLE.items():
@@ -169,6 +171,7 @@ def test_invalid_hex_and_all_null_keys_are_rejected(lake: Lake) -> None:
     assert bytes(topic.read().collect()[0]["value"]) == b"\x0a\xbc"
 
 
+@pytest.mark.long
 def test_out_of_range_dataframe_timestamps_are_rejected(lake: Lake) -> None:
     topic = lake.create_topic("years", key="STRING", value="STRING")
     before = read_versions(lake.root, "years")

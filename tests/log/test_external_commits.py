@@ -89,6 +89,7 @@ def test_validation_setting_change_aborts_append(lake: Lake, monkeypatch: pytest
         assert topic.append([make_record("a")]).offsets == {0: (0, 1)}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("owner", "name", "refusal"), [(Token, "remembered", Conflict), (context, "read_log_end", InvalidRecords)]
 )
@@ -103,6 +104,7 @@ def test_append_sees_settings_changed_before_it_reads_the_log(
     assert topic.ends() == {0: 0}
 
 
+@pytest.mark.long
 def test_header_encoding_change_aborts_append(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     config = {"compaction.strategy": "header", "compaction.strategy.header": "v", "compaction.header.invalid": "reject"}
     topic = lake.create_topic("t", key="STRING", value="STRING", config=config)

@@ -22,6 +22,7 @@ def write_files(directory, **files):
     return [str(directory / f"{name}.csv") for name in files]
 
 
+@pytest.mark.long
 def test_loads_name_their_input_and_merge(lake, tmp_path, clock, cli):
     topic = lake.create_topic("t", key="id INT", value="v STRING", partitions=2)
     assert topic.loads() == []

@@ -113,6 +113,7 @@ def test_bootstrap_and_log_cover_all_changes(lake: Lake) -> None:
     assert topic.bootstrap().position.offsets == {0: 3, 1: 2} and topic.bootstrap(early).version == early
 
 
+@pytest.mark.long
 def test_invalid_position_is_rejected(lake: Lake) -> None:
     topic = create_orders(lake)
     append_records(topic, (0, "a", "1"))

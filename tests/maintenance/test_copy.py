@@ -25,6 +25,7 @@ def write(topic, records, **options):
     return Lake(topic.root, clock=topic.clock).topic(topic.name).append(records, **options)
 
 
+@pytest.mark.long
 def test_the_command_renames_drops_converts_and_repartitions(lake, cli):
     old = lake.create_topic("old", key="id INT", value="name STRING, fax STRING, rev INT", config=BY_REV)
     records = [{"id": key, "name": f"n{rev}", "rev": rev} for rev in (2, 3, 1) for key in range(4)]
@@ -54,19 +55,16 @@ def source(shared_lake):
     return topic
 
 
-def on_data(*values):
-    return pytest.param(*values, marks=pytest.mark.long)
-
-
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "error", "message"),
     [
         ({"select": "lower(id) AS id, name, rev"}, InvalidRequest, "keys .*A.* and .*a.* would become one key"),
-        on_data({"select": "concat(id, name) AS id, name, rev"}, InvalidRequest, "would get different keys"),
-        on_data({"select": "nullif(id, 'a') AS id, name, rev"}, InvalidRecords, "the new key is NULL"),
-        on_data({"value": "name INT, rev INT"}, InvalidRecords, "cannot be copied: name .*x"),
-        on_data({"value": "name STRING, rev STRING"}, InvalidRecords, "rank its records differently"),
-        on_data({"select": "id, raise_error('bad') IS NULL AS name, rev"}, InvalidRequest, "failed on a row"),
+        ({"select": "concat(id, name) AS id, name, rev"}, InvalidRequest, "would get different keys"),
+        ({"select": "nullif(id, 'a') AS id, name, rev"}, InvalidRecords, "the new key is NULL"),
+        ({"value": "name INT, rev INT"}, InvalidRecords, "cannot be copied: name .*x"),
+        ({"value": "name STRING, rev STRING"}, InvalidRecords, "rank its records differently"),
+        ({"select": "id, raise_error('bad') IS NULL AS name, rev"}, InvalidRequest, "failed on a row"),
         ({"value": "label STRING, rev INT"}, InvalidRequest, r"`\* EXCEPT \(name\), name AS label`"),
         ({"value": "name ARRAY<INT>, rev INT"}, InvalidRequest, "no lossless conversion"),
         ({"select": "name, rev"}, InvalidRequest, "needs the key column id"),
@@ -84,11 +82,13 @@ def test_a_rejected_copy_writes_nothing(shared_lake, source, options, error, mes
     assert not (Path(shared_lake.root) / "target").exists()
 
 
+@pytest.mark.long
 def test_an_existing_topic_is_not_overwritten(shared_lake, source):
     with pytest.raises(InvalidRequest, match="already exists"):
         shared_lake.copy_topic("source", "source")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "change", [{"value": "rev INT"}, {"settings": {"partitions": 8}}, {"settings": {"silver.buckets": 8}}]
 )

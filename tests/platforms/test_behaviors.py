@@ -65,6 +65,7 @@ def require_behavior(process, name):
         pytest.fail(failure, pytrace=False)
 
 
+@pytest.mark.integration
 @pytest.mark.long
 @pytest.mark.parametrize("name", behaviors.BEHAVIORS)
 def test_behavior(writer, name, request):
@@ -73,7 +74,7 @@ def test_behavior(writer, name, request):
     require_behavior(writer, name)
 
 
-@pytest.mark.java
+@pytest.mark.integration
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize(
     ("settings", "names"),

@@ -31,6 +31,7 @@ def install_client():
     return folder / "bin" / "python"
 
 
+@pytest.mark.integration
 @pytest.mark.long
 @pytest.mark.classic("starts a Spark Connect server in the session's JVM")
 def test_self_test(spark, tmp_path):

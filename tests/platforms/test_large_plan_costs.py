@@ -29,13 +29,14 @@ def deliver(folder, version, keys):
     os.utime(file, (version + 1, version + 1))
 
 
+@pytest.mark.long
 @pytest.mark.classic("counts jobs in the JVM")
 @pytest.mark.parametrize(
     ("is_remote", "table", "budget"),
     [
         (False, "orders_published", 53),
-        pytest.param(False, "orders", 38, marks=pytest.mark.long),
-        pytest.param(True, "orders_published", 59, marks=pytest.mark.long),
+        (False, "orders", 38),
+        (True, "orders_published", 59),
     ],
 )
 def test_run_of_a_new_process_stays_within_its_budget(spark, tmp_path, monkeypatch, is_remote, table, budget):

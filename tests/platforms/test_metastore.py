@@ -48,6 +48,7 @@ def run_python(folder, *arguments):
     return subprocess.run(command, cwd=folder, env=build_environment(), capture_output=True, text=True, check=False)
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_first_commands_in_a_local_metastore(tmp_path):
     project = tmp_path / "our project"
@@ -78,6 +79,7 @@ def test_first_commands_in_a_local_metastore(tmp_path):
     assert result.returncode == 0, result.stderr
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_missing_metastore_is_not_ready(tmp_path):
     write_config(tmp_path, "sales", MISSING_DERBY)
@@ -89,6 +91,7 @@ def test_missing_metastore_is_not_ready(tmp_path):
     assert ";create=true" in result.stderr
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_own_session_that_allows_no_attempt_is_named(tmp_path):
     script = f"import lakelog; lakelog.Lake(lakelog.local_session(config={MISSING_DERBY}), 'sales').topics()"
@@ -145,6 +148,7 @@ def test_metastore_service_with_a_schema_on_this_disk_warns(location, caplog, mo
     assert (f"stored in {location}. If other machines" in caplog.text) == location.startswith("file:")
 
 
+@pytest.mark.long
 def test_table_or_view_that_is_not_delta_keeps_its_name(spark):
     with catalogs.create_schema(spark) as schema:
         spark.sql(f"CREATE TABLE {schema}.raw_bronze (id INT) USING parquet")
@@ -154,6 +158,7 @@ def test_table_or_view_that_is_not_delta_keeps_its_name(spark):
                 create.require_names_available(spark, schema, name)
 
 
+@pytest.mark.long
 def test_published_table_can_take_the_name_of_a_table_but_not_of_a_view(spark):
     with catalogs.create_schema(spark) as schema:
         spark.sql(f"CREATE TABLE {schema}.stored (id INT) USING parquet")
@@ -163,6 +168,7 @@ def test_published_table_can_take_the_name_of_a_table_but_not_of_a_view(spark):
             create.require_names_available(spark, schema, "shown", TableRef(name=(schema, "shown")))
 
 
+@pytest.mark.long
 def test_no_schema_is_created_in_memory_or_in_an_unknown_catalog(spark):
     with pytest.raises(NotFound, match="catalog is in memory") as raised:
         Lake(spark, "forgotten").create_topic("orders")

@@ -17,6 +17,7 @@ OVERPAID = ("1003", "paid", "420.00")
 LATER = ("1004", "new", "7.50")
 
 
+@pytest.mark.integration
 @pytest.mark.classic("starts a Spark Connect server in the session's JVM")
 def test_quickstart(spark, tmp_path):
     with create_schema(spark) as schema, connect_to(spark) as client:

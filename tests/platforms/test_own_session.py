@@ -80,6 +80,7 @@ def set_transaction(session):
         session.conf.set(name, "1")
 
 
+@pytest.mark.long
 def test_operations_change_no_setting_and_exchange_dataframes(user, tmp_path):
     set_transaction(user)
     lake = Lake(user, str(tmp_path / "lake"))
@@ -101,6 +102,7 @@ def test_operations_change_no_setting_and_exchange_dataframes(user, tmp_path):
     assert user.table("t").columns == topic.latest().union(fresh).columns
 
 
+@pytest.mark.long
 def test_a_retry_during_a_commit_writes_no_duplicate(user, tmp_path):
     path = str(tmp_path / "mine")
     set_transaction(user)
@@ -112,7 +114,8 @@ def test_a_retry_during_a_commit_writes_no_duplicate(user, tmp_path):
     assert len(user.read.format("delta").load(path).collect()) == 1
 
 
-@pytest.mark.parametrize("can_clone", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("can_clone", [True, False])
 def test_a_stream_that_starts_during_a_small_statement_keeps_its_partitions(user, tmp_path, can_clone):
     get_state(user).platform.can_clone = can_clone
     (tmp_path / "in").mkdir()
@@ -141,6 +144,7 @@ def test_without_a_clone_a_constrained_column_is_widened(user, tmp_path):
     assert changed.isdisjoint(LASTING_SETTINGS)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("can_clone", [True, False])
 def test_a_retained_version_stays_readable_in_the_users_session(user, tmp_path, can_clone):
     get_state(user).platform.can_clone = can_clone
@@ -152,6 +156,7 @@ def test_a_retained_version_stays_readable_in_the_users_session(user, tmp_path, 
         user.sql(tables.build_version_query(table, 0)).collect()
 
 
+@pytest.mark.long
 def test_each_operation_sees_what_the_user_has_changed(user):
     def query(expression):
         with own_session.run_operation(user):
@@ -175,6 +180,7 @@ def test_each_operation_sees_what_the_user_has_changed(user):
     user.sql("DROP SCHEMA chosen")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("user", "way"),
     [("classic", "tag"), ("classic", "all"), ("classic", "group"), ("connect", "tag"), ("connect", "all")],
@@ -213,6 +219,7 @@ def test_the_user_cancels_the_jobs_of_all_threads(user, tmp_path, way):
     assert ["CANCEL" in error.upper() for error in errors] == [True, True]
 
 
+@pytest.mark.long
 def test_later_operations_compile_no_code_again(user, spark):
     if is_connect_session(spark):
         pytest.skip("counts classes in the JVM")
@@ -228,6 +235,7 @@ def test_later_operations_compile_no_code_again(user, spark):
     assert counts[0] < counts[1] == counts[2]
 
 
+@pytest.mark.long
 @pytest.mark.classic("stops its client")
 def test_connect_clones_are_replaced_and_released(spark, monkeypatch):
     monkeypatch.setattr(connect_clone, "TRUST_SECONDS", 0)
@@ -263,6 +271,7 @@ def test_without_a_clone_no_lasting_setting_changes(user, tmp_path, monkeypatch)
     assert changed and changed.isdisjoint(LASTING_SETTINGS)
 
 
+@pytest.mark.long
 @over_connect
 @pytest.mark.parametrize("can_clone", [True, False])
 def test_a_failed_guard_is_recognized_where_the_server_hides_causes(user, tmp_path, can_clone):
@@ -301,6 +310,7 @@ def collect(rows):
     return dict(rows.select("id", "n").collect())
 
 
+@pytest.mark.long
 @over_connect
 def test_a_session_without_clones_writes_with_and_without_commit_settings(user, tmp_path, monkeypatch):
     monkeypatch.delattr(type(user), "cloneSession", raising=False)
@@ -325,6 +335,7 @@ def test_a_session_without_clones_writes_with_and_without_commit_settings(user, 
             assert own_session.resolve(user).table("mine").count() == 3
 
 
+@pytest.mark.long
 @over_connect
 def test_without_a_clone_a_mapping_calls_temporary_functions_under_commit_settings(user, tmp_path, monkeypatch, caplog):
     monkeypatch.delattr(type(user), "cloneSession", raising=False)
@@ -343,6 +354,7 @@ def test_without_a_clone_a_mapping_calls_temporary_functions_under_commit_settin
     assert caplog.text.count("A write by another thread") == 1
 
 
+@pytest.mark.long
 @over_connect
 def test_commit_settings_that_cannot_be_unset_stop_a_write(user):
     set_transaction(user)
@@ -449,6 +461,7 @@ def test_the_users_session_is_not_idle_during_an_operation(user, spark, monkeypa
         assert read_last_access() > before
 
 
+@pytest.mark.long
 def test_deltas_catalog_uses_the_settings_of_the_clone(user, tmp_path):
     table = f"delta.`{tmp_path / 'table'}`"
     default = {"spark.databricks.delta.properties.defaults.checkpointInterval": "7"}

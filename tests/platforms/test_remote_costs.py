@@ -17,6 +17,7 @@ BUDGETS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.classic("counts jobs in the JVM")
 def test_runs_stay_within_their_budgets_and_leave_the_session_as_it_was(spark, tmp_path, monkeypatch):
     monkeypatch.setattr(commit_cache, "TRUST_SECONDS", math.inf)

@@ -119,6 +119,7 @@ def test_command_on_a_platform_needs_no_local_java(broken_lake, cli, monkeypatch
     assert "Traceback" in result.err
 
 
+@pytest.mark.long
 @pytest.mark.java
 def test_command_rejects_unusable_arguments(cli, tmp_path):
     (tmp_path / "notes.txt").touch()

@@ -46,6 +46,7 @@ def scratch(tmp_path):
     return {"scratch.directory": (tmp_path / "scratch").as_uri()}
 
 
+@pytest.mark.long
 def test_load_merge_publish_and_revert(spark, serverless, scratch, tmp_path, monkeypatch):
     monkeypatch.setattr(commit_cache, "TRUST_SECONDS", math.inf)
     orders = Orders.create(serverless, tmp_path / "in", **scratch)
@@ -99,6 +100,7 @@ def test_runs_and_a_restore_where_local_checkpoints_are_allowed(client, clock, t
         assert orders.read_published() == {1: "new"}
 
 
+@pytest.mark.long
 @pytest.mark.classic("inspects the checkpoint in the JVM")
 def test_a_checkpoint_is_sealed_without_the_noop_format(spark, client):
     with simulate_serverless(client, allows_checkpoints=True):

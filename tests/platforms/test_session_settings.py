@@ -47,6 +47,7 @@ def check_runs(lake, inbox):
     assert {name: lake.spark.conf.get(name) for name in WORST_SETTINGS} == WORST_SETTINGS
 
 
+@pytest.mark.long
 def test_runs_under_the_worst_settings(lake, tmp_path):
     check_runs(lake, tmp_path / "in")
     assert DeltaTable(f"{lake.root}/_lakelog/runs").protocol().min_writer_version == 2
@@ -59,10 +60,12 @@ def test_runs_under_the_worst_settings_over_connect(spark, tmp_path, clock):
         check_runs(Lake(apply_worst_settings(client), schema, clock=clock), tmp_path / "in")
 
 
+@pytest.mark.long
 def test_overrides_are_the_defaults_of_real_settings(spark):
     assert {name: spark.conf.get(name) for name in RESULT_CONF} == RESULT_CONF
 
 
+@pytest.mark.long
 def test_input_under_the_worst_settings(lake, tmp_path):
     topic = lake.create_topic("t", key="id BIGINT", value="day DATE, at TIMESTAMP_LTZ")
     file = write_lines(tmp_path / "1.csv", "id,day,at", "1,05/01/2026,05/01/2026 10:00:00.000456 +01:00")
@@ -83,6 +86,7 @@ def test_input_under_the_worst_settings(lake, tmp_path):
     ]
 
 
+@pytest.mark.long
 def test_vacuumed_append_of_a_delta_source_has_expired(lake, tmp_path):
     topic = lake.create_topic("t", key="id BIGINT", value="item STRING")
     table = tmp_path / "source"

@@ -35,6 +35,7 @@ def client(spark):
         yield session
 
 
+@pytest.mark.long
 def test_connect_client_follows_a_folder(client, folder):
     remote = mount(client, folder.parent)
     schema = f"s{uuid.uuid4().hex}"

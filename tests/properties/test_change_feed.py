@@ -70,6 +70,7 @@ def apply_feed(copy, feed):
     return sorted(rows.values())
 
 
+@pytest.mark.long
 def test_merges_and_the_command(lake, cli):
     model = create_model(lake)
     first = model.write((1, 1, False), (2, 1, False), (3, 5, False))

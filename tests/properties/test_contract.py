@@ -55,19 +55,24 @@ def contract(setup, spark, cli, tmp_path, monkeypatch):
         yield Contract(source, feed, operator)
 
 
-@pytest.mark.parametrize("setup", [EVENTS, *(pytest.param(name, marks=pytest.mark.long) for name in (FOLDER, KAFKA))])
+def mark_servers(setups):
+    return [pytest.param(name, marks=pytest.mark.integration) if name in (KAFKA, DATABASE) else name for name in setups]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("setup", mark_servers([EVENTS, FOLDER, KAFKA]))
 def test_replacement_keeps_the_expired_part_of_a_load(contract):
     contract.play_replacement()
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("setup", SETUPS)
+@pytest.mark.parametrize("setup", mark_servers(SETUPS))
 def test_loading_gives_the_same_table(contract):
     contract.play_loading()
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("setup", [setup for setup in SETUPS if ("Retention", setup) not in EXEMPT])
+@pytest.mark.parametrize("setup", mark_servers(setup for setup in SETUPS if ("Retention", setup) not in EXEMPT))
 def test_expired_input_is_not_lost(contract):
     contract.play_recovery()
 

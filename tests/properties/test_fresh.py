@@ -14,10 +14,7 @@ from tests.oracle import Model
 from tests.properties import topics
 from tests.strategies import CODES, LAYOUTS, RULE_CASES, decode_record
 
-CASES = [
-    pytest.param(kind, shape, id=str(kind), marks=() if kind.name == "column" else pytest.mark.long)
-    for kind, shape in zip(RULE_CASES, LAYOUTS, strict=True)
-]
+CASES = [pytest.param(kind, shape, id=str(kind)) for kind, shape in zip(RULE_CASES, LAYOUTS, strict=True)]
 
 
 def append_random(topic, model, kind, shape, rng, partitions):
@@ -95,6 +92,7 @@ def list_winners(model, *, deleted=False, ends=None):
     return {(partition, offset) for (partition, _), (offset, record) in winners if record.deletes == deleted}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("kind", "shape"), CASES)
 def test_reads_equal_model_and_merge(lake, kind, shape, monkeypatch):
     monkeypatch.setattr(native_ranking, "CHUNK_BYTES", 1)

@@ -21,6 +21,7 @@ def terminal(spark, cli, tmp_path, monkeypatch):
     return Terminal(cli)
 
 
+@pytest.mark.long
 def test_bad_dump_before_an_archived_one(terminal, tmp_path):
     episode = Episode(terminal, Folder(tmp_path / "in", DUMPS), DUMPS, seed=0)
     episode.play("load load archive pause recover replace run".split())
@@ -42,6 +43,7 @@ def test_over_spark_connect_in_a_catalog(spark, tmp_path):
         Episode(notebook, Folder(tmp_path / "in", UNORDERED), UNORDERED, seed=1).play(EVERY_STEP)
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_kafka_source(terminal, tmp_path):
     with running(tmp_path / "broker") as broker:

@@ -21,10 +21,6 @@ RULES = {
 FIELDS, KEYS = ("a", "b", "v"), range(300)
 
 
-def select_rules(default):
-    return [pytest.param(rule, marks=[] if rule == default else [pytest.mark.long]) for rule in RULES]
-
-
 @dataclass
 class Model:
     """Maps each key to its latest version and value. A deleted key has the value None."""
@@ -99,7 +95,8 @@ def read_live(topic):
     return {row["key"]: {name: row[name] for name in FIELDS} for row in topic.latest().collect()}
 
 
-@pytest.mark.parametrize("rule", select_rules("barriers"))
+@pytest.mark.long
+@pytest.mark.parametrize("rule", RULES)
 def test_partial_updates_match_the_model(lake, rule):
     generator, model, topic = random.Random(rule), Model(rule, {}), create_topic(lake, rule)
     topic.append(draw_updates(generator, model, partial=False))
@@ -115,7 +112,8 @@ def test_partial_updates_match_the_model(lake, rule):
     assert read_live(topic) == model.live
 
 
-@pytest.mark.parametrize("rule", select_rules("header"))
+@pytest.mark.long
+@pytest.mark.parametrize("rule", RULES)
 def test_sync_matches_the_model(lake, rule):
     generator, model, topic = random.Random(rule), Model(rule, {}), create_topic(lake, rule)
     topic.append(draw_updates(generator, model, partial=False))

@@ -20,6 +20,7 @@ def play(episode, script):
         check(episode)
 
 
+@pytest.mark.long
 def test_short_episode(spark, tmp_path):
     operations = ("append_natively", "append_conditionally", "update_partially", "sync", "retry", "merge")
     run_episode(spark, tmp_path, seed=35, steps=10, keys=60, only=operations, skip=("verify", "quarantine"))

@@ -24,7 +24,7 @@ ROWS = pyarrow.table({"id": [1], "email": ["a"]})
 NO_ROWS = ROWS.slice(0, 0)
 
 
-@pytest.fixture(params=["path", pytest.param("connect", marks=pytest.mark.long)])
+@pytest.fixture(params=["path", "connect"])
 def customers(request, lake, monkeypatch):
     """A published topic under a path, or in a catalog that only Spark Connect can read."""
     if request.param == "path":
@@ -85,6 +85,7 @@ def test_metrics_decide_without_access_to_the_files(metrics, is_harmless):
     assert read_effect(None, TableRef(name=("sales", "orders")), commit).is_harmless == is_harmless
 
 
+@pytest.mark.long
 def test_commits_that_change_no_row_stop_nothing(customers):
     spark = customers.spark
     published = target.locate(customers.log)
@@ -113,6 +114,7 @@ def test_commits_that_change_no_row_stop_nothing(customers):
         customers.merge()
 
 
+@pytest.mark.long
 def test_expired_history_changes_nothing(customers):
     customers.configure({"publish.time.column": "at"})
     customers.publish()

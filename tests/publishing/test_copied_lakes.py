@@ -38,6 +38,7 @@ def test_a_copy_is_told_from_a_move_and_from_another_spelling(stored, tmp_path):
     assert home._replace(host="another").relate(None, other) is Relation.MOVED_OR_COPIED
 
 
+@pytest.mark.long
 def test_a_root_on_a_cluster_may_be_spelled_with_its_scheme(spark, monkeypatch):
     monkeypatch.setattr(get_state(spark).platform, "default_filesystem", "dbfs:")
     home = Home.at("/mnt/lake")
@@ -47,6 +48,7 @@ def test_a_root_on_a_cluster_may_be_spelled_with_its_scheme(spark, monkeypatch):
     assert Home.at("abfs://data@account/lake").relate(spark, "abfss://data@account/lake") is Relation.SAME
 
 
+@pytest.mark.long
 def test_a_copied_or_moved_project_publishes_only_its_own_table(spark, clock, cli, tmp_path):
     original = tmp_path / "shop"
     customers = create_published(Lake(spark, str(original / "lake"), clock=clock))

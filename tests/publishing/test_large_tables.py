@@ -47,6 +47,7 @@ def small_files(monkeypatch):
     monkeypatch.setattr(layout, "FILE_ROWS_FACTOR", 0)
 
 
+@pytest.mark.long
 def test_a_publish_keeps_key_order_and_reads_only_the_files_with_its_keys(lake, small_files):
     customers = create_customers(lake)
     put(customers, **{f"k{key * 37 % 100}": "old" for key in range(100)})
@@ -86,6 +87,7 @@ def test_a_key_with_a_null_column_is_kept_and_updated(lake, monkeypatch):
     assert set(lake.spark.table(get_name(topic)).collect()) == {(1, "a", 1), (1, None, 2)}
 
 
+@pytest.mark.long
 def test_a_restore_publishes_the_keys_that_it_changed(lake, monkeypatch):
     customers = create_published(lake)
     bad = put(customers, k1="bad", k2=None, k5="bad")
@@ -109,6 +111,7 @@ def test_a_restore_that_undoes_a_manual_edit_compares_all_rows(lake, monkeypatch
     assert summarize(customers.publish()) == ("compare", 0, 1, 0)
 
 
+@pytest.mark.long
 def test_many_changes_narrow_a_table_to_little_more_than_their_keys(lake, spark, monkeypatch):
     log = create_published(lake).log
     monkeypatch.setattr(changes, "MAX_FILTERED_CHANGES", 10)
@@ -121,6 +124,7 @@ def test_many_changes_narrow_a_table_to_little_more_than_their_keys(lake, spark,
     assert len(kept) < 750
 
 
+@pytest.mark.long
 def test_a_few_wide_rows_are_not_broadcast(lake, spark, monkeypatch):
     log = create_published(lake).log
     monkeypatch.setattr(limits, "BROADCAST_MAX_BYTES", 1000)
@@ -134,6 +138,7 @@ def test_a_few_wide_rows_are_not_broadcast(lake, spark, monkeypatch):
     assert not Changes.compute(lists, spark.range(3).selectExpr("id", "array(1) AS tags")).can_broadcast
 
 
+@pytest.mark.long
 def test_maintenance_restores_key_order_and_changes_no_row(lake, small_files):
     customers = create_customers(lake)
     for first in (0, 1):

@@ -26,6 +26,7 @@ def is_ordered_by_day(path):
     return all(high <= low for (_, high), (low, _) in itertools.pairwise(spans))
 
 
+@pytest.mark.long
 def test_maintenance_repeats_a_z_order_once_files_have_changed(lake, spark, tmp_path):
     path = str(tmp_path / "orders")
     topic = create_customers(lake, path, value="day INT, note STRING", publish_layout="keep")
@@ -66,6 +67,7 @@ def test_an_adopted_table_keeps_its_layout(lake, spark, tmp_path, monkeypatch):
     assert topic.maintain().files["published"] == (files, 1)
 
 
+@pytest.mark.long
 def test_a_constraint_names_the_key_and_the_load(lake, spark):
     customers = create_published(lake)
     spark.sql(f"ALTER TABLE {get_name(customers)} ADD CONSTRAINT short CHECK (length(email) < 3)")

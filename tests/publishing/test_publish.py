@@ -89,6 +89,7 @@ def test_unchanged_values_write_no_file(lake, vectors):
     assert read_published(customers) == [(1, "a2"), (3, "c"), (4, "d"), (5, "e")]
 
 
+@pytest.mark.long
 def test_follows_a_restore_and_a_rebuild(lake):
     customers = create_published(lake)
     bad = put(customers, k1="bad", k2=None, k5="bad")

@@ -26,6 +26,7 @@ def read_without_java(topic):
     return sorted((row["id"], row["email"]) for row in Lake(topic.root).topic(topic.name).to_arrow().to_pylist())
 
 
+@pytest.mark.long
 def test_the_latest_table_gets_them_once_it_is_large(lake, monkeypatch):
     customers = create_published(lake)
     customers.configure({"deletion.vectors.auto": True})

@@ -59,7 +59,8 @@ def list_failed(verdict):
     return sorted(finding.rule for finding in verdict.of("failed"))
 
 
-@pytest.mark.parametrize("form", ["csv", *(pytest.param(form, marks=pytest.mark.long) for form in ("json", "parquet"))])
+@pytest.mark.long
+@pytest.mark.parametrize("form", ["csv", "json", "parquet"])
 def test_rules_read_the_file(create, tmp_path, form):
     present = expect("present", "values_to_not_be_null", "Net Weight")
     maximum = expect("max", "max_to_be_between", "at", max_value=parameter("now"))

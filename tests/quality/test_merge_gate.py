@@ -36,6 +36,7 @@ def make_tombstone(key: int) -> dict[str, Any]:
     return {"key": key, "tombstone": True}
 
 
+@pytest.mark.long
 def test_failed_merge_can_be_corrected_or_accepted(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     suites = write(tmp_path / "suites", "orders", merge=MERGE)
     orders = lake.create_topic(

@@ -185,6 +185,7 @@ def test_oversized_record_is_quarantined(lake: Lake, tmp_path: Path) -> None:
     }
 
 
+@pytest.mark.long
 def test_a_token_is_not_read_as_sql(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = create_gated_topic(lake, tmp_path)
     token = r"0:9 it's `a` \ ${b}"

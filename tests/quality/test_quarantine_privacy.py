@@ -25,6 +25,7 @@ def write_json(folder):
     return folder / "d.jsonl"
 
 
+@pytest.mark.long
 def test_only_mapped_values_and_the_place_are_kept(lake, tmp_path):
     topic = create(lake, quarantine_raw="mapped")
     topic.append(write_json(tmp_path), select=SELECT)

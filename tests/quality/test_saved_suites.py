@@ -110,6 +110,7 @@ def test_unsupported_condition_is_rejected(condition):
         translate_row_condition({"row_condition": condition, "condition_parser": "pandas"})
 
 
+@pytest.mark.long
 def test_conditions_select_the_right_rows(spark, gxe, save):
     import pandas
     from great_expectations.expectations.row_conditions import Column

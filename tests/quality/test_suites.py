@@ -256,6 +256,7 @@ spark.stop()
 """
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_row_rules_do_not_import_great_expectations(tmp_path: Path) -> None:
     process = subprocess.run(

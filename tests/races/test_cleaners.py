@@ -16,6 +16,7 @@ from tests.races.processes import race
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.integration
 def test_two_cleaners_match_one(lake: Lake) -> None:
     """A cleaner that loses a conflict reports a retryable error."""
     segmented(lake)
@@ -30,6 +31,7 @@ def test_two_cleaners_match_one(lake: Lake) -> None:
     is_cleaned(OPERATIONS["clean"], lake, False, True)
 
 
+@pytest.mark.integration
 def test_cleaner_with_writers_and_merger_loses_nothing(lake: Lake) -> None:
     config = {"segment.bytes": 60, "compaction.strategy": "offset"}
     topic = lake.create_topic("t", key="STRING", value="STRING", config=config)

@@ -69,6 +69,7 @@ def declare(folder, root, settings):
     return config, {name: Feed(folder / name) for name in TOPICS}
 
 
+@pytest.mark.integration
 def test_a_growing_table_and_its_neighbors_survive_kills_and_races(spark, tmp_path):
     lake = Lake(spark, str(tmp_path / "lake"))
     config, feeds = declare(tmp_path, lake.root, '"deletion.vectors" = true')

@@ -19,7 +19,11 @@ def test_every_operation_is_in_a_group() -> None:
 
 
 @pytest.mark.parametrize(
-    "sample", [pytest.param(False, marks=pytest.mark.soak), pytest.param(True, marks=pytest.mark.long)]
+    "sample",
+    [
+        pytest.param(False, marks=pytest.mark.soak),
+        pytest.param(True, marks=[pytest.mark.integration, pytest.mark.long]),
+    ],
 )
 @pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("group", ["appends", "latest", "topics"])
@@ -29,7 +33,11 @@ def test_operations_killed_at_every_step(kill_and_recover, group, sample):
 
 
 @pytest.mark.parametrize(
-    "sign", [pytest.param(".parquet", marks=pytest.mark.soak), pytest.param(".json", marks=pytest.mark.long)]
+    "sign",
+    [
+        pytest.param(".parquet", marks=pytest.mark.soak),
+        pytest.param(".json", marks=[pytest.mark.integration, pytest.mark.long]),
+    ],
 )
 def test_appends_killed_during_commit(spark: SparkSession, tmp_path: Path, sign: str) -> None:
     """Covers data files without a commit, and a commit that was never acknowledged."""

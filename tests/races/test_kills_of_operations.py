@@ -4,7 +4,11 @@ import pytest
 
 
 @pytest.mark.parametrize(
-    "sample", [pytest.param(False, marks=pytest.mark.soak), pytest.param(True, marks=pytest.mark.long)]
+    "sample",
+    [
+        pytest.param(False, marks=pytest.mark.soak),
+        pytest.param(True, marks=[pytest.mark.integration, pytest.mark.long]),
+    ],
 )
 @pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("group", ["snapshots", "reverts", "dumps", "readers", "cleaning", "publishing"])

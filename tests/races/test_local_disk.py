@@ -64,6 +64,7 @@ def read_attempt_counts(lake: Lake, topic: Any) -> list[int]:
     return [metadata["attempts"] for metadata in notes if metadata.get("lakelog") == "append"]
 
 
+@pytest.mark.integration
 def test_overlapping_renames_lose_no_commit(lake: Lake, tmp_path: Path) -> None:
     """Each rename is delayed by two seconds. Without the lock, one process would overwrite the other's commit."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
@@ -75,6 +76,7 @@ def test_overlapping_renames_lose_no_commit(lake: Lake, tmp_path: Path) -> None:
     assert topic.verify().problems == []
 
 
+@pytest.mark.integration
 def test_processes_queue_on_table_lock(lake: Lake) -> None:
     """Every append succeeds on its first attempt."""
     writers, appends = 3, 5

@@ -11,6 +11,7 @@ from tests.races.processes import kill, start
 NATIVE, SPARK = ("native-a", "native-b", "native-c"), ("spark-a", "spark-b")
 
 
+@pytest.mark.integration
 def test_spark_appends_and_merges_while_two_processes_append(lake, tmp_path):
     lake.clock.now = time.time_ns() // 1_000_000
     topic = lake.create_topic("t", key="STRING", value="STRING")
@@ -52,6 +53,7 @@ def test_spark_appends_and_merges_while_two_processes_append(lake, tmp_path):
     assert sorted(row["key"] for row in topic.latest().collect()) == sorted(keys)
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_one_winner_per_offset_and_nothing_lost(lake, tmp_path):
     """The writers are killed meanwhile."""

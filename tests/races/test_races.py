@@ -75,7 +75,10 @@ def check_conditional_appends(lake: Lake, writers: int, appends: int) -> None:
     assert topic.verify().problems == []
 
 
-@pytest.mark.parametrize("appends", [pytest.param(3, marks=pytest.mark.long), pytest.param(8, marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    "appends",
+    [pytest.param(3, marks=[pytest.mark.integration, pytest.mark.long]), pytest.param(8, marks=pytest.mark.soak)],
+)
 def test_one_conditional_append_wins_each_offset(lake: Lake, appends: int) -> None:
     check_conditional_appends(lake, writers=6, appends=appends)
 
@@ -138,6 +141,7 @@ def test_delta_conflicts_serialize_writers_without_lock(lake: Lake, monkeypatch:
     assert topic.verify().problems == []
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_different_partitions_do_not_conflict(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=4)
@@ -156,7 +160,10 @@ def test_different_partitions_do_not_conflict(lake: Lake) -> None:
     assert topic.ends() == dict.fromkeys(range(4), 18)
 
 
-@pytest.mark.parametrize("appends", [pytest.param(5, marks=pytest.mark.long), pytest.param(12, marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    "appends",
+    [pytest.param(5, marks=[pytest.mark.integration, pytest.mark.long]), pytest.param(12, marks=pytest.mark.soak)],
+)
 def test_unconditional_appends_all_succeed_in_order(lake: Lake, appends: int) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     lines = race(
@@ -216,6 +223,7 @@ def test_appends_succeed_during_optimize_merge_and_configure(lake: Lake) -> None
     assert topic.verify().problems == []
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_concurrent_merges_apply_records_once(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
@@ -231,6 +239,7 @@ def test_concurrent_merges_apply_records_once(lake: Lake) -> None:
     assert topic.verify().problems == []
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_merges_progress_during_appends(lake: Lake) -> None:
     """One merger takes five records at a time and one takes all. Writers append until both have merged twice."""
@@ -262,6 +271,7 @@ def test_merges_progress_during_appends(lake: Lake) -> None:
     assert topic.verify().problems == []
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_manual_restore_during_writes_requires_repair(lake: Lake) -> None:
     """Every write after the RESTORE fails, and after a repair silver matches the log.

@@ -12,6 +12,7 @@ from lakelog.storage.session import count_cores
 from tests.platforms.connect_server import connect_to
 
 
+@pytest.mark.long
 def test_cores_are_counted_over_spark_connect(spark):
     with connect_to(spark) as client:
         assert count_cores(client) == 2

@@ -84,6 +84,7 @@ def check_main_steps(lake, lose, monkeypatch):
     return topic
 
 
+@pytest.mark.long
 def test_append_merge_publish_and_clean_are_repeated(lake, lose, monkeypatch, caplog):
     set_table_size(monkeypatch, "large")
     before = list_checkpoints(lake.spark)
@@ -108,6 +109,7 @@ def test_steps_are_repeated_over_spark_connect(spark, lose, monkeypatch, caplog)
     assert count_repeats(caplog) == 1
 
 
+@pytest.mark.long
 def test_loss_after_the_commit_does_not_append_again(lake, monkeypatch):
     topic = create_topic(lake)
     insert = guard.insert
@@ -121,6 +123,7 @@ def test_loss_after_the_commit_does_not_append_again(lake, monkeypatch):
     assert read_log(topic) == list(range(10))
 
 
+@pytest.mark.long
 def test_files_may_be_split_differently_for_the_write(spark, tmp_path, monkeypatch):
     session = spark.newSession()
     session.range(0, 12, 1, 4).selectExpr("id", "1 AS batch").write.parquet(str(tmp_path / "in"))

@@ -20,6 +20,7 @@ def test_slice_ends_with_the_group_that_fills_a_partition():
     assert slices.starts == [{}, {0: 100_000, 1: 60_005}, {0: 100_000, 1: 60_012}]
 
 
+@pytest.mark.long
 def test_temporary_files_keep_their_partitions(spark, tmp_path, clock, monkeypatch):
     lower_limits(monkeypatch)
     rows = spark.range(0, 2000, 1, 20).filter("id % 7 = 0 AND id > 100 OR id > 1500")
@@ -56,6 +57,7 @@ def write_files(folder, invalid=()):
     return sorted(map(str, folder.iterdir()))
 
 
+@pytest.mark.long
 def test_offsets_of_an_append_and_a_copy_follow_the_input(lake, spark, tmp_path, monkeypatch):
     topic = lake.create_topic(
         "t", key="k INT", value="id INT", partitions=3, config={"quality.on.failure": "quarantine"}

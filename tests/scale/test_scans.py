@@ -11,7 +11,6 @@ from lakelog.latest import compare, layout
 from lakelog.model import limits
 from tests.scale.metrics import record_stages
 from tests.scale.sizes import lower_limits
-from tests.tiers import mark_long
 
 pytestmark = pytest.mark.classic("Spark Connect has no stage metrics")
 ROWS = 20_000
@@ -28,7 +27,8 @@ def count_passes(stages):
     return read // ROWS, shuffled // ROWS
 
 
-@pytest.mark.parametrize("key_type", ["BIGINT", *mark_long("STRING")])
+@pytest.mark.long
+@pytest.mark.parametrize("key_type", ["BIGINT", "STRING"])
 def test_a_merge_reads_the_table_twice_and_only_unsorted_input_is_shuffled(spark, tmp_path, monkeypatch, key_type):
     session = spark.newSession()
     session.conf.set("spark.sql.autoBroadcastJoinThreshold", "-1")

@@ -68,6 +68,7 @@ def build_batch(topic, batch, first=0):
     return topic.spark.range(first, first + ROWS, 1, TASKS).selectExpr("id", f"{batch} AS batch")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("partitions", [2])
 def test_log_is_written_and_truncated_by_many_tasks(topic):
     stages = Stages(topic.spark.sparkContext)

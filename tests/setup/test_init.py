@@ -248,6 +248,7 @@ def test_partition_folders_and_differing_parquet_types(spark, cli):
     assert rows == [(0, 5.0, "north"), (1, 2.5, "south"), (2, 1.0, "west")]
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_kafka_topics(spark, cli, tmp_path):
     def order(number, status, hour):

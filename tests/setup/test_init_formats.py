@@ -303,6 +303,7 @@ def test_a_key_that_is_unique_only_in_the_sample_is_reported(cli, monkeypatch, n
     assert "not all later rows were checked" in check(range(30))
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::UserWarning")
 def test_the_newer_row_is_published_and_a_repeated_call_remembers_the_formats(spark, tmp_path):
     lake = Lake(spark, str(tmp_path / "lake"))

@@ -212,6 +212,7 @@ def test_empty_objects_load_and_get_values_later(lake):
     ]
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_mirror_gets_the_partitions_of_its_source(lake, tmp_path):
     with running(tmp_path / "broker") as broker:

@@ -38,6 +38,7 @@ def test_location_names_the_kind_of_source(tmp_path):
     assert "table" in describe_source("s3a://bucket/bronze", {"starting_version": 3}, tmp_path)
 
 
+@pytest.mark.long
 def test_events_in_a_catalog_keep_their_types_and_outlast_trimming(spark, shop):
     spark.sql(
         f"CREATE TABLE {shop}.bronze (id INT COMMENT 'The order, or \\'cart\\'', price DECIMAL(12,2), zip VARCHAR(5),"

@@ -26,6 +26,7 @@ def read_amounts(lake):
     return dict(map(tuple, lake.topic("orders").latest().select("order_id", "amount").collect()))
 
 
+@pytest.mark.long
 def test_repeated_call_keeps_the_topic_and_its_choices(lake):
     with pytest.raises(InvalidRequest, match="order_by='updated_at', delete_when=\"op = 'D'\".* or yes=True to"):
         lake.init("orders", "in", key_columns="order_id")
@@ -89,6 +90,7 @@ def test_topic_from_a_mapping_is_taken_over(lake):
     assert lake.topic("orders").key.simpleString() == "struct<order_id:int>"
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_repeated_call_remembers_the_format_of_messages(lake, tmp_path):
     with running(tmp_path / "broker") as broker:
@@ -116,6 +118,7 @@ def test_mapping_means_the_same_as_the_file():
         parse_mapping({"topic": {}}, "./lake")
 
 
+@pytest.mark.long
 def test_advice_names_keywords_and_leaves_the_path_alone(lake, tmp_path):
     folder = tmp_path / "the command center --sync"
     folder.mkdir()
@@ -127,6 +130,7 @@ def test_advice_names_keywords_and_leaves_the_path_alone(lake, tmp_path):
     assert "recursive=True" in caught.value.fix
 
 
+@pytest.mark.long
 def test_run_takes_the_options_of_the_command(lake):
     config = lake.init("orders", "in", **CHOICES)
     with pytest.raises(InvalidRequest, match="keep requires snapshot='NAME'"):

@@ -32,6 +32,7 @@ def edit_config(old, new):
     config.write_text(config.read_text().replace(old, new))
 
 
+@pytest.mark.long
 def test_table_keeps_its_rows_until_one_commit_replaces_them(spark, cli):
     run(cli, INIT)
     run(cli, "run --all")

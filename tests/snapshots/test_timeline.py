@@ -48,6 +48,7 @@ def shop(spark, tmp_path_factory):
     return lake
 
 
+@pytest.mark.long
 def test_versions_are_listed_with_and_without_spark(shop, cli):
     versions = Lake(shop.root).topic("orders").versions()
     assert versions == shop.topic("orders").versions()
@@ -67,6 +68,7 @@ def test_versions_are_listed_with_and_without_spark(shop, cli):
     assert listed["versions"] == [versions[0].to_dict()]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ["spark", "duckdb"])
 def test_delta_syntax_works_on_a_topic(shop, engine):
     history = shop.sql("describe history orders limit 2;", engine=engine).collect()
@@ -82,6 +84,7 @@ def test_delta_syntax_works_on_a_topic(shop, engine):
         shop.sql("SELECT * FROM orders_log", at=1, engine=engine)
 
 
+@pytest.mark.long
 def test_published_version_is_a_point(shop, cli):
     assert "\n1,10," in cli(f"latest orders --at published:2 --format csv --root {shop.root}").out
     assert to_amounts(shop.sql(f"SELECT * FROM delta.`{shop.root}/orders/published`", at=1)) == GOOD
@@ -90,6 +93,7 @@ def test_published_version_is_a_point(shop, cli):
             shop.topic("orders").latest(f"published:{number}")
 
 
+@pytest.mark.long
 def test_time_without_a_zone_stays_utc(shop, monkeypatch):
     when = shop.topic("orders").versions()[1].time.replace(tzinfo=None)
     with override_conf(shop.spark, {"spark.sql.session.timeZone": "Asia/Tokyo"}):
@@ -105,6 +109,7 @@ def test_time_without_a_zone_stays_utc(shop, monkeypatch):
         time.tzset()
 
 
+@pytest.mark.long
 def test_restore_points_out_a_wrong_target(shop):
     orders = shop.topic("orders")
     for restore in (orders.restore, shop.restore):
@@ -135,9 +140,10 @@ def test_undone_states_stay_on_the_timeline(lake, tmp_path):
         orders.latest(f"published:{restored.published_version + 1}")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("interval", "maintains"),
-    [(3, False), *(pytest.param(interval, True, marks=pytest.mark.long) for interval in (3, 10))],
+    [(3, False), (3, True), (10, True)],
 )
 def test_retention_counts_from_the_replacement(lake, clock, interval, maintains):
     """With an interval of 3, the next commit writes a checkpoint, and Delta deletes all commits before it."""

@@ -69,6 +69,7 @@ def play(inbox, history, formats, runs_after):
     return Outcome(inbox.publish(), list(map(names.index, rejected)), quarantined)
 
 
+@pytest.mark.long
 def test_a_backlog_is_judged_file_by_file(lake, tmp_path):
     history = build_history(0, ["short", "large"])
     outcome = play(Inbox(lake, tmp_path / "orders", SUITE, QUARANTINE), history, ["parquet"] * len(history), [])

@@ -64,6 +64,7 @@ def test_unusual_files_are_left_to_spark(stored, tmp_path, columns):
     assert sum(topic.ends().values()) == 8
 
 
+@pytest.mark.long
 def test_same_rows_as_spark(spark, tmp_path, clock, monkeypatch):
     noon = datetime.datetime(2024, 2, 29, 12, 0, 0, 123456)
     source = write(

@@ -33,6 +33,7 @@ def test_a_file_is_found_in_any_spelling(path, spelling):
     assert FileIndex(["/in/in/a.csv", path, "/a.csv"]).find(spelling) == path
 
 
+@pytest.mark.long
 def test_an_aggregate_rule_sees_one_file(create):
     inbox = create([UNIQUE])
     inbox.deliver("1.parquet", (1, 1))

@@ -31,6 +31,7 @@ def inbox(tmp_path: Path) -> Path:
     return tmp_path / "in"
 
 
+@pytest.mark.long
 def test_moved_directory_does_not_load_again(lake: Lake, inbox: Path, tmp_path: Path) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     write(inbox, "a.ndjson", "a1")

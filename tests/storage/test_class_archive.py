@@ -41,7 +41,7 @@ def run_launcher(archive: ClassArchive, *args: str) -> subprocess.CompletedProce
     return subprocess.run(command, capture_output=True, text=True, env=environment, timeout=120, check=False)
 
 
-@pytest.mark.java
+@pytest.mark.integration
 def test_archive_is_created_and_corruption_is_harmless(tmp_path: Path) -> None:
     archive = ClassArchive(tmp_path / "with space" / "classes.jsa")
     plain = run_launcher(archive)
@@ -106,6 +106,7 @@ def test_jars_bundled_with_spark_are_excluded() -> None:
     assert not [name for name in beside if "jackson-databind" in name or "hadoop-client" in name or "log4j" in name]
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_first_start_creates_archive_and_second_uses_it(tmp_path: Path) -> None:
     script = (

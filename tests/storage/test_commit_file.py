@@ -36,6 +36,7 @@ def create_topic(lake: Lake, name: str, partitions: int = 1) -> Topic:
     return lake.create_topic(name, key="STRING", value="STRING", partitions=partitions)
 
 
+@pytest.mark.long
 def test_latest_commit_is_the_highest_numbered_file(spark: SparkSession, tmp_path: Path) -> None:
     table = TableRef.of(str(tmp_path), "t", "bronze")
     assert commit_file.find_latest(spark, table) is None
@@ -118,6 +119,7 @@ def test_append_sees_other_writers_settings_and_records(lake: Lake) -> None:
         own_topic.append([make_record("d")])
 
 
+@pytest.mark.long
 def test_changed_lake_default_applies_immediately(lake: Lake) -> None:
     own_topic = create_topic(lake, "t")
     own_topic.append([make_record("a")])
@@ -247,6 +249,7 @@ def test_only_appends_are_tracked_through_commit_metadata(lake: Lake) -> None:
     assert own_topic.append([make_record("h", 0)]).offsets == {0: (7, 8)}
 
 
+@pytest.mark.long
 def test_guard_bypasses_the_spark_cache(lake: Lake) -> None:
     """Spark's cache misses other processes' commits, which would let the guard assign duplicate offsets."""
     topic = create_topic(lake, "t")

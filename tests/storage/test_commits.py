@@ -121,6 +121,7 @@ def test_rejection_is_confirmed_without_cached_state(lake_with_readable_files, m
     assert own_topic.append([make_record("d")]).offsets == {0: (3, 4)}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("by", ["path", "name"])
 def test_writers_plan_rows_inside_their_transaction(spark: SparkSession, tmp_path: Path, by: str) -> None:
     """Append and overwrite guards rely on this: earlier commits are read, and later commits conflict."""
@@ -240,6 +241,7 @@ def test_leftover_files_do_not_block_a_topic_name(lake: Lake, tmp_path: Path) ->
     assert list(Path(lake.root, "six", "bronze").glob("*.parquet"))
 
 
+@pytest.mark.long
 def test_replace_does_not_create_a_missing_latest_table(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     lake.delete_topic("t")

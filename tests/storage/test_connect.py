@@ -35,6 +35,7 @@ def run_over_connect(*what: str) -> str:
     return process.stdout
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_conditional_appends_over_spark_connect() -> None:
     assert " passed" in run_over_connect("tests/log/test_append_terms.py")

@@ -20,6 +20,7 @@ def create(spark, path, properties="'delta.appendOnly' = 'false'"):
     return TableRef(str(path))
 
 
+@pytest.mark.long
 def test_scan_equals_delta_at_each_version(spark, tmp_path, monkeypatch):
     monkeypatch.delenv(READER_VARIABLE, raising=False)
     table = create(spark, tmp_path / "_a b=1" / "t")
@@ -39,6 +40,7 @@ def test_scan_equals_delta_at_each_version(spark, tmp_path, monkeypatch):
     assert scan_files(spark, table, 2) is None, "Spark would skip an empty file"
 
 
+@pytest.mark.integration
 @pytest.mark.classic("a Spark Connect server cannot read the client's files")
 def test_scan_of_copies_from_an_object_store_equals_delta(spark, tmp_path, monkeypatch):
     monkeypatch.delenv(READER_VARIABLE, raising=False)
@@ -60,6 +62,7 @@ def test_scan_of_copies_from_an_object_store_equals_delta(spark, tmp_path, monke
     assert rows.orderBy("id").collect() == expected.orderBy("id").collect()
 
 
+@pytest.mark.long
 def test_only_files_without_a_deletion_vector_are_scanned(spark, tmp_path, monkeypatch):
     monkeypatch.delenv(READER_VARIABLE, raising=False)
     table = create(spark, tmp_path / "t", "'delta.enableDeletionVectors' = 'true'")
@@ -71,6 +74,7 @@ def test_only_files_without_a_deletion_vector_are_scanned(spark, tmp_path, monke
     assert sorted(row["id"] for row in chosen.collect()) == [0, 1, 2, 3]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "feature",
     [

@@ -72,6 +72,7 @@ def test_lock_is_exclusive_and_released_on_exit(spark: SparkSession, tmp_path: P
     assert os.path.exists(file)
 
 
+@pytest.mark.long
 @pytest.mark.classic("a remote session takes no locks")
 def test_catalog_table_on_a_local_disk_is_locked(
     spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -154,6 +155,7 @@ def test_unwritable_lock_directory_fails_only_writers(lake: Lake) -> None:
     assert (topic.status().records, topic.verify().ok) == (1, True)
 
 
+@pytest.mark.long
 def test_locks_outlive_topics_but_do_not_recreate_a_lake(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     lake.delete_topic("t")

@@ -37,6 +37,7 @@ def test_log_store_support_for_concurrent_writers(store: str, says: str) -> None
         assert describe_concurrency_risk(root, {}.get, {}) is None
 
 
+@pytest.mark.long
 def test_unsafe_s3_bucket_warns_once(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(object_store, "_warned", set())
     warned = []
@@ -49,6 +50,7 @@ def test_unsafe_s3_bucket_warns_once(spark: SparkSession, monkeypatch: pytest.Mo
     assert warned == ["s3a://one: s3a://", "s3a://two: s3a://"]
 
 
+@pytest.mark.long
 @pytest.mark.classic("Spark Connect does not show the settings at startup")
 def test_catalog_on_s3_warns_despite_a_late_log_store(spark, monkeypatch):
     monkeypatch.setattr(object_store, "_warned", set())

@@ -41,6 +41,7 @@ def test_main_operations_work_on_serverless(spark: SparkSession, tmp_path: Path)
         check_main_path(Lake(session, str(tmp_path / "lake")), tmp_path)
 
 
+@pytest.mark.long
 def test_checkpoints_fall_back_to_the_scratch_space(spark, tmp_path, clock):
     folder, inbox = tmp_path / "scratch", tmp_path / "inbox"
     inbox.mkdir()

@@ -5,12 +5,15 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING
 
+import pytest
+
 from lakelog.storage.workarounds import stopping
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
+@pytest.mark.long
 def test_cancel_stops_the_query_and_keeps_the_session(spark: SparkSession) -> None:
     ended: list[BaseException] = []
 

@@ -94,6 +94,7 @@ def read_statuses(topic):
     return dict(topic.latest().select("id", "status").collect())
 
 
+@pytest.mark.long
 def test_scenarios_equal_postgresql_under_position_ordering(lake):
     names = [name for name in REPLICABLE if name not in OPTIONS]
     assert_replicated(lake, [*names, "redelivery_partial_by_column"], POSITION_ORDERING)

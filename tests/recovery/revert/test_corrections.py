@@ -24,6 +24,7 @@ def read_fresh(topic):
     return {row["id"]: (row["v"], row["rev"]) for row in without_spark(topic).latest(fresh=True).collect()}
 
 
+@pytest.mark.long
 def test_corrected_files_of_a_source_keep_later_updates_deletes_and_their_own_order(lake, tmp_path):
     topic, source = create(lake, partitions=2), DirectorySource(str(tmp_path / "in"))
     write(tmp_path / "in" / "01.csv", "1,bad,0", "2,bad,0", "3,bad,0", "4,bad,0")

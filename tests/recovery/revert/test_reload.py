@@ -25,6 +25,7 @@ def read_fresh(topic):
     return {row["id"]: row["v"] for row in without_spark(topic).latest(fresh=True).collect()}
 
 
+@pytest.mark.long
 def test_a_reverted_file_is_named_and_reloaded_in_its_place(lake, tmp_path):
     topic = create(lake, {"input.hazards": "fail"})
     source = DirectorySource(str(tmp_path / "in"))

@@ -64,6 +64,7 @@ def test_a_load_with_future_versions_is_taken_out(lake, cli):
     assert topic.revert(bad.batch).repeated
 
 
+@pytest.mark.long
 def test_bad_names_are_rejected(shared_lake):
     topic = shared_lake.create_topic("names", key="id INT", value="v STRING")
     for loads, message in [((), "No load was given"), ((7,), "7 does not name a load"), (("",), "does not name")]:

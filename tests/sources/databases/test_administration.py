@@ -24,6 +24,8 @@ from tests.sources.databases.replicas import assert_equal, damage_published, rea
 from tests.sources.databases.servers import PostgreSQL, PostgreSQL18
 from tests.tiers import mark_long
 
+pytestmark = pytest.mark.integration
+
 HOUR = 3_600_000
 LARGE = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 500) i)"
 WRITES = (

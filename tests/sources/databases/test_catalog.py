@@ -13,6 +13,7 @@ from tests.sources.databases.workloads import change
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.integration
 def test_in_a_catalog(postgres, spark, here, capsys):
     postgres.execute("CREATE TABLE cars (id int PRIMARY KEY, name text); INSERT INTO cars VALUES (1, 'a'), (2, 'b')")
     (here / "in").mkdir()
@@ -48,6 +49,7 @@ def test_in_a_catalog(postgres, spark, here, capsys):
         spark.sql("DROP SCHEMA replicas CASCADE")
 
 
+@pytest.mark.integration
 def test_database_in_a_mapping(postgres, spark, here):
     postgres.execute("CREATE TABLE cars (id int PRIMARY KEY, name text); INSERT INTO cars VALUES (1, 'a'), (2, 'b')")
     config = {"databases": {"shop": {"jdbc": postgres.url, "user": "reader", "password": "env:DB_PASSWORD"}}}

@@ -36,6 +36,7 @@ spark.stop()
 """
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_the_event_log_has_the_query_but_not_the_password(postgres, tmp_path):
     (jar,) = fetch_driver_jars(PostgreSQL.PACKAGE, print)

@@ -10,6 +10,7 @@ from lakelog.errors import NotReady
 from tests.sources.databases.replicas import assert_equal, run
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_a_failure_leaves_the_other_new_topics_listed(postgres, spark, cli, here, monkeypatch):
     """The first topic is created last. The third fails until the next run, after its tables were created."""

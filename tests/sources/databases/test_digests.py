@@ -10,6 +10,8 @@ from tests.sources.databases.replicas import read_rows
 from tests.sources.databases.servers import USER, MariaDB, PostgreSQL
 from tests.sources.databases.test_reads import build_source
 
+pytestmark = pytest.mark.integration
+
 KINDS = {
     PostgreSQL: {
         "numeric(9, 3)": "19.5",

@@ -13,6 +13,7 @@ SERVERS = {"postgresql": PostgreSQL, "mariadb": MariaDB, "mysql": MySQL}
 MODES = {"whole": Mode(), "cursor": Mode("--cursor updated_at", catch_up='compare_every = "0 minutes"')}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize("kind", SERVERS)
 def test_published_tables_equal_the_database_after_each_step(kind, mode, cli, here):
@@ -20,6 +21,7 @@ def test_published_tables_equal_the_database_after_each_step(kind, mode, cli, he
         follow_migrations(server, MODES[mode], cli, seed=f"{kind} {mode} {os.environ.get('LAKELOG_TEST_SEED', 0)}")
 
 
+@pytest.mark.integration
 def test_slot_follows_the_same_migrations(postgres, cli, here):
     def prepare(server):
         server.execute("ALTER TABLE visits REPLICA IDENTITY FULL")

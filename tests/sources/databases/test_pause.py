@@ -55,6 +55,7 @@ def test_directory_of_messages(cli, here):
     catch_up(cli)
 
 
+@pytest.mark.integration
 def test_kafka_topic(cli, here):
     def insert(key):
         encoded = [[json.dumps(part).encode() for part in item.values()] for item in build_inserts(key)]
@@ -69,6 +70,7 @@ def test_kafka_topic(cli, here):
         catch_up(cli)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("method", ["query", "slot", "overfull slot"])
 def test_database(postgres, cli, here, monkeypatch, method):
     def insert(key):

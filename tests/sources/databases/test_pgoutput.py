@@ -12,6 +12,8 @@ from lakelog.sources.jdbc.dialects import PostgreSQL as Dialect
 from lakelog.sources.jdbc.dialects import fill
 from tests.sources.databases.servers import POSTGRESQL_VERSIONS
 
+pytestmark = pytest.mark.integration
+
 LARGE = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 500) i)"
 VALUES = {
     "boolean[]": "'{t,f,NULL}'",

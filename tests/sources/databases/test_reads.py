@@ -13,7 +13,7 @@ from lakelog.sources.jdbc import catalog, dialects, reading
 from lakelog.sources.jdbc.reading import JdbcTableReader
 from tests.sources.databases.servers import USER, MariaDB, MySQL, PostgreSQL
 
-pytestmark = pytest.mark.usefixtures("here")
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("here")]
 
 
 @pytest.fixture(scope="module")

@@ -19,7 +19,7 @@ from lakelog.sources.jdbc import rebuild
 from lakelog.sources.jdbc.source import JdbcSource
 from tests.sources.databases.replicas import LOGIN, read_published, read_rows, run
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 
 def test_an_interrupted_rebuild_keeps_history_and_the_table_in_a_catalog(postgres, spark, here, monkeypatch):

@@ -13,6 +13,8 @@ from lakelog.storage import frames
 from tests.sources.databases.replicas import LOGIN, assert_equal, list_appended, read_rows, run, run_json
 from tests.sources.databases.servers import PASSWORD
 
+pytestmark = pytest.mark.integration
+
 
 def test_two_commands_keep_a_database_replicated(postgres, spark, cli, here):
     postgres.execute(

@@ -58,6 +58,7 @@ def count_commits(folder):
     return Counter(find_table(folder, file) for file in folder.glob("**/_delta_log/*.json"))
 
 
+@pytest.mark.integration
 @pytest.mark.classic("counts jobs in the JVM")
 def test_each_table_stays_within_its_budget(spark, postgres, place, tmp_path, monkeypatch):
     kind, root, folder = place

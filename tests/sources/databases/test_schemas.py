@@ -41,6 +41,7 @@ def replicate_while_busy(server, tables, cli, here):
     return first
 
 
+@pytest.mark.integration
 def test_postgresql(postgres, cli, here):
     postgres.execute(schemas.POSTGRESQL_SETUP)
     schemas.create(postgres, schemas.POSTGRESQL)
@@ -61,6 +62,7 @@ def test_postgresql(postgres, cli, here):
         assert_equal(postgres, topic, topic)
 
 
+@pytest.mark.integration
 def test_mariadb(cli, here):
     with MariaDB() as server:
         schemas.create(server, schemas.MARIADB)
@@ -87,6 +89,7 @@ def test_mariadb(cli, here):
     ]
 
 
+@pytest.mark.integration
 def test_tables_with_problems_load_once_fixed(postgres, cli, here):
     postgres.execute(
         """
@@ -123,6 +126,7 @@ def test_tables_with_problems_load_once_fixed(postgres, cli, here):
     assert {item["action"] for item in run_json(cli, "apply")["topics"]} == {"none"}
 
 
+@pytest.mark.integration
 def test_infinite_times_warn_once_and_stay_as_text(postgres, cli, here):
     postgres.execute(
         """
@@ -147,6 +151,7 @@ def test_infinite_times_warn_once_and_stay_as_text(postgres, cli, here):
     assert set(read_published("t")["kept"].to_pylist()) == {"infinity", None}
 
 
+@pytest.mark.integration
 def test_parallel_reads_cover_each_row_once(postgres, spark, here, monkeypatch):
     from lakelog.sources.configured import parse_source
     from lakelog.sources.jdbc import reading

@@ -16,6 +16,8 @@ from tests.platforms.connect_server import connect_to
 from tests.sources.databases.replicas import LOGIN, assert_equal, list_appended, read_rows, run, run_json
 from tests.sources.databases.servers import USER, PostgreSQL
 
+pytestmark = pytest.mark.integration
+
 LARGE = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 500) i)"
 KINDS = """id bigint PRIMARY KEY, "Unit Price" numeric(9, 3), free numeric, ratio real, flag bool, day date,
     at timestamptz, code char(4), data bytea, tags text[], host inet, body text"""

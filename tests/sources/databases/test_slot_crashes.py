@@ -18,6 +18,7 @@ pytestmark = pytest.mark.long
 TABLES = ("pgbench_accounts", "pgbench_tellers")
 
 
+@pytest.mark.integration
 def test_copy_survives_kills(spark, postgres, cli, here):
     choose = random.Random(os.environ.get("LAKELOG_TEST_SEED", 0))
     pgbench = [postgres.programs / "pgbench", "-h127.0.0.1", f"-p{postgres.port}", "-Ucdc"]

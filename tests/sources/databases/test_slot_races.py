@@ -19,6 +19,7 @@ def run_elsewhere(action):
         pool.submit(action).result()
 
 
+@pytest.mark.integration
 def test_no_change_is_lost_to_another_run_or_a_restore(spark, postgres, cli, here, monkeypatch):
     postgres.execute("CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items VALUES (1)")
     run(cli, f"replicate {postgres.url} --user cdc --name shop --slot lakelog")

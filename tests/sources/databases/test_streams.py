@@ -71,6 +71,7 @@ def append_in_pairs(patch):
     patch.setattr(streams, "try_append", append_together)
 
 
+@pytest.mark.integration
 def test_directory_of_messages(cli, here, reads):
     folder, source = here / "in", 'directory = "./in"\ndecode = "debezium"\nexclude = ["tmp"]'
     folder.mkdir()
@@ -162,6 +163,7 @@ def test_dms_folders(cli, here):
     assert list_appended(run_json(cli, "run --all")) == {"hr_staff": 1}
 
 
+@pytest.mark.integration
 def test_kafka_topics(cli, here, reads):
     times = itertools.count(START_MS, 1000)
 
@@ -212,6 +214,7 @@ def test_kafka_topics(cli, here, reads):
         assert list_appended(run_json(cli, "run --all")) == {"vans": 6}
 
 
+@pytest.mark.integration
 def test_newer_message_of_a_moved_key_wins_across_chunks(cli, here):
     def build_message(partition, key, name, second):
         key, value = change("vans", "c", key, name, second).values()
@@ -228,6 +231,7 @@ def test_newer_message_of_a_moved_key_wins_across_chunks(cli, here):
     assert read_rows("vans") == [(1, "old"), (2, "old"), (3, "new")]
 
 
+@pytest.mark.integration
 def test_offsets_that_only_one_topic_has_missed(cli, here, monkeypatch):
     times = itertools.count(START_MS, 1000)
 
@@ -264,6 +268,7 @@ def test_offsets_that_only_one_topic_has_missed(cli, here, monkeypatch):
         assert list_appended(run_json(cli, "run --all")) == {}
 
 
+@pytest.mark.integration
 def test_repair_keeps_the_columns_that_it_cannot_compare(postgres, cli, here):
     postgres.execute(
         """CREATE TABLE vans (id bigint PRIMARY KEY, name text, lease interval);

@@ -13,6 +13,7 @@ pytestmark = pytest.mark.long
 ORDERS = "CREATE TABLE orders (id int PRIMARY KEY, note text); INSERT INTO orders VALUES (1, 'a'), (2, 'b'), (3, 'c')"
 
 
+@pytest.mark.integration
 def test_the_flag_turns_them_on_for_both_tables(postgres, cli, here, monkeypatch):
     postgres.execute(ORDERS)
     command = f"replicate {postgres.url} {LOGIN} --deletion-vectors"
@@ -26,6 +27,7 @@ def test_the_flag_turns_them_on_for_both_tables(postgres, cli, here, monkeypatch
     assert "orders: equal" in run(cli, "compare orders --no-load").out
 
 
+@pytest.mark.integration
 def test_existing_and_unpublished_topics_keep_their_protocol(postgres, spark, cli, here):
     postgres.execute(f"{ORDERS}; CREATE TABLE notes (id int PRIMARY KEY, note text)")
     (here / "lakelog.toml").write_text(

@@ -94,6 +94,7 @@ def together(*incidents):
     return happen_together
 
 
+@pytest.mark.long
 def test_changes_on_a_disk(init, cli):
     folder = DiskFolder()
     folder.write("12-30-2025.csv", b"id,qty\n1,1\n")
@@ -209,6 +210,7 @@ def declare_topic(directory, settings):
     return tomlkit.dumps({"topics": {"t": topic}})
 
 
+@pytest.mark.long
 def test_error_pages_are_set_aside_and_their_corrections_take_their_place(lake, clock):
     topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT", config=QUARANTINE)
     source = DirectorySource(os.path.abspath("in"))
@@ -251,6 +253,7 @@ def test_changes_over_spark_connect_in_a_catalog(spark):
     assert ["d1.csv arrived after d2.csv" in message for message in stops] == [True]
 
 
+@pytest.mark.integration
 @pytest.mark.long
 @pytest.mark.java
 def test_changes_on_s3(tmp_path):

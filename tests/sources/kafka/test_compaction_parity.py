@@ -86,6 +86,7 @@ def _cleaned(broker: Broker, last: int) -> dict[int, tuple[bytes, bytes | None]]
         time.sleep(1)
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_compaction_matches_kafka(lake: Lake, tmp_path: Path) -> None:
     """Both logs give the same latest values and keep the same offsets, with one exception.

@@ -26,6 +26,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
         yield server
 
 
+@pytest.mark.integration
 def test_concurrent_append_prevents_mirror_start(lake: Lake, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
     create(broker, "begun", 1)
     produce(broker, "begun", messages("abc"))
@@ -43,6 +44,7 @@ def test_concurrent_append_prevents_mirror_start(lake: Lake, broker: Broker, mon
     assert (rejected.value.name, ends(topic)) == ("LOG_MIRRORED", {0: 1})
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("mirror", [False, True])
 def test_concurrent_consumer_is_not_mistaken_for_recreated_topic(
     lake: Lake, broker: Broker, monkeypatch: pytest.MonkeyPatch, mirror: bool

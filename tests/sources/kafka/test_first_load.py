@@ -22,7 +22,7 @@ from tests.sources.kafka.logs import take
 from tests.sources.kafka.serializers import FIRST, MONEY, SECOND, Serializers, build_record, read_captured
 from tests.sources.kafka.topics import Message, create, delete, produce, widen
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "kafka.md"
 PASSWORD = "s3cr3t-of-the-shop"
 

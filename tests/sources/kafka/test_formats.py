@@ -30,8 +30,8 @@ LONG_PAIRS = {*zip(KEY_FORMATS, itertools.cycle(COLUMNS)), ("text", "debezium")}
 
 
 def mark_pair(pair):
-    tier = pytest.mark.long if pair in LONG_PAIRS else pytest.mark.soak
-    return pytest.param(*pair, marks=() if pair == DEFAULT_PAIR else tier)
+    tier = [pytest.mark.integration, pytest.mark.long] if pair in LONG_PAIRS else pytest.mark.soak
+    return pytest.param(*pair, marks=pytest.mark.integration if pair == DEFAULT_PAIR else tier)
 
 
 @pytest.fixture(scope="module")
@@ -40,6 +40,7 @@ def broker(tmp_path_factory):
         yield server
 
 
+@pytest.mark.integration
 @pytest.mark.long
 @pytest.mark.java
 @pytest.mark.skipif(not shutil.which("javac"), reason="Serialize.java needs a JDK")

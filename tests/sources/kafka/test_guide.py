@@ -22,7 +22,7 @@ from tests.sources.kafka.logs import take
 from tests.sources.kafka.servers import wait_until
 from tests.sources.kafka.topics import Message, create, held, produce
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 COMPACTED = {
     "cleanup_policy": "compact",
     "delete_retention_ms": 100,

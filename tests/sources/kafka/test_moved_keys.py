@@ -35,9 +35,8 @@ def build_kafka_frame(spark, rows):
     return frame.selectExpr("* EXCEPT (ms)", "timestamp_millis(ms) AS timestamp").coalesce(1)
 
 
-@pytest.mark.parametrize(
-    "mapping", [{}, *(pytest.param(item, marks=pytest.mark.long) for item in ({"where": "true"}, {"partial": True}))]
-)
+@pytest.mark.long
+@pytest.mark.parametrize("mapping", [{}, {"where": "true"}, {"partial": True}])
 def test_timestamps_order_the_partitions_and_offsets_order_each(lake, spark, mapping):
     topic = lake.create_topic("orders", key="id INT", value="note STRING")
     result = topic.append(build_frame(spark, MESSAGES), decode={"value": "json"}, **mapping)
@@ -50,6 +49,7 @@ def test_timestamps_order_the_partitions_and_offsets_order_each(lake, spark, map
     assert "compaction.strategy" in warning
 
 
+@pytest.mark.long
 def test_tombstone_in_a_lower_partition_deletes_a_row_that_has_a_version(lake, spark):
     # Partition, key, version, and milliseconds after noon. 2 is created again, and 3 needs no timestamps.
     messages = [(0, 1, None, 9), (0, 2, 1, 9), (0, 3, 2, 0), (1, 1, 5, 0), (1, 2, 5, 0), (1, 2, None, 1), (1, 3, 1, 0)]

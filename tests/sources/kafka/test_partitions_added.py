@@ -23,6 +23,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
         yield server
 
 
+@pytest.mark.integration
 def test_data_loss_in_added_partition_is_reported(lake: Lake, broker: Broker) -> None:
     create(broker, "widened")
     produce(broker, "widened", messages("abc"))
@@ -39,6 +40,7 @@ def test_data_loss_in_added_partition_is_reported(lake: Lake, broker: Broker) ->
     assert (accepted.records, accepted.ends) == (2, {0: 3, 1: 6, 2: 0})
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("max_offsets", [4, 100])
 def test_newer_message_of_a_moved_key_wins(lake: Lake, broker: Broker, max_offsets: int) -> None:
     name = f"moved_{max_offsets}"

@@ -187,6 +187,7 @@ def test_only_a_failing_token_issuer_is_worth_a_retry(registry, monkeypatch, res
     assert fetch_schemas(options, ("1", None)) == {}
 
 
+@pytest.mark.long
 def test_one_unreadable_message_does_not_stop_the_source(spark, registry):
     guid, reference = uuid.UUID(int=7), {"name": "Money", "subject": "money", "version": 3}
     registry.responses |= {

@@ -17,6 +17,7 @@ from tests.sources.kafka.topics import create, produce
 SECRET = "s3cr3t-of-the-shop"
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_sasl_ssl_source(
     lake: Lake, cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -31,6 +31,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
         yield server
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_mirror_keeps_offsets_and_resumes(lake: Lake, broker: Broker) -> None:
     create(broker, "mirror", 3)
@@ -79,6 +80,7 @@ def test_mirror_keeps_offsets_and_resumes(lake: Lake, broker: Broker) -> None:
     assert topic.verify().ok
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_mirror_rejects_other_writers(lake: Lake, broker: Broker) -> None:
     create(broker, "alone")
@@ -102,6 +104,7 @@ def test_mirror_rejects_other_writers(lake: Lake, broker: Broker) -> None:
     assert topic.verify().ok and len(log(topic)) == 3 and len(log(own)) == 1
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_data_loss_is_reported(lake: Lake, broker: Broker) -> None:
     create(broker, "gone", 2)
@@ -154,6 +157,7 @@ def test_data_loss_is_reported(lake: Lake, broker: Broker) -> None:
         assert rejected.value.name == "SOURCE_REPLACED"
 
 
+@pytest.mark.integration
 @pytest.mark.long
 @pytest.mark.parametrize("mirror", [False, True])
 def test_recreated_topic_that_outgrew_the_position_is_rejected(lake, broker, mirror):
@@ -178,6 +182,7 @@ def test_recreated_topic_that_outgrew_the_position_is_rejected(lake, broker, mir
         assert take(topic, dataclasses.replace(source, name="second")).records == 12
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_restore_rewinds_mirror_and_ledger(lake: Lake, broker: Broker) -> None:
     create(broker, "rewound")
@@ -203,6 +208,7 @@ def test_restore_rewinds_mirror_and_ledger(lake: Lake, broker: Broker) -> None:
 ORDER = "id BIGINT, amount DECIMAL(9,2), at TIMESTAMP, raw BINARY, share DOUBLE"
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_messages_are_decoded_into_the_declared_types(lake: Lake, broker: Broker, tmp_path: Path) -> None:
     (tmp_path / "order.avsc").write_text(json.dumps(SCHEMA))
@@ -245,6 +251,7 @@ def test_messages_are_decoded_into_the_declared_types(lake: Lake, broker: Broker
         assert topic.read().count() == len(decoded)
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_undecodable_messages_are_quarantined(lake: Lake, broker: Broker, tmp_path: Path) -> None:
     create(broker, "aside")
@@ -276,6 +283,7 @@ def test_undecodable_messages_are_quarantined(lake: Lake, broker: Broker, tmp_pa
         take(topic, source)
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_micro_batches_are_appended_once(spark: SparkSession, lake: Lake, broker: Broker, tmp_path: Path) -> None:
     create(broker, "streamed", 2)
@@ -298,6 +306,7 @@ def test_micro_batches_are_appended_once(spark: SparkSession, lake: Lake, broker
     assert actual == [b"a", b"b", b"c", b"d", b"e", b"f"]
 
 
+@pytest.mark.integration
 @pytest.mark.long
 def test_cli_ingests_and_hides_secrets(
     lake: Lake, broker: Broker, cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -16,7 +16,7 @@ from tests.sources.kafka.broker import Broker, running
 from tests.sources.kafka.logs import log, messages, take
 from tests.sources.kafka.topics import create, produce, truncate
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 
 @pytest.fixture(scope="module")

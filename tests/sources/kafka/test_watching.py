@@ -12,7 +12,7 @@ from lakelog.storage.statement import override_conf
 from tests.sources.kafka.broker import running
 from tests.sources.kafka.topics import Message, create, produce, truncate
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 
 @pytest.fixture(scope="module")

@@ -17,6 +17,7 @@ FIRST = "(1, 10, 1, 'I', 1), (2, 20, 1, 'I', 11)"
 BAD = "(2, -1, 9, 'U', 12), (3, -1, 9, 'I', 12)"
 
 
+@pytest.mark.long
 def test_trimming_stops_an_undeclared_source_and_a_restore_names_its_revert(lake, tmp_path):
     bronze = Bronze(lake, tmp_path / "bronze", properties=FEED, starting_version=0)
     bronze.insert(FIRST)
@@ -84,6 +85,7 @@ def test_an_update_of_events_stops_or_loads_and_deletes_nothing(lake, tmp_path):
     assert bronze.read_published() == {1: 10, 2: 21, 3: 30}
 
 
+@pytest.mark.long
 def test_the_choice_follows_the_signs_and_the_history(spark, tmp_path):
     def choose(delete_when, is_repeated):
         source = TableSource(str(tmp_path), mapping=RowMapping(delete_when=delete_when))
@@ -96,6 +98,7 @@ def test_the_choice_follows_the_signs_and_the_history(spark, tmp_path):
     assert [choose("id < 0", False), choose("id < 0", True)] == ["delete", "ignore"]
 
 
+@pytest.mark.long
 def test_different_rows_of_a_key_need_an_ordering_column(lake, tmp_path):
     topic = lake.create_topic("t", key="id BIGINT", value="a BIGINT, b BIGINT", config={"input.hazards": "fail"})
     source = TableSource(str(tmp_path / "raw"))
@@ -106,6 +109,7 @@ def test_different_rows_of_a_key_need_an_ordering_column(lake, tmp_path):
     assert append_from(lake.topic("t"), [source])[0].records == 4
 
 
+@pytest.mark.long
 def test_a_delete_wins_a_tie_only_within_its_version(lake, tmp_path):
     topic = lake.create_topic("t", key="id BIGINT", value="rev BIGINT", config=ORDERED)
     source = TableSource(

@@ -12,7 +12,8 @@ from tests.quality.folders import make_metric_rule, write
 from tests.tables import expire_history
 
 
-@pytest.mark.parametrize("feed", ["false", pytest.param("true", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("feed", ["false", "true"])
 def test_upkeep_and_expired_history_stop_nothing(lake, tmp_path, feed):
     table = tmp_path / "raw"
     write_deltalake(table, pyarrow.table({"id": [1], "v": ["a"]}), configuration={"delta.enableChangeDataFeed": feed})

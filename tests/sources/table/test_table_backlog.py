@@ -52,6 +52,7 @@ def test_backlog_in_a_catalog_over_spark_connect(spark):
         play_backlog(Lake(client, schema), f"{schema}.bronze")
 
 
+@pytest.mark.long
 def test_backlog_on_a_path(lake, tmp_path):
     play_backlog(lake, tmp_path / "new bronze+")
 
@@ -70,6 +71,7 @@ def test_backlog_of_a_protected_table(spark, monkeypatch, properties):
         play_backlog(Lake(client, schema), f"{schema}.bronze", properties)
 
 
+@pytest.mark.long
 def test_every_way_of_reading_gives_the_same_rows(lake, tmp_path, monkeypatch):
     path = tmp_path / "raw"
     day = datetime.date(2020, 2, 29)
@@ -103,6 +105,7 @@ def commit_each(path, *rows):
         write_deltalake(path, pyarrow.Table.from_pylist([row], schema), mode="append", schema_mode="merge")
 
 
+@pytest.mark.long
 def test_jobs_do_not_grow_with_commits_and_a_bad_one_stops_alone(lake, tmp_path):
     topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT")
     source = TableSource(str(tmp_path / "raw"), starting_version=1)

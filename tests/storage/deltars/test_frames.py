@@ -176,6 +176,7 @@ DIFFERENT = (
 )
 
 
+@pytest.mark.long
 def test_engines_agree_on_edge_case_values(lake: Lake, cli: Callable[..., CliResult]) -> None:
     """Covers decimals in scientific notation, unhashable map keys, and limits beyond Py4J's 32 bits."""
     topic = lake.create_topic(f"t{next(NUMBERS)}", key="k INT", value=DIFFERENT)

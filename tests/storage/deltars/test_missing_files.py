@@ -53,6 +53,7 @@ def run_checks(cli: Cli, lake: Path) -> dict[str, tuple[str, str]]:
     return {check["name"]: (check["state"], f"{check['found']}. {check['todo']}") for check in checks}
 
 
+@pytest.mark.long
 def test_every_command_reports_missing_log(lake: Path, cli: Cli) -> None:
     assert run_checks(cli, lake)["topics"] == ("ok", "1 topic. ")
     shutil.rmtree(lake / "orders" / "bronze")
@@ -88,6 +89,7 @@ def test_every_command_reports_missing_log(lake: Path, cli: Cli) -> None:
     assert cli(f"--root {lake} doctor").code == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("table", "remedy"), [("bronze", ""), ("silver", "with `lakelog merge orders --rebuild`")])
 def test_missing_data_file_is_reported_with_advice(lake: Path, table: str, remedy: str, cli: Cli) -> None:
     lost = [file for file in list_data_files(lake / "orders" / table) if "=-" not in file.parent.name][0]
@@ -106,6 +108,7 @@ def test_missing_data_file_is_reported_with_advice(lake: Path, table: str, remed
     assert state == "fail" and lost.name in detail and remedy in drop_lake_options(detail)
 
 
+@pytest.mark.long
 def test_doctor_finds_corrupt_file_and_truncated_log(lake: Path, cli: Cli) -> None:
     (broken,) = [file for file in list_data_files(lake / "orders" / "silver") if "=-" not in file.parent.name][:1]
     whole = broken.read_bytes()
@@ -125,6 +128,7 @@ def test_doctor_finds_corrupt_file_and_truncated_log(lake: Path, cli: Cli) -> No
     assert f"log ends at 0: the log lost records. Run `lakelog --root file:{lake} verify orders --repair`" in detail
 
 
+@pytest.mark.long
 def test_lag_and_status_report_damage_per_topic(lake: Path, cli: Cli) -> None:
     list_commits(lake / "orders" / "bronze")[0].write_text("{")
     for command in ("lag", "status"):
@@ -132,6 +136,7 @@ def test_lag_and_status_report_damage_per_topic(lake: Path, cli: Cli) -> None:
         assert (answer.code, [entry["error"] for entry in json.loads(answer.out)["topics"]]) == (70, ["DAMAGED"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("damage", UNREADABLE)
 def test_external_changes_are_reported_as_damage(damage: str, lake: Path, cli: Cli) -> None:
     """The error names the table and the fix for changed control rows, properties and replaced tables."""
@@ -207,6 +212,7 @@ def test_permission_error_is_not_reported_as_damage(closed: str, readable: Path)
     (readable / closed).chmod(0o755)
 
 
+@pytest.mark.long
 def test_non_lake_directory_gets_specific_advice(lake: Path, cli: Cli) -> None:
     for folder, message in (
         (

@@ -53,6 +53,7 @@ READING = (
 SCRIPT = "status orders\nSELECT count(*) AS n FROM orders_log;\nlag orders\n"
 
 
+@pytest.mark.long
 def test_results_match_spark(spark: SparkSession, root: str) -> None:
     native, through_spark = Lake(root, clock=lambda: NOON + 5), Lake(spark, root, clock=lambda: NOON + 5)
     assert native.topics() == through_spark.topics() == ["orders"]
@@ -85,6 +86,7 @@ def test_status_includes_last_verdict(spark: SparkSession, root: str) -> None:
     assert (status.good_version, verdict.outcome) == (2, "passed"), "keeping a snapshot adds a table version"
 
 
+@pytest.mark.long
 def test_needs_spark_error_suggests_session(root: str) -> None:
     lake = Lake(root)
     topic = lake.topic("orders")
@@ -100,6 +102,7 @@ def test_needs_spark_error_suggests_session(root: str) -> None:
     assert lake.sql("SELECT id FROM orders ORDER BY id", engine="duckdb").collect() == [(0,), (1,)]
 
 
+@pytest.mark.long
 def test_unknown_attributes_and_frame_conversions(root: str) -> None:
     topic = Lake(root).topic("orders")
     with pytest.raises(AttributeError, match="no attribute 'nonsense'"):
@@ -117,6 +120,7 @@ def test_unknown_attributes_and_frame_conversions(root: str) -> None:
         topic.latest().nonsense  # noqa: B018
 
 
+@pytest.mark.long
 def test_pathlib_roots_and_at_types(root: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(Path(root).parent)
     for place in (Path(root), Path("lake")):
@@ -133,6 +137,7 @@ def test_pathlib_roots_and_at_types(root: str, monkeypatch: pytest.MonkeyPatch) 
         topic.latest(at=datetime.date(2020, 1, 2))
 
 
+@pytest.mark.long
 def test_not_found_errors_match_spark(root: str, tmp_path: Path) -> None:
     with pytest.raises(TopicNotFound, match="Did you mean orders"):
         Lake(root).topic("order")
@@ -149,6 +154,7 @@ def test_not_found_errors_match_spark(root: str, tmp_path: Path) -> None:
         Lake(None)
 
 
+@pytest.mark.long
 def test_missing_control_rows_are_damage(root: str, tmp_path: Path) -> None:
     shutil.copytree(root, tmp_path / "lake")
     DeltaTable(str(tmp_path / "lake" / "orders" / "silver")).delete("bucket = -1")
@@ -158,6 +164,7 @@ def test_missing_control_rows_are_damage(root: str, tmp_path: Path) -> None:
     assert topic.latest(at=1).count() == 2
 
 
+@pytest.mark.long
 def test_expired_version_is_rejected_but_snapshot_is_readable(root: str, tmp_path: Path) -> None:
     shutil.copytree(root, tmp_path / "lake")
     silver = tmp_path / "lake/orders/silver"
@@ -187,6 +194,7 @@ def test_expired_version_is_rejected_but_snapshot_is_readable(root: str, tmp_pat
             topic.latest(at=at).collect()
 
 
+@pytest.mark.long
 def test_reading_commands_start_no_java(root: str, tmp_path: Path) -> None:
     """The commands start no child process and work without Java installed."""
     environment = {**os.environ, "PATH": "/nonexistent", "JAVA_HOME": "/nonexistent"}
@@ -216,6 +224,7 @@ def test_reading_commands_start_no_java(root: str, tmp_path: Path) -> None:
     assert re.search(r"\nn\n─+\n5\n", out.read_text()), out.read_text()[-2000:]
 
 
+@pytest.mark.long
 def test_engine_option_is_validated(cli: Callable[..., CliResult], root: str) -> None:
     assert cli(f"--root {root} topic list --engine fast").code == 2
     assert cli("--root main.lakelog topic list --engine native").code == 2
@@ -223,6 +232,7 @@ def test_engine_option_is_validated(cli: Callable[..., CliResult], root: str) ->
     assert re.search(r"its\s+own\s+dialect", cli("sql --help").out)
 
 
+@pytest.mark.long
 def test_sql_in_duckdb(cli: Callable[..., CliResult], root: str) -> None:
     def asked(query: str, *args: str) -> CliResult:
         return cli(["--root", root, "sql", "--engine", "duckdb", *args, query])
@@ -268,6 +278,7 @@ def test_sql_in_duckdb(cli: Callable[..., CliResult], root: str) -> None:
     )
 
 
+@pytest.mark.long
 def test_open_topic_sees_added_columns(root: str, tmp_path: Path) -> None:
     shutil.copytree(root, tmp_path / "lake")
     opened = [Lake(str(tmp_path / "lake")).topic("orders") for _ in range(5)]
@@ -286,6 +297,7 @@ def test_open_topic_sees_added_columns(root: str, tmp_path: Path) -> None:
         assert columns(topic) == ["id", "price", "at", "later", "_partition", "_offset", "_timestamp", "_version"]
 
 
+@pytest.mark.long
 def test_show_and_describe_read_no_rows(root: str, tmp_path: Path) -> None:
     """All data files are deleted, except those with the latest table's control rows."""
     sound = Lake(root)
@@ -305,6 +317,7 @@ def test_show_and_describe_read_no_rows(root: str, tmp_path: Path) -> None:
         lake.sql("SELECT * FROM orders", engine="duckdb")
 
 
+@pytest.mark.long
 def test_show_skips_unreferenced_damaged_topic(root: str, tmp_path: Path) -> None:
     shutil.copytree(root, tmp_path / "lake")
     DeltaTable(str(tmp_path / "lake/orders/silver")).delete("bucket = -1")
@@ -318,6 +331,7 @@ def test_show_skips_unreferenced_damaged_topic(root: str, tmp_path: Path) -> Non
         lake.sql("SHOW TABLES", engine="duckdb", at="2026-99-99")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("at", [None, 1, "first"])
 def test_latest_views_share_one_version(root: str, monkeypatch: pytest.MonkeyPatch, at: int | str | None) -> None:
     opened: list[tuple[str, int | None]] = []
