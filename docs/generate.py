@@ -16,7 +16,7 @@ from typing import Any, is_typeddict
 import typer
 
 import lakelog
-from lakelog.cli.console.help import SECTIONS
+from lakelog.cli.console.help import SECTIONS, group_options, name_value
 from lakelog.cli.main import app
 from lakelog.ingest.options import INPUT_OPTIONS
 from lakelog.job.commands.parameters import _build_parser
@@ -35,7 +35,7 @@ and fail without a terminal unless you pass `--yes`. See also [exit codes](error
 [`lakelog.toml`](lakelog-toml.md)."""
 GLOBAL_INTRO = """\
 `--root`, `--config`, `--json`, `--yes` and `--debug` can go before or after the command. Give topic settings with
-`--set NAME=VALUE`. Where a command also accepts `--config` for them, put `--config FILE` before the command."""
+`--set NAME=VALUE`."""
 # The options that are described once, as far as several commands agree on them, and those that every job takes.
 SHARED_FLAGS = {"--engine", "--format", *(f"--{name.replace('_', '-')}" for name in INPUT_OPTIONS)}
 JOB_FLAGS = {"--root", "--config", "--debug"}
@@ -118,12 +118,18 @@ def describe_parameter(parameter: Any) -> tuple[str, str]:
     description = format_text(parameter.help or "")
     if parameter.default not in (None, False, "") and "default" not in description.lower():
         description += f" Default: `{getattr(parameter.default, 'value', parameter.default)}`."
-    value = parameter.metavar or parameter.name.upper()
+    value = name_value(parameter)
     if parameter.param_type_name == "argument":
         value = value.strip("[].…") + ("..." if parameter.nargs == -1 else "")
         return f"`{value}`" if parameter.required else f"`[{value}]`", description
     syntax = ", ".join(parameter.opts) + ("" if parameter.is_flag else f" {value}")
     return f"`{syntax}`", description + (" Required." if parameter.required else "")
+
+
+def list_parameters(command: Any) -> list[Any]:
+    """List a command's arguments and options in the order of its help."""
+    groups = group_options([parameter for parameter in command.params if not parameter.hidden])
+    return [parameter for members in groups.values() for parameter in members]
 
 
 def get_flag(row: tuple[str, str]) -> str:
@@ -151,7 +157,7 @@ def render_cli() -> Iterator[str]:
         yield format_table((title, "Purpose"), purposes)
     yield from ("## Global options", GLOBAL_INTRO, format_table(("Option", "Description"), global_options))
     options = {
-        name: [describe_parameter(parameter) for parameter in command.params if not parameter.hidden]
+        name: [describe_parameter(parameter) for parameter in list_parameters(command)]
         for name, command in commands.items()
     }
     uses = Counter(row for rows in options.values() for row in rows if get_flag(row) in SHARED_FLAGS)

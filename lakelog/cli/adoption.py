@@ -75,11 +75,12 @@ def adopt(
 ) -> None:
     """Create a topic that takes over an existing Delta table.
 
-    The table keeps its name, columns, history and rows, and becomes the topic's published table. Stop the job that
-    writes to it first. To resume after an interruption, repeat the command.
+    Start with --trial, and name what the old job reads with --from. The old job keeps running, and the topic publishes
+    to a table of its own, which `lakelog compare` checks against TABLE. To switch, stop the old job, and repeat the
+    command without --trial.
 
-    --from takes a source with the options of init, and adds it to lakelog.toml. With --trial, the old job keeps
-    running. To switch, stop that job, and repeat the command without --trial.
+    TABLE then becomes the topic's published table, and keeps its name, columns, history and rows. The source takes the
+    options of init, and is added to lakelog.toml. To resume after an interruption, repeat the command.
     """
     from lakelog.adoption.adoption import Adoption, AdoptionOptions
     from lakelog.setup import keywords

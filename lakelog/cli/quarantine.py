@@ -17,8 +17,12 @@ quarantine = typer.Typer(help="List, requeue or drop quarantined records.", no_a
 Rule = Annotated[str | None, typer.Option(help="Only records that failed this rule.")]
 Key = Annotated[str | None, typer.Option(help="Only records with this key. Use JSON for keys that are not strings.")]
 Partition = Annotated[int | None, typer.Option(min=0, help="Only records in this partition.")]
-First = Annotated[int | None, typer.Option("--from", min=0, help="Lowest original offset (inclusive).")]
-End = Annotated[int | None, typer.Option("--to", min=0, help="End of the original offsets (exclusive).")]
+First = Annotated[
+    int | None, typer.Option("--from", metavar="OFFSET", min=0, help="Lowest original offset (inclusive).")
+]
+End = Annotated[
+    int | None, typer.Option("--to", metavar="OFFSET", min=0, help="End of the original offsets (exclusive).")
+]
 Source = Annotated[str | None, typer.Option(help="Only records from this source, as shown by quarantine list.")]
 Token = Annotated[str | None, typer.Option(help="Only records from the append with this token.")]
 File = Annotated[str | None, typer.Option(help="Only records from the file with this name or path.")]

@@ -59,7 +59,9 @@ def run(
 ) -> None:
     """Load what is new from the sources, then merge, audit, publish and maintain.
 
-    Runs the steps that are due, and stops with the exit code of the first one that fails. It is safe to rerun.
+    Runs the steps that are due, and exits with the code of the first one that fails. After a bad file, the run still
+    merges and publishes what it has loaded. It is safe to rerun.
+
     A topic has one run at a time: a second run exits with code 75, or waits if --wait is given.
     With --every, a topic that fails is retried, and Ctrl-C or SIGTERM ends the command with code 0.
     """

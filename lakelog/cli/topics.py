@@ -32,9 +32,7 @@ DeletionVectors = Annotated[
         help="Write only the changed rows of the latest and the published table. Not every Delta reader supports this.",
     ),
 ]
-Settings = Annotated[
-    list[str] | None, typer.Option("--set", "--config", metavar="NAME=VALUE", help="A setting. Repeatable.")
-]
+Settings = Annotated[list[str] | None, typer.Option("--set", metavar="NAME=VALUE", help="A setting. Repeatable.")]
 Assignments = Annotated[
     list[str] | None, typer.Argument(metavar="[NAME=VALUE]...", help="Settings to change.", show_default=False)
 ]
@@ -78,7 +76,7 @@ def create(
 ) -> None:
     """Create a topic, and the lake if it does not exist.
 
-    For a directory or a Kafka topic, `lakelog init` also sets up the source and a published table.
+    For a directory, a Delta table or a Kafka topic, `lakelog init` also sets up the source and a published table.
     """
     from lakelog.api.operations.topics.lifecycle import omit_setting_warnings
     from lakelog.ingest.inputs.inference import combine_settings, infer_topic

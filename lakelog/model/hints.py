@@ -112,7 +112,7 @@ def locate_source_option(name: str, *values: object) -> str:
 
 
 def _spell_program() -> str:
-    """Return the start of every command. The lake's options come first, since some commands have a ``--config`` too."""
+    """Return the start of every command: the program, and the options that select the lake."""
     return " ".join([PROGRAM, *_spell_flags(get_hinted_lake())])
 
 

@@ -77,7 +77,7 @@ def test_help_imports_nothing_heavy() -> None:
         ("status --nope", "No such option"),
         ("sql 'SELECT 1' --format tabel", "Did you mean table?"),
         ("topic configure orders", "Nothing to configure"),
-        ("topic configure orders --config strategy", "write NAME=VALUE"),
+        ("topic configure orders --set strategy", "write NAME=VALUE"),
         ("topic list", "No lake root is set"),
         ("topic list --config nowhere.toml", "cannot be read"),
     ],

@@ -11,6 +11,7 @@ import pytest
 import typer
 from pyspark.sql import SparkSession
 
+from docs.generate import walk_commands
 from lakelog.cli.console.help import SECTIONS
 from lakelog.cli.main import app
 from tests.conftest import CliResult
@@ -75,6 +76,44 @@ def test_summaries_are_not_truncated(group: str, cli: Cli, monkeypatch: pytest.M
     printed = "".join(cli(f"{group} --help").out.split())
     for name, command in (top.commands[group] if group else top).commands.items():
         assert name + "".join(command.help.partition("\n\n")[0].split()) in printed
+
+
+@pytest.mark.parametrize(("command", "essential"), [("init", "--sync"), ("adopt", "--trial")])
+def test_long_help_starts_with_the_few_main_options(command: str, essential: str, cli: Cli) -> None:
+    sections = re.findall(r"^(\w[\w ]+):\n((?: .*\n)+)", cli(f"{command} --help").out, re.MULTILINE)
+    flags = {title: re.findall(r"^  (?:-\w, )?(--[\w-]+)", text, re.MULTILINE) for title, text in sections}
+    assert list(flags)[:2] == ["Arguments", "Options"]
+    assert {"--key-columns", "--order-by", "--delete-when", "--dry-run", essential} <= set(flags["Options"])
+    assert len(flags["Options"]) <= 12
+    assert "--parts-by-date" in flags["Files and folders"]
+    assert "--delimiter" in flags["File formats"]
+
+
+def test_help_shows_every_flag_and_no_python_type() -> None:
+    for name, command in walk_commands(typer.main.get_group(app)):
+        text = command.get_help(typer.Context(command, info_name=name))
+        assert not re.search(r"<(str|int|float|list|path)|x>=", text), name
+        assert "--config FILE" in text, name
+        options = [option for option in command.params if option.param_type_name == "option" and not option.hidden]
+        assert [flag for option in options for flag in option.opts if flag not in text] == [], name
+
+
+@pytest.mark.parametrize("file", ["prod.toml", "env=prod.toml", "s3://bucket/env=prod/lakelog.toml"])
+def test_config_names_a_file_or_a_setting(file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("env=prod.toml").touch()
+    by_name = dict(walk_commands(typer.main.get_group(app)))
+    required = {
+        "adopt": "t table --key-columns id",
+        "topic create": "t",
+        "topic configure": "t",
+        "topic copy": "t new",
+        "lake configure": "",
+    }
+    for name, arguments in required.items():
+        words = f"{arguments} --config a.b=1 --config {file} --set a.b=2 --config=c=./d".split()
+        parsed = by_name[f"lakelog {name}"].make_context(name, words).params
+        assert (parsed["config"], list(parsed["setting"])) == (file, ["a.b=1", "a.b=2", "c=./d"])
 
 
 @pytest.fixture

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import os
 import re
 import sys
 from collections.abc import Callable, Sequence
@@ -13,6 +14,7 @@ import typer
 from typer.core import TyperCommand
 
 from lakelog.cli.console import output
+from lakelog.cli.console.help import write_parameters
 from lakelog.cli.console.input import require_choice
 from lakelog.errors import NOTHING_WRITTEN, UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
 from lakelog.job.commands.flags import INPUT_FLAGS, Flags
@@ -66,6 +68,7 @@ FormatOption = Annotated[
 # The input options that the user gave, as keywords of `Topic.append`.
 Inputs = dict[str, Any]
 COMMON_OPTIONS: dict[str, Any] = {"root": Root, "config": Config, "json": Json, "yes": Yes, "debug": Debug}
+ASSIGNMENT = re.compile(r"[^/=]*=")
 # Matches a leading SQL comment, but not an option (--name or --name=value) or a bare --.
 LEADING_SQL_COMMENT = re.compile(r"--(?![A-Za-z][\w-]*(?:=|\Z)|\Z)")
 
@@ -182,7 +185,29 @@ def _translate_spark_error(error: Exception, topic: object) -> LakelogError | No
     return translate_error(error, name or "The lake")
 
 
-class SqlCommand(TyperCommand):
+class Command(TyperCommand):
+    """A command with grouped help. If it has ``--set``, it also takes the older spelling ``--config NAME=VALUE``."""
+
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        """Write the arguments and the options."""
+        write_parameters(self.get_params(ctx), formatter)
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Turn each ``--config`` that gives a setting into ``--set``, then parse as usual."""
+        if any("--set" in parameter.opts for parameter in self.params):
+            args = list(map(_respell_setting, args, [*args[1:], ""]))
+        return super().parse_args(ctx, args)
+
+
+def _respell_setting(argument: str, following: str) -> str:
+    flag, equals, attached = argument.partition("=")
+    value = attached if equals else following
+    # A path such as env=prod/lakelog.toml looks like a setting too.
+    is_setting = flag == "--config" and ASSIGNMENT.match(value) and not os.path.isfile(value)
+    return f"--set{equals}{attached}" if is_setting else argument
+
+
+class SqlCommand(Command):
     """A command that takes SQL text, which may start with a ``--`` comment."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
@@ -197,13 +222,12 @@ class SqlCommand(TyperCommand):
 
 
 def register_command(
-    app: typer.Typer, name: str | None = None, *, example: str, kind: type[TyperCommand] | None = None
+    app: typer.Typer, name: str | None = None, *, example: str, kind: type[Command] = Command
 ) -> Callable[[Callable[..., None]], Callable[..., None]]:
     """Register the decorated function as a command of ``app``.
 
     The function takes a `CommandContext`, followed by the command's own parameters. The common options are added for
-    it. If the command has its own ``--config NAME=VALUE``, then ``--config FILE`` must precede the command name.
-    A parameter ``flags`` stands for the options of its `Flags` class, and ``inputs: Annotated[Inputs, NAMES]`` for
+    it. A parameter ``flags`` stands for the options of its `Flags` class, and ``inputs: Annotated[Inputs, NAMES]`` for
     those of `INPUT_OPTIONS` that it names.
 
     ``example`` appears in the help. A test runs it against the topic ``orders`` and the file ``orders.ndjson``.
@@ -211,12 +235,6 @@ def register_command(
 
     def register(function: Callable[..., None]) -> Callable[..., None]:
         own = list(inspect.signature(function, eval_str=True).parameters.values())[1:]
-        own_names = {parameter.name for parameter in own}
-        common = {
-            option: kind
-            for option, kind in COMMON_OPTIONS.items()
-            if not (option == "config" and "setting" in own_names)
-        }
         keyword = inspect.Parameter.KEYWORD_ONLY
         parameters: list[inspect.Parameter] = []
         inputs: Sequence[str] = ()
@@ -232,7 +250,7 @@ def register_command(
                 parameters.append(parameter.replace(kind=keyword))
         parameters += [
             inspect.Parameter(option, keyword, default=getattr(CommandContext, option), annotation=kind)
-            for option, kind in common.items()
+            for option, kind in COMMON_OPTIONS.items()
         ]
         parameters.append(inspect.Parameter("context", keyword, annotation=typer.Context))
 
@@ -240,8 +258,7 @@ def register_command(
             topic = arguments.get("topic")
             context.with_resource(hints_for_topic(topic if isinstance(topic, str) else None))
             before: CommandContext = context.find_root().obj or CommandContext()
-            after = {option: arguments.pop(option) for option in common}
-            options = {option: after.get(option) or getattr(before, option) for option in COMMON_OPTIONS}
+            options = {option: arguments.pop(option) or getattr(before, option) for option in COMMON_OPTIONS}
             call = CommandContext(**options, signals=before.signals)
             # A command inside the shell keeps the options with which the user started the shell.
             if call.signals.ends_session:

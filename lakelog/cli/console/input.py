@@ -124,10 +124,7 @@ def parse_settings(texts: Sequence[str] | None, option: str = "--set") -> dict[s
     for text in texts or []:
         name, equals, value = text.partition("=")
         if not equals:
-            hint = (
-                " (A lakelog.toml goes before the command: lakelog --config FILE …)" if text.endswith(".toml") else ""
-            )
-            raise InvalidConfig(f"{option} {text}: write NAME=VALUE.{hint}")
+            raise InvalidConfig(f"{option} {text}: write NAME=VALUE.")
         pairs[name.strip()] = value
     return pairs
 
