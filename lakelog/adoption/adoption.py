@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.adoption import switch
 from lakelog.api.operations import adoption
+from lakelog.checks.column_defaults import read_defaults
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
@@ -17,6 +18,7 @@ from lakelog.job.config.settings import Settings
 from lakelog.latest.erasure import erased_keys
 from lakelog.metadata.adoption import ADOPTED_TABLE, Takeover
 from lakelog.model import config
+from lakelog.model.column_settings import CARRYING_SETTINGS
 from lakelog.model.hints import command_hint, configure_hint, name_invocation, name_option, replace_hint, spell_option
 from lakelog.model.names import TableRef
 from lakelog.model.ordering import add_order_by
@@ -47,7 +49,7 @@ if TYPE_CHECKING:
     from lakelog.sources.protocol import Source
 
 # An adoption adds to these settings. Only the topic stores them, because applying a declaration would undo that.
-COLUMN_LISTS = (config.KEPT_COLUMNS, config.INSERT_ONLY_COLUMNS, config.UNPUBLISHED_COLUMNS)
+COLUMN_LISTS = (*CARRYING_SETTINGS, config.UNPUBLISHED_COLUMNS)
 
 
 @dataclass(frozen=True)
@@ -58,6 +60,7 @@ class AdoptionOptions:
     trial: bool
     correct: bool | None
     insert_only: str | None
+    change_only: str | None
     partitions: int
 
 
@@ -257,6 +260,7 @@ class Adoption(Course):
             config={setting: value for setting, value in declared.items() if setting not in own},
             dry_run=self._request.dry_run,
             insert_only=self._options.insert_only,
+            change_only=self._options.change_only,
             source_types=existing.source_only,
             publish_to="true" if self._options.trial else None,
             prepare=prepare,
@@ -295,7 +299,8 @@ class Adoption(Course):
             explain=functools.partial(explain_differences, topic, settings.sources[topic.name]),
             volatile=self._list_volatile(settings),
         )
-        filled = topic.config.names(config.INSERT_ONLY_COLUMNS)
+        defaults = read_defaults(topic.log, topic.config.names(config.KEPT_COLUMNS))
+        filled = [*topic.config.names(config.INSERT_ONLY_COLUMNS), *defaults]
         if kept := [name for name in topic.config.names(config.KEPT_COLUMNS) if name not in filled]:
             self._notes.append(f"New rows get NULL in {', '.join(kept)}, unless the source has a value.")
         return replace(
@@ -306,9 +311,9 @@ class Adoption(Course):
         )
 
     def _extend_column_lists(self, topic: Topic) -> None:
-        given = {setting: split_names(self._column_lists.get(setting)) for setting in COLUMN_LISTS}
-        given[config.INSERT_ONLY_COLUMNS] += map(to_topic_name, split_names(self._options.insert_only))
-        for setting, names in given.items():
+        given = adoption.resolve_column_options(self._existing, self._options.insert_only, self._options.change_only)
+        for setting in COLUMN_LISTS:
+            names = [*split_names(self._column_lists.get(setting)), *given.get(setting, ())]
             stored = topic.config.names(setting)
             if added := [name for name in dict.fromkeys(names) if name not in stored]:
                 topic.configure({setting: ",".join([*stored, *added])})

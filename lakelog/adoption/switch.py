@@ -22,12 +22,12 @@ from lakelog.errors import InvalidRequest
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.log.append import AppendOptions
 from lakelog.metadata.adoption import Takeover
-from lakelog.model.column_settings import select_columns
-from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS, TopicConfig
+from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
+from lakelog.model.config import CHANGE_ONLY_COLUMNS, INSERT_ONLY_COLUMNS, KEPT_COLUMNS, TopicConfig
 from lakelog.model.hints import replace_hint
 from lakelog.model.names import TableRef
 from lakelog.model.records import format_ddl
-from lakelog.model.results.databases import ERASED, MISTAKE, NOT_LOADED, UNEXPLAINED, ComparedWithTable
+from lakelog.model.results.databases import ERASED, MISTAKE, NOT_LOADED, TIE, UNEXPLAINED, ComparedWithTable
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
@@ -156,7 +156,7 @@ def _plan_log(topic: Topic, table: TableRef) -> TopicLog:
 def _list_own_columns(log: TopicLog, volatile: Collection[str]) -> list[str]:
     """List the published columns that the old job has filled by its own rules, such as the time of an insert."""
     published = [name for name, side, _ in columns.list_columns(columns.select_types(log)) if side == "value"]
-    listed = [*select_columns(log, KEPT_COLUMNS), *select_columns(log, INSERT_ONLY_COLUMNS), *volatile]
+    listed = [*select_columns(log, *CARRYING_SETTINGS), *volatile]
     return [name for name in published if name.lower() in map(str.lower, listed)]
 
 
@@ -210,7 +210,8 @@ def _keep_differences(
     end = context.prepare_write()
     log = context.log
     own_columns = _list_own_columns(log, volatile)
-    updated = set(map(str.lower, volatile)) - set(map(str.lower, select_columns(log, INSERT_ONLY_COLUMNS)))
+    updated = set(map(str.lower, [*volatile, *select_columns(log, CHANGE_ONLY_COLUMNS)]))
+    updated -= set(map(str.lower, select_columns(log, INSERT_ONLY_COLUMNS)))
     stamped = [name for name in own_columns if name.lower() in updated]
     found = classify_differences(log, existing.table, version=existing.version, ignored=own_columns)
     doubts = explain(found)
@@ -255,7 +256,7 @@ def _keep_differences(
             f"The switch deleted {format_count(erased, 'erased key')} from the table, but not from its older versions."
             " Repeat the erasure to cover them."
         )
-    if replaced := compared.unexplained + compared.mistakes - corrected - kept:
+    if replaced := compared.unexplained + compared.ties + compared.mistakes - corrected - kept:
         notes.append(
             f"For {format_count(replaced, 'key')} with an unexplained difference, the switch applied a newer change"
             f" that the old job had not read. Version {existing.version} of the table has the earlier rows."
@@ -277,5 +278,5 @@ def _keep_differences(
 
 def _select_kept(*, corrects: bool) -> Column:
     """Select the differences that stay. A row with a pending change does not, because the old job would replace it."""
-    causes = [UNEXPLAINED] if corrects else [UNEXPLAINED, MISTAKE]
+    causes = [UNEXPLAINED, TIE] if corrects else [UNEXPLAINED, TIE, MISTAKE]
     return F.col("cause").isin(causes) & ~F.col("is_pending")

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.latest.fresh import build_records_sql
 from lakelog.model import derived
 from lakelog.model.column_settings import select_columns
-from lakelog.model.config import INSERT_ONLY_COLUMNS
+from lakelog.model.config import CHANGE_ONLY_COLUMNS, INSERT_ONLY_COLUMNS
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.spark_functions import F
@@ -73,7 +73,7 @@ def _select_late_values(log: TopicLog, records: DataFrame) -> DataFrame:
         "is_partial AND NOT tombstone AND NOT lacks_version AND NOT has_barrier AND version < stored.version"
     )
     value_type: Any = log.types.value
-    ignored = {*log.rule.columns, *select_columns(log, INSERT_ONLY_COLUMNS)}
+    ignored = {*log.rule.columns, *select_columns(log, INSERT_ONLY_COLUMNS, CHANGE_ONLY_COLUMNS)}
     differing = ["string(NULL)"]
     for field in (field for field in value_type.fields if field.name not in ignored):
         sides = [f"{value}.{quote_identifier(field.name)}" for value in ("value", "stored.value")]

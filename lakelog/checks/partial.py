@@ -2,33 +2,37 @@
 
 A key's records are applied to its current row in the order of the topic's rule, whatever their order in the batch. A
 record that ranks below the current row is late: it is completed from that row, loses as a whole, and passes nothing on.
-Nor does a record that is quarantined. The columns in ``keep.columns`` and ``insert.only.columns`` are filled in for
-every record in the same way.
+Nor does a record that is quarantined. The columns in ``keep.columns``, ``insert.only.columns`` and
+``change.only.columns`` are filled in for every record in the same way.
 
 The log records what was filled in (see `model.derived`), so that a requeue can fill it in again.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+from lakelog.checks.column_defaults import read_defaults
 from lakelog.checks.late_updates import flag_lost_values
 from lakelog.checks.sync import encode_version
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.inputs.opening import ORDER
-from lakelog.ingest.inputs.tabular import get_column
+from lakelog.ingest.inputs.tabular import flatten_type, get_column
 from lakelog.ingest.staging.screening import is_accepted
 from lakelog.ingest.staging.spark import validate_records
 from lakelog.latest.fold import add_ranks
 from lakelog.model import derived
 from lakelog.model.changes import ABSENT_REMEDY, UNAVAILABLE, UNAVAILABLE_REMEDY
-from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
-from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS
+from lakelog.model.column_settings import select_columns
+from lakelog.model.config import CHANGE_ONLY_COLUMNS, INSERT_ONLY_COLUMNS, KEPT_COLUMNS, UNPUBLISHED_COLUMNS
+from lakelog.model.equality import build_comparable_sql
 from lakelog.model.limits import BROADCAST_MAX_BYTES
 from lakelog.model.names import quote_identifier
 from lakelog.model.row_rules import RowRules, evaluate_rules
 from lakelog.model.spark_functions import F
+from lakelog.model.widening import build_struct
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
@@ -62,7 +66,7 @@ def complete_records(
     if not request.partial:
         if "absent" in rows.columns and UNAVAILABLE not in request.events:
             # The fields that are not filled in remain a hazard.
-            carried = F.lit(select_columns(log, *CARRYING_SETTINGS)).cast("array<string>")
+            carried = F.lit(select_columns(log, KEPT_COLUMNS, INSERT_ONLY_COLUMNS)).cast("array<string>")
             rows = rows.withColumn(STILL_ABSENT, F.array_except("absent", carried))
         absent = F.when(get_column(rows, "unavailable", "string").isNotNull(), absent).otherwise(F.array())
     elif ignore_nulls:
@@ -318,6 +322,24 @@ def _explain_missing_row(request: Request) -> str | None:
     return f" {cause}, and the key has no earlier row; {remedy}"
 
 
+def _keep_unless_changed(
+    log: TopicLog, records: DataFrame, fields: Mapping[str, Column], wins: Column, earlier: WindowSpec
+) -> DataFrame:
+    """Make the change-only columns ``absent`` from each record whose other ``fields`` repeat the row before it.
+
+    An ordering column that is not published does not count, because no reader would see what has changed.
+    """
+    value_type: Any = log.types.value
+    change_only = select_columns(log, CHANGE_ONLY_COLUMNS)
+    ignored = {*change_only, *(name for name in select_columns(log, UNPUBLISHED_COLUMNS) if name in log.rule.columns)}
+    content_type = build_struct({name: value_type[name].dataType for name in fields if name not in ignored})
+    records = records.withColumn("content", F.struct(*[fields[name] for name in content_type.names]))
+    state = F.expr(f"struct(tombstone, {build_comparable_sql('content', content_type)} AS content)")
+    is_repeated = state.eqNullSafe(F.last(F.when(wins, state), ignorenulls=True).over(earlier))
+    absent = F.when(is_repeated, F.array_union("absent", F.lit(change_only)))
+    return records.withColumn("absent", F.coalesce(absent, "absent"))
+
+
 def _fill_fields(log: TopicLog, records: DataFrame, names: list[str], no_row: str | None) -> DataFrame:
     """Return each record's ``row_order``, ``completed`` value, partition (``home``) and problem (``incomplete``).
 
@@ -332,14 +354,20 @@ def _fill_fields(log: TopicLog, records: DataFrame, names: list[str], no_row: st
     if log.rule.versioned:
         ranked = ranked.withColumn("current_rank", F.max(F.when(is_current_row, F.col("rank"))).over(earlier))
         wins &= F.expr("current_rank IS NULL OR rank > current_rank")
+    is_update = F.last(F.when(wins, live), ignorenulls=True).over(earlier)
+    if defaults := read_defaults(log, select_columns(log, KEPT_COLUMNS)):
+        ranked = ranked.withColumn("is_insert", ~F.coalesce(is_update, F.lit(False)))
     if insert_only := select_columns(log, INSERT_ONLY_COLUMNS):
-        is_update = F.last(F.when(wins, live), ignorenulls=True).over(earlier)
         ignored = F.when(is_update, F.array_union("absent", F.lit(insert_only)))
         ranked = ranked.withColumn("absent", F.coalesce(ignored, "absent"))
-    fields = []
+    fields = {}
     for name in names:
         own = F.col(f"value.{quote_identifier(name)}")
         absent = F.coalesce(F.array_contains("absent", name), F.lit(False))
+        if name in defaults:
+            default = F.expr(defaults[name]).cast(flatten_type("value", log.types.value)[name])
+            own = F.when(absent, default).otherwise(own)
+            absent &= ~F.col("is_insert")
         # The struct distinguishes a record that sets NULL, as a delete does, from one that sets nothing.
         assigned = F.when(wins & ~(live & absent), F.struct(F.when(live, own).alias("field")))
         previous = F.last(assigned, ignorenulls=True).over(earlier)["field"]
@@ -347,7 +375,9 @@ def _fill_fields(log: TopicLog, records: DataFrame, names: list[str], no_row: st
             # A tombstone passes on its version, although it passes on no fields.
             index = log.rule.columns.index(name)
             previous = F.coalesce("inherited" if len(log.rule.columns) == 1 else f"inherited.v{index}", previous)
-        fields.append(F.when(absent, previous).otherwise(own).alias(name))
+        fields[name] = F.when(absent, previous).otherwise(own).alias(name)
+    if select_columns(log, CHANGE_ONLY_COLUMNS):
+        ranked = _keep_unless_changed(log, ranked, fields, wins, earlier)
 
     problem = F.when(
         F.col("key").isNull(),
@@ -361,7 +391,7 @@ def _fill_fields(log: TopicLog, records: DataFrame, names: list[str], no_row: st
             # A repeated event needs no row if a newer record has arrived before it.
             lacks_row &= F.expr("before IS NULL OR rank > before")
         problem = problem.when(lacks_row, F.concat(F.lit("INVALID_RECORD\tvalue."), "unavailable", F.lit(no_row)))
-    completed = F.when(live & (F.size("absent") > 0), F.struct(*fields))
+    completed = F.when(live & (F.size("absent") > 0), F.struct(*fields.values()))
     return (
         ranked.withColumns({"completed": completed, "incomplete": problem})
         .filter("row_order IS NOT NULL")

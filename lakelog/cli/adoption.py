@@ -51,7 +51,12 @@ def adopt(
         ),
     ] = None,
     insert_only: Annotated[
-        str | None, typer.Option(metavar="NAMES", help="The columns that keep the value of a row's insert.")
+        str | None,
+        typer.Option(metavar="NAMES", help="The columns that keep the value of a row's insert, or '*' for all."),
+    ] = None,
+    change_only: Annotated[
+        str | None,
+        typer.Option(metavar="NAMES", help="The columns that keep their values unless another column changes."),
     ] = None,
     starting_version: Annotated[
         int | None, typer.Option(min=0, help="The first version of a Delta source that the old job has not applied.")
@@ -105,6 +110,7 @@ def adopt(
                 key_columns=key_columns,
                 order_by=order_by,
                 insert_only=insert_only,
+                change_only=change_only,
                 partitions=partitions,
                 config=config,
                 dry_run=dry_run,
@@ -126,7 +132,9 @@ def adopt(
         settings=keywords.parse_topic_settings(settings, folder),
         in_catalog="/" not in str(draft.settings.root),
     )
-    wanted = AdoptionOptions(table, trial=trial, correct=correct, insert_only=insert_only, partitions=partitions)
+    wanted = AdoptionOptions(
+        table, trial=trial, correct=correct, insert_only=insert_only, change_only=change_only, partitions=partitions
+    )
     plan = setup.set_up(call, draft, request, functools.partial(Adoption, wanted), tables=[table])
     assert isinstance(plan.course, Adoption)
     if draft.addition and not call.json:

@@ -168,6 +168,7 @@ class Lake(BaseLake):
         key_columns: str | Sequence[str],
         order_by: str | Sequence[str] | None = None,
         insert_only: str | Sequence[str] | None = None,
+        change_only: str | Sequence[str] | None = None,
         partitions: int = 1,
         config: Mapping[str, Any] | None = None,
         dry_run: bool = False,
@@ -190,7 +191,8 @@ class Lake(BaseLake):
             key_columns: The columns that identify a row.
             order_by: The columns whose highest values decide the latest record of a key. The table may lack them.
                 Without ``source``, such a column needs its type, as in ``"rev BIGINT"``.
-            insert_only: The columns that keep the value of a row's insert.
+            insert_only: The columns that keep the value of a row's insert, or ``"*"`` if no row is ever updated.
+            change_only: The columns that keep their values unless another column changes, such as ``updated_at``.
             partitions: The number of log partitions.
             config: Other settings of the topic.
             dry_run: Check the table and its keys, and write nothing.
@@ -234,6 +236,7 @@ class Lake(BaseLake):
                 key_columns=key_columns,
                 order_by=order_by,
                 insert_only=insert_only,
+                change_only=change_only,
                 partitions=partitions,
                 config=config,
                 dry_run=dry_run,
@@ -244,8 +247,14 @@ class Lake(BaseLake):
         from lakelog.setup.keywords import join_names
 
         choices = Choices(join_names("key_columns", key_columns), join_names("order_by", order_by))
-        kept = join_names("insert_only", insert_only or None)
-        options = AdoptionOptions(table, trial=trial, correct=correct, insert_only=kept, partitions=partitions)
+        options = AdoptionOptions(
+            table,
+            trial=trial,
+            correct=correct,
+            insert_only=join_names("insert_only", insert_only or None),
+            change_only=join_names("change_only", change_only or None),
+            partitions=partitions,
+        )
         return adopt_with_source(
             self, name, source, choices, options, keywords=source_options, settings=config, dry_run=dry_run
         )

@@ -21,7 +21,7 @@ class Takeover:
 
     Attributes:
         table_version: The version of the table whose rows were adopted.
-        required: The value columns that were NOT NULL in that table.
+        required: The value columns that were NOT NULL in that table, and had no default.
         epoch: The log's epoch in which the sources last got their positions.
         sources: The ledger keys of the topic's first sources. Sources that are added later load like any other.
         unsampled: The keys of the sources that were empty, so that their columns are still unknown.

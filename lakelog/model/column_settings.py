@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.model.config import (
+    CHANGE_ONLY_COLUMNS,
     HISTORY_COLUMNS,
     INFERRED,
     INSERT_ONLY_COLUMNS,
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
 # An append fills in the columns of these settings from the key's current row.
-CARRYING_SETTINGS = (KEPT_COLUMNS, INSERT_ONLY_COLUMNS)
+CARRYING_SETTINGS = (KEPT_COLUMNS, INSERT_ONLY_COLUMNS, CHANGE_ONLY_COLUMNS)
 COLUMN_SETTINGS = (*CARRYING_SETTINGS, HISTORY_COLUMNS, UNPUBLISHED_COLUMNS)
 
 

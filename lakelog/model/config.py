@@ -29,6 +29,7 @@ AUTO_VECTORS = "deletion.vectors.auto"
 PUBLISHED_VECTORS = "publish.deletion.vectors"
 KEPT_COLUMNS = "keep.columns"
 INSERT_ONLY_COLUMNS = "insert.only.columns"
+CHANGE_ONLY_COLUMNS = "change.only.columns"
 HISTORY_COLUMNS = "history.columns"
 UNPUBLISHED_COLUMNS = "publish.exclude.columns"
 PUBLISHED_LAYOUT = "publish.layout"
@@ -223,6 +224,12 @@ SETTINGS: Mapping[str, Setting] = {
         ),
         Setting(
             INSERT_ONLY_COLUMNS, "", str, "value columns that are set when a key is inserted, and that updates ignore"
+        ),
+        Setting(
+            CHANGE_ONLY_COLUMNS,
+            "",
+            str,
+            "value columns that keep their current value unless another column changes, such as the time of an update",
         ),
         Setting(
             "input.hazards",

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import functools
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any, TypeVar
 
 from lakelog.errors import InvalidConfig
-from lakelog.model.sql_tokens import Token, tokenize
+from lakelog.model.sql_tokens import STRING, Token, tokenize
 
 MAPPING_OPTIONS = ("select", "where", "delete_when", "preset", "partial", "ignore_nulls")
 DMS = "dms"
@@ -16,8 +17,10 @@ DMS = "dms"
 DMS_FULL_LOAD = r"(^|/)(LOAD|[^/]*_LOAD[0-9A-F]{8})[^/]*$"
 # The time in the name of a DMS change file.
 DMS_TIME = re.compile(r"(\d{8}-\d{9})[^/]*$")
-VOLATILE_FUNCTIONS = frozenset(
-    "curdate current_date current_timestamp localtimestamp now rand randn random uuid".split()
+# A call of a function that reads the clock or is random, in SQL or in the text of a Spark plan.
+VOLATILE_CALL = re.compile(
+    r"(?i)\b(current_(date|time|timestamp)\b(?!#)|(curdate|localtimestamp|now|rand|randn|random|uuid) ?\("
+    r"|unix_timestamp ?\( ?\))"
 )
 T = TypeVar("T")
 
@@ -100,11 +103,36 @@ class RowMapping:
     @property
     def volatile_columns(self) -> list[str]:
         """The columns that ``select`` computes from the clock or at random, which differ in every evaluation."""
-        names: list[str] = []
-        for *tokens, alias in map(tokenize, self.computed):
-            if any(token.text.lower() in VOLATILE_FUNCTIONS for token in tokens):
-                names += alias.path[-1:]
-        return names
+        return self.trace_volatile(())
+
+    def trace_volatile(self, inputs: Collection[str]) -> list[str]:
+        """List the output columns that come from the clock, from chance, or from such columns of the input."""
+        readable = set(map(str.lower, inputs))
+        outputs = {name.lower(): name for name in inputs if self.keeps_all_columns}
+        for item in self.select:
+            if name := parse_output_name(item):
+                code = " ".join(token.text for token in tokenize(item) if token.kind != STRING)
+                outputs.pop(name.lower(), None)
+                if VOLATILE_CALL.search(code) or any(path[0].lower() in readable for path in find_references(item)):
+                    readable.add(name.lower())
+                    outputs[name.lower()] = name
+        return list(outputs.values())
+
+    def list_earlier(self, expression: str, columns: Collection[str]) -> list[str]:
+        """List the items of ``select`` whose results an item reads, directly or through others, in their order.
+
+        As in Spark, a name means an earlier result only if it is none of the input's ``columns``.
+        """
+        if expression not in self.select:
+            return []
+        inputs = set(map(str.lower, columns))
+        wanted = {path[0].lower() for path in find_references(expression)} - inputs
+        earlier: list[str] = []
+        for item in reversed(self.select[: self.select.index(expression)] if wanted else ()):
+            if parse_output_name(item).lower() in wanted:
+                earlier.insert(0, item)
+                wanted |= {path[0].lower() for path in find_references(item)} - inputs
+        return earlier
 
     @property
     def keeps_all_columns(self) -> bool:
@@ -152,6 +180,12 @@ def find_references(*expressions: str | None) -> list[tuple[str, ...]]:
             if token.path and "AS" not in words[index : index + 2] and words[index + 2] != "(":
                 paths.append(token.path)
     return paths
+
+
+@functools.lru_cache(maxsize=4096)
+def parse_output_name(expression: str) -> str:
+    """Return the name of the column that a select item produces, or an empty string if it does not end in a name."""
+    return "".join(tokenize(expression)[-1].path[-1:])
 
 
 def parse_rename(expression: str) -> tuple[str, str] | None:
@@ -217,7 +251,9 @@ def _validate_sql(option: str, sql: object) -> str:
     # Both shuffle the rows, and input order decides which record of a key is the latest.
     if {("OVER", "("), ("(", "SELECT")} & set(zip(words, words[1:], strict=False)):
         raise InvalidConfig(
-            f"{option} cannot use a window function or a subquery: {sql}. Transform a DataFrame and append that.",
+            f"{option} cannot use a window function or a subquery: {sql}.",
+            fix='Write it as a PySpark function, and give the source transform = "module:function". Without a source,'
+            " append the DataFrame that it returns.",
             setting=option,
         )
     return sql

@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError, NotFound, NotReady
 from lakelog.model.comments import walk_fields
-from lakelog.model.config import did_you_mean
+from lakelog.model.config import KEPT_COLUMNS, did_you_mean
 from lakelog.model.hints import spell_option
 from lakelog.model.names import TableRef, format_json_key, quote_identifier
 from lakelog.model.records import format_ddl
+from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.publishing.conversion import build_conversion_sql, fold_name, to_topic_name, to_topic_type
 from lakelog.publishing.definition import DEFAULT, Definition
@@ -27,6 +28,11 @@ if TYPE_CHECKING:
 
 MAX_EXAMPLES = 5
 TYPED_COLUMN = re.compile(r"(.+?)\s+(\w+(?:\([\d, ]+\))?)")
+# The usual names of the columns that end a period of a type 2 history, or mark the current one.
+PERIOD_COLUMN = re.compile(
+    r"(?i)(^|_)((is_?)?(current|active|latest)(_?(flag|ind|row|record|version))?|(valid|effective|eff)_?(to|until|end)"
+    r"(_\w+)?|(end|expiry|expiration)_?(at|date|dt|time|timestamp|ts))$"
+)
 RETENTION = "delta.deletedFileRetentionDuration"
 
 
@@ -185,11 +191,24 @@ def list_notes(existing: ExistingTable) -> list[str]:
         if field.name != to_topic_name(field.name) and field.name not in existing.computed
     ]
     notes += [
-        f"Records must supply {name}, because its default applies only to writes that leave the column out."
+        f"The default of {name} applies only if {KEPT_COLUMNS} lists it, as it does the columns that a source lacks."
         for name in existing.values
         if DEFAULT in definition.schema[name].metadata
     ]
     return notes
+
+
+def _find_period_column(existing: ExistingTable) -> str | None:
+    """Return the column that makes the table a type 2 history, if any. It marks at most one row of a key as current."""
+    names = [name for name in existing.values if PERIOD_COLUMN.search(to_topic_name(name))]
+    for name in names:
+        text = f"lower(string({quote_identifier(name)}))"
+        is_current = F.expr(f"coalesce({text} RLIKE '^(true|y|yes|1|[29]999.*)$', true)")
+        keys = existing.definition.rows.groupBy(*map(quote_identifier, existing.keys))
+        repeated = keys.agg(F.count_if(is_current).alias("_lakelog_current"), F.count("*").alias("_lakelog_rows"))
+        if repeated.filter("_lakelog_rows > 1").agg(F.max("_lakelog_current")).collect()[0][0] == 1:
+            return name
+    return None
 
 
 def count_rows(existing: ExistingTable) -> int:
@@ -213,13 +232,22 @@ def count_rows(existing: ExistingTable) -> int:
             .limit(MAX_EXAMPLES)
         )
         examples = {format_json_key(key): count for key, count in worst.selectExpr("to_json(key)", "`count`").collect()}
+        period = _find_period_column(existing) if repeated else None
+    fix = f"Correct those rows, or choose key columns that identify a row in place of {', '.join(existing.keys)}."
+    if period:
+        fix = (
+            f"Its column {period} suggests a type 2 history. Such a table cannot be adopted, because a published table"
+            " has one row for each key. Keep it for the past, and create a topic from the job's source with init and"
+            " the setting history.keep=true. The view TOPIC_history then has each period, with _valid_from, _valid_to"
+            " and _is_current."
+        )
     listed = ", ".join(f"{key} in {count:,} rows" for key, count in examples.items())
     problems = [f"{format_count(repeated, 'repeated key')}, such as {listed}"] if repeated else []
     problems += [f"{format_count(nulls, 'row')} with NULL in the key"] if nulls else []
     raise InvalidRequest(
         f"{existing.table} has {', and '.join(problems)}.",
         effect=NOTHING_WRITTEN,
-        fix=f"Correct those rows, or choose key columns that identify a row in place of {', '.join(existing.keys)}.",
+        fix=fix,
         name="INVALID_KEYS",
         repeated_keys=repeated,
         null_keys=nulls,

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
+from lakelog.checks.column_defaults import DEFAULT as DEFAULT
 from lakelog.ingest.files.tasks import escape_glob
 from lakelog.model.mapping import find_references
 from lakelog.model.names import TableRef
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
 
 # Spark reports CHAR and VARCHAR as STRING, and has the declared type of the column in this metadata.
 DECLARED_TYPE = "__CHAR_VARCHAR_TYPE_STRING"
-DEFAULT = "CURRENT_DEFAULT"
 # Spark pads CHAR columns with a projection, which hides NOT NULL fields and which Delta's MERGE cannot resolve.
 NO_PADDING_CONF = {"spark.sql.readSideCharPadding": "false"}
 NESTED_CHAR = re.compile(r"<.*\bchar\(")

@@ -20,7 +20,7 @@ from lakelog.storage.errors import summarize_error
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
-    from pyspark.sql.types import StructType
+    from pyspark.sql.types import StructField
 
 
 def map_sample(
@@ -64,11 +64,12 @@ def _select(spark: SparkSession, sample: Sample, mapping: RowMapping) -> Sample:
     columns = {}
     origins: dict[str, Sequence[str]] = {}
     for expression in mapping.select:
-        for field in _analyze(frame, expression):
+        earlier = mapping.list_earlier(expression, frame.columns)
+        for field in _analyze(frame, expression, earlier):
             name = cleaned.get(fold_name(field.name), field.name) if field.name in spellings.values() else field.name
             if not (expression.startswith("*") and name in columns):
                 columns[name] = make_nullable(field.dataType)
-                path = _trace(expression, name)
+                path = () if earlier else _trace(expression, name)
                 origins[name] = [cleaned.get(fold_name(path[0]), path[0]), *path[1:]] if path else ()
     rows = [{name: _follow(row, path) for name, path in origins.items() if path} for row in sample.rows]
     renamed = {path[0]: name for name, path in origins.items() if len(path) == 1}
@@ -83,11 +84,11 @@ def _select(spark: SparkSession, sample: Sample, mapping: RowMapping) -> Sample:
     return replace(sample, schema=build_struct(columns), rows=rows, key_columns=keys, stated=stated, comments=comments)
 
 
-def _analyze(frame: DataFrame, expression: str) -> StructType:
+def _analyze(frame: DataFrame, expression: str, earlier: Sequence[str]) -> list[StructField]:
     from pyspark.errors import AnalysisException
 
     try:
-        return frame.selectExpr(expression).schema
+        return frame.selectExpr(*earlier, expression).schema.fields[len(earlier) :]
     except AnalysisException as error:
         reason = summarize_error(error).partition(" SQLSTATE")[0]
         raise InvalidRequest(

@@ -6,8 +6,9 @@ import json
 import os
 import uuid
 
+import pyarrow
 import pytest
-from deltalake import DeltaTable
+from deltalake import DeltaTable, write_deltalake
 
 from lakelog import InvalidRequest, Lake, Refused
 from lakelog.publishing import publish
@@ -90,6 +91,15 @@ def test_bad_keys_are_reported_before_anything_is_written(lake, spark, tmp_path)
     with pytest.raises(InvalidRequest, match="no column besides its key"):
         lake.adopt("customers", path, key_columns="id, email")
     assert not os.path.exists(lake.root)
+
+
+@pytest.mark.long
+def test_a_type_2_history_is_told_from_repeated_rows(lake, tmp_path):
+    for name, flags, fix in [("history", [False, True], "cannot be adopted"), ("twice", [True, True], "Correct those")]:
+        write_deltalake(tmp_path / name, pyarrow.table({"id": [1, 1], "is_current": flags}))
+        with pytest.raises(InvalidRequest, match=fix) as caught:
+            lake.adopt("customers", tmp_path / name, key_columns="id")
+        assert caught.value.name == "INVALID_KEYS"
 
 
 @pytest.mark.long

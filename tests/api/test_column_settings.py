@@ -42,6 +42,21 @@ def test_updates_keep_columns_and_an_insert_sets_them(lake):
 
 
 @pytest.mark.long
+def test_change_only_columns_follow_the_other_columns(lake):
+    rows = [(key, 1, 1, 1) for key in range(1, 6)]
+    topic = create_topic(lake, rows, change_only_columns="b", publish_exclude_columns="rev")
+    repeated = [(1, 2, 1, 2), (2, 3, None, 3), (2, 2, None, 2)]
+    changed_back = [(3, 2, 2, 2), (3, 3, 1, 3), (4, 2), (4, 3, 1, 3)]
+    after_late = [(5, 0, 9, 9), (5, 2, 1, 2)]
+    assert topic.append(to_records([*repeated, *changed_back, *after_late])).records == 9
+    assert read_rows(topic) == {1: (1, 1), 2: (None, 2), 3: (1, 3), 4: (1, 3), 5: (1, 1)}
+    topic.append([{"id": 1, "c": 5}, {"id": 2}], select="id, c * 2 AS a, a + 1 AS b", partial=True)
+    assert [read_rows(topic)[key] for key in (1, 2)] == [(10, 11), (None, 2)]
+    with pytest.raises(InvalidConfig, match="rev orders the records"):
+        topic.configure({"change.only.columns": "rev"})
+
+
+@pytest.mark.long
 def test_dumps_bulk_loads_and_copies_keep_columns(lake, tmp_path):
     topic = create_topic(lake, [(1, 1, 1, 1), (2, 1, 1, 1)], keep_columns="a")
     (tmp_path / "dump.csv").write_text("id,rev,b\n1,1,1\n2,2,2\n")

@@ -17,6 +17,7 @@ from lakelog.api.operations import merge
 from lakelog.api.operations.topics import lifecycle
 from lakelog.api.topic import Topic
 from lakelog.checks import adopted_keys
+from lakelog.checks.column_defaults import DEFAULT
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, Refused
 from lakelog.log.loads import Appends
 from lakelog.metadata.adoption import Takeover
@@ -48,6 +49,7 @@ def adopt(
     config: Mapping[str, Any] | None,
     dry_run: bool,
     insert_only: str | Sequence[str] | None = None,
+    change_only: str | Sequence[str] | None = None,
     source_types: Mapping[str, str] | None = None,
     publish_to: str | None = None,
     prepare: Callable[[Topic], None] | None = None,
@@ -73,7 +75,7 @@ def adopt(
     time_column = TopicConfig(given, context.table.defaults()).text(target.TIME_SETTING)
     ordering = _split_names(order_by or (), "order_by")
     existing = adoption.examine(context.spark, ref, keys, ordering, time_column, source_types)
-    stored = _choose_settings(existing, given, _split_names(insert_only or (), "insert_only"))
+    stored = _choose_settings(existing, given, resolve_column_options(existing, insert_only, change_only))
     stored |= settings.parse(choose_limits({**context.table.defaults(), **given}))
     stored |= settings.parse({SETTING: publish_to or location})
     destination = target.resolve(context.spark, context.root, name, stored[SETTING])
@@ -118,13 +120,26 @@ def adopt(
     return replace(result, version=publish.claim(topic.log, ref))
 
 
-def _choose_settings(existing: ExistingTable, given: Mapping[str, str], insert_only: Sequence[str]) -> dict[str, str]:
+def resolve_column_options(
+    existing: ExistingTable, insert_only: str | Sequence[str] | None, change_only: str | Sequence[str] | None
+) -> dict[str, list[str]]:
+    """Return the columns that these options add to each setting, under the topic's names."""
+    inserted = _split_names(insert_only or (), "insert_only")
+    return {
+        settings.INSERT_ONLY_COLUMNS: list(map(to_topic_name, existing.values if inserted == ["*"] else inserted)),
+        settings.CHANGE_ONLY_COLUMNS: list(map(to_topic_name, _split_names(change_only or (), "change_only"))),
+    }
+
+
+def _choose_settings(
+    existing: ExistingTable, given: Mapping[str, str], columns: Mapping[str, Sequence[str]]
+) -> dict[str, str]:
     # Readers use the published table, so the latest table needs no reader but lakelog.
     chosen = {settings.AUTO_VECTORS: "true", settings.PUBLISHED_LAYOUT: "keep"}
     if existing.order_by:
         chosen |= {"compaction.strategy": "column", "compaction.strategy.column": ",".join(existing.order_by)}
     chosen |= given
-    listed = {settings.INSERT_ONLY_COLUMNS: insert_only, settings.UNPUBLISHED_COLUMNS: list(existing.source_only)}
+    listed = {**columns, settings.UNPUBLISHED_COLUMNS: list(existing.source_only)}
     for setting, names in listed.items():
         if names:
             chosen[setting] = ",".join(dict.fromkeys([*TopicConfig(given).names(setting), *map(to_topic_name, names)]))
@@ -157,7 +172,8 @@ def _load_rows(topic: Topic, existing: ExistingTable, *, is_empty: bool) -> None
     """Mark the topic as adopted, and append and merge the table's rows."""
     takeover = Takeover.parse(topic._context.properties)
     if takeover is None:
-        required = [to_topic_name(name) for name in existing.values if not existing.definition.schema[name].nullable]
+        fields = [existing.definition.schema[name] for name in existing.values]
+        required = [to_topic_name(field.name) for field in fields if not (field.nullable or DEFAULT in field.metadata)]
         takeover = Takeover(existing.version, required)
         takeover.store(topic.log)
     if not is_empty and not any(topic.ends().values()):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import difflib
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -46,6 +46,7 @@ from lakelog.model.mapping import (
     RowMapping,
     find_references,
     parse_lift,
+    parse_output_name,
     parse_rename,
     split_conjuncts,
 )
@@ -87,7 +88,7 @@ def apply_mapping(
         source, mapping, types, seen, raw=raw, ignore_unknown=ignore_unknown, is_filtered=is_filtered
     )
     targets = flatten_types(types)
-    table = _select_columns(table, mapping.select or ("*",), hidden, targets)
+    table = _select_columns(table, mapping, hidden, targets)
     table = expand_structs(table, tuple(side for side in ("key", "value") if side not in targets))
     # An expression may be nondeterministic, so the rows have to be evaluated exactly once.
     return replace(table, origin=replace(table.origin, repeatable=False), mapped=True)
@@ -169,7 +170,8 @@ def _apply_conditions(
     kept = {name for name in aliases if name in referenced and name.lower() != aliases[name].lower()}
     table = table.rename({name: alias for name, alias in aliases.items() if name not in kept})
     declared |= {name: declared[aliases[name]] for name in kept if aliases[name] in declared}
-    read = _find_columns(table, mapping.where, mapping.delete_when, *mapping.computed)
+    earlier = [item for expression in mapping.computed for item in mapping.list_earlier(expression, table.columns)]
+    read = _find_columns(table, mapping.where, mapping.delete_when, *mapping.computed, *earlier)
     formats = table.origin.formats
     table = _convert_columns(table, {name: declared[name] for name in read & table.text if name in declared}, formats)
     table = _convert_columns(table, {"_tombstone": BooleanType()}, formats)
@@ -231,24 +233,29 @@ def _find_columns(table: TabularInput, *expressions: str | None) -> set[str]:
     return {name for name in table.columns if name.lower() in names}
 
 
-def _find_operands(table: TabularInput, expression: str) -> dict[str, str]:
+def _find_operands(table: TabularInput, mapping: RowMapping, expression: str) -> dict[str, str]:
     """Return the columns and nested fields that an expression reads, each with the SQL condition that it is absent."""
     columns = {name.lower(): name for name in table.columns}
     return {
         ".".join((column, *path[1:])): nested.build_absence_sql(column, path)
-        for path in find_references(expression)
+        for path in find_references(*mapping.list_earlier(expression, columns), expression)
         if (column := columns.get(path[0].lower()))
     }
 
 
-def _analyze(table: TabularInput, option: str, expression: str) -> StructType:
-    """Return the columns that an expression produces. Selecting it beside another column rules out aggregates."""
+def _analyze(table: TabularInput, option: str, expression: str, earlier: Sequence[str] = ()) -> StructType:
+    """Return the columns that an expression produces. Selecting it beside another column rules out aggregates.
+
+    It may read the results of the ``earlier`` expressions.
+    """
     from pyspark.errors import AnalysisException
     from pyspark.sql.types import StructType
 
     try:
-        selected = analyze_with_variables(table.rows.sparkSession, lambda: table.rows.selectExpr(SRC, expression))
-        return StructType(selected.schema.fields[1:])
+        selected = analyze_with_variables(
+            table.rows.sparkSession, lambda: table.rows.selectExpr(SRC, *earlier, expression)
+        )
+        return StructType(selected.schema.fields[1 + len(earlier) :])
     except AnalysisException as error:
         # Spark's suggestions would include internal columns.
         reason = _summarize(error).partition(" Did you mean")[0]
@@ -270,6 +277,8 @@ def _add_absent_fields(
     from pyspark.sql.types import NullType
 
     present = {fold_name(name) for name in table.columns}
+    # A NULL column would hide the computed one from an item such as ``net AS total``.
+    present |= {fold_name(parse_output_name(item)) for item in mapping.computed}
     missing = {
         name: F.lit(None).cast(declared[name])
         for name in declared
@@ -281,10 +290,13 @@ def _add_absent_fields(
     warnings = dict(table.origin.warnings)
     for expression in mapping.expressions:
         paths = find_references(expression)
-        while path := _find_unresolved(table, expression, paths):
+        while path := _find_unresolved(table, [*mapping.list_earlier(expression, table.columns), expression], paths):
             paths.remove(path)
             name = path[0]
             columns = table.columns
+            is_result = name in map(parse_output_name, mapping.list_earlier(expression, columns))
+            if is_result:
+                break
             if name not in columns and difflib.get_close_matches(name, unread, cutoff=0.85):
                 break
             missing_type: DataType = NullType()
@@ -306,12 +318,14 @@ def _add_absent_fields(
     return replace(table, origin=replace(table.origin, rows=rows, warnings=warnings)), absent
 
 
-def _find_unresolved(table: TabularInput, expression: str, paths: list[tuple[str, ...]]) -> tuple[str, ...] | None:
-    """Return the path among ``paths`` that Spark cannot resolve in an expression, if any."""
+def _find_unresolved(
+    table: TabularInput, select: Sequence[str], paths: list[tuple[str, ...]]
+) -> tuple[str, ...] | None:
+    """Return the path among ``paths`` that Spark cannot resolve in a select list, if any."""
     from pyspark.errors import AnalysisException
 
     try:
-        analyze_with_variables(table.rows.sparkSession, lambda: table.rows.selectExpr(expression))
+        analyze_with_variables(table.rows.sparkSession, lambda: table.rows.selectExpr(*select))
     except AnalysisException as error:
         message = summarize_error(error)
         # The unresolved name is the first one that Spark quotes. Its suggestions follow.
@@ -413,7 +427,7 @@ def _reject_absent_operands(table: TabularInput, mapping: RowMapping) -> Tabular
     is_update = ~F.coalesce(get_column(table.rows, "_tombstone", "boolean"), F.lit(False))
     problems = [get_column(table.rows, CORRUPT, "string")]
     for expression in filter(None, (mapping.where, mapping.delete_when, *mapping.computed)):
-        operands = _find_operands(table, expression)
+        operands = _find_operands(table, mapping, expression)
         if not operands:
             continue
         names = [F.when(F.expr(is_absent), name) for name, is_absent in sorted(operands.items())]
@@ -454,11 +468,12 @@ def _filter_rows(table: TabularInput, where: str, placeholders: Collection[str],
 
 
 def _select_columns(
-    table: TabularInput, select: tuple[str, ...], hidden: Collection[str], targets: Mapping[str, DataType]
+    table: TabularInput, mapping: RowMapping, hidden: Collection[str], targets: Mapping[str, DataType]
 ) -> TabularInput:
     """Evaluate the select list. ``*`` omits ``hidden``, named columns override ``*``, and metadata always passes."""
     from pyspark.sql.types import AtomicType, NumericType, StringType, VariantType
 
+    select = mapping.select or ("*",)
     carried = [name for name in table.rows.columns if name.startswith(INTERNAL) or name in FLAT_FIELDS]
     # Output names can repeat, so the intermediate columns are named by position.
     passed = {name: F.col(f"c{index}") for index, name in enumerate(carried)}
@@ -470,7 +485,9 @@ def _select_columns(
     text = set(table.text)
     count = len(carried)
     for expression in select:
-        for field in _analyze(table, "select", expression):
+        earlier = mapping.list_earlier(expression, table.columns)
+        is_rename = all(map(parse_rename, [*earlier, expression]))
+        for field in _analyze(table, "select", expression, earlier):
             name = field.name
             column = F.col(f"c{count}")
             count += 1
@@ -483,15 +500,15 @@ def _select_columns(
                 )
             text.discard(name)
             target = targets.get(name)
-            operands = _find_operands(table, expression)
+            operands = _find_operands(table, mapping, expression)
             lift = parse_lift(expression)
             if lift and lift[1] is None and operands:
                 root = min(_find_columns(table, quote_identifier(lift[0][0])), default=lift[0][0])
                 operands = {name: nested.build_absence_sql(root, (*lift[0], name))}
-            if operands and (is_partial or parse_rename(expression)):
+            if operands and (is_partial or is_rename):
                 absences[name] = operands[min(operands)]
-            if parse_rename(expression):
-                text |= {name} if _find_columns(table, expression) & table.text else set()
+            if is_rename:
+                text |= {name} if _find_columns(table, *earlier, expression) & table.text else set()
             elif (
                 isinstance(target, AtomicType)
                 and target != field.dataType

@@ -75,8 +75,9 @@ def select_columns(old: TopicLog, records: DataFrame, mapping: RowMapping) -> Da
     flat = records.select(*columns, F.struct(*records.columns).alias(ORIGINAL))
     try:
         for expression in mapping.computed:
+            earlier = mapping.list_earlier(expression, flat.columns)
             # Spark rejects an aggregate or a generator here. Both would change the number of records.
-            flat.selectExpr(ORIGINAL, f"struct({expression}\n)").schema  # noqa: B018
+            flat.selectExpr(ORIGINAL, *earlier, f"struct({expression}\n)").schema  # noqa: B018
         selected = flat.selectExpr(*(mapping.select or ["*"]), *([] if mapping.keeps_all_columns else [ORIGINAL]))
         repeated = [name for name, count in Counter(map(str.lower, selected.columns)).items() if count > 1]
     except AnalysisException as error:

@@ -15,6 +15,7 @@ from lakelog.model.text import format_count
 # Why a key differs between a topic and a table that another job maintains.
 MISTAKE = "mistake"
 UNEXPLAINED = "unexplained"
+TIE = "tie"
 PENDING = "pending"
 NOT_LOADED = "not_loaded"
 ERASED = "erased"
@@ -22,9 +23,12 @@ ERASED = "erased"
 CAUSES = {
     MISTAKE: "wrong in the other table",
     UNEXPLAINED: "not explained by the log",
+    TIE: "ties that the other job decided differently",
     PENDING: "not applied to the other table yet",
     NOT_LOADED: "possibly not loaded into the topic yet",
 }
+# A table shows no difference between a batch that its job has not read, and one that it has read to no effect.
+UNCERTAIN = "uncertain: if the other job has finished its input, the changes that it has not applied are its mistakes"
 
 
 @dataclass(frozen=True)
@@ -99,8 +103,8 @@ class ComparedWithTable(Compared):
     """How a topic differs from a Delta table that another job maintains from the same input.
 
     It has the fields of `Compared`. ``missing``, ``extra`` and ``different`` count the mistakes and unexplained keys,
-    and ``in_flight`` counts the rest. Each example also has a ``cause``, an ``explanation``, and the ``load`` and
-    ``file`` of the topic's record.
+    and ``in_flight`` counts those that one side has yet to apply. Each example also has a ``cause``, an
+    ``explanation``, and the ``load`` and ``file`` of the topic's record.
 
     Attributes:
         mistakes: The number of keys for which the table shows a record that lost, or has several rows.
@@ -108,6 +112,7 @@ class ComparedWithTable(Compared):
         pending: The number of keys whose newest change the other job has not reached.
         not_loaded: If the topic's sources were not loaded, the number of keys for which the table may be ahead.
         columns: For each column, the number of ``different`` keys in which it differs.
+        ties: The number of keys for which the table shows another record of the same rank. Neither side is wrong.
     """
 
     _SHOWN = ("topic", "source", "rows", "mistakes", "unexplained", "pending", "columns")
@@ -117,6 +122,7 @@ class ComparedWithTable(Compared):
     pending: int = 0
     not_loaded: int = 0
     columns: dict[str, int] = field(default_factory=dict)
+    ties: int = 0
 
     @property
     def failure(self) -> LakelogError | None:
@@ -136,7 +142,9 @@ class ComparedWithTable(Compared):
 
     def _summarize(self) -> list[str]:
         table = f"{self.source} ({format_count(self.rows, 'row')})"
-        lines = [f"{self.topic}: equal to {table}{', apart from changes in flight' if self.in_flight else ''}"]
+        harmless = [name for name, keys in (("ties", self.ties), ("changes in flight", self.in_flight)) if keys]
+        exceptions = f", apart from {' and '.join(harmless)}" if harmless else ""
+        lines = [f"{self.topic}: equal to {table}{exceptions}"]
         if count := self.mistakes + self.unexplained:
             lines = [
                 f"{self.topic}: differs from {table} in {format_count(count, 'key')}",
@@ -147,6 +155,8 @@ class ComparedWithTable(Compared):
             lines.append(f"by column: {', '.join(f'{name} {keys:,}' for name, keys in self.columns.items())}")
         if self.skipped_columns:
             lines.append(f"not compared: {', '.join(self.skipped_columns)}")
+        if self.pending:
+            lines.append(UNCERTAIN)
         return lines
 
     def _list_causes(self) -> dict[str, str]:
@@ -154,6 +164,7 @@ class ComparedWithTable(Compared):
         counts = {
             MISTAKE: self.mistakes,
             UNEXPLAINED: self.unexplained,
+            TIE: self.ties,
             PENDING: self.pending,
             NOT_LOADED: self.not_loaded,
         }

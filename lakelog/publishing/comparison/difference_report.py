@@ -7,9 +7,19 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.latest.erasure.erased_keys import describe_erased
+from lakelog.model.hints import spell_option
 from lakelog.model.loads import find_origin
 from lakelog.model.names import format_json_key, quote_identifier
-from lakelog.model.results.databases import CAUSES, ERASED, MISTAKE, NOT_LOADED, PENDING, UNEXPLAINED, ComparedWithTable
+from lakelog.model.results.databases import (
+    CAUSES,
+    ERASED,
+    MISTAKE,
+    NOT_LOADED,
+    PENDING,
+    TIE,
+    UNEXPLAINED,
+    ComparedWithTable,
+)
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing.comparison.differences import Differences
@@ -40,6 +50,7 @@ def report_differences(log: TopicLog, differences: Differences, warnings: Sequen
             columns = {row["name"]: row["count"] for row in names.groupBy("name").count().collect()}
         if causes:
             examples = _collect_examples(rows.filter(F.col("cause") != ERASED))
+    warnings = [*warnings, *_advise_on_stamps(differences), *_advise_on_ties(log, differences, examples)]
     return ComparedWithTable(
         topic=log.name,
         source=str(differences.table),
@@ -57,7 +68,34 @@ def report_differences(log: TopicLog, differences: Differences, warnings: Sequen
         pending=causes[PENDING],
         not_loaded=causes[NOT_LOADED],
         columns=dict(sorted(columns.items(), key=lambda item: (-item[1], item[0]))),
+        ties=causes[TIE],
     )
+
+
+def _advise_on_stamps(differences: Differences) -> list[str]:
+    """Name the options with which the topic would keep the columns from the clock as the other job does."""
+    advice = []
+    for option, in_changes, rows in (("insert_only", True, "it updates"), ("change_only", False, "arrive unchanged")):
+        if names := [name for name, is_changed in differences.kept_stamps.items() if is_changed == in_changes]:
+            advice.append(
+                f"The other job keeps {', '.join(names)} in rows that {rows}, and the topic sets a new value. To keep"
+                f" it too, repeat adopt with {spell_option(option, ','.join(names))}."
+            )
+    return advice
+
+
+def _advise_on_ties(log: TopicLog, differences: Differences, examples: Sequence[Row]) -> list[str]:
+    ties = [row for row in examples if row["cause"] == TIE]
+    if not ties:
+        return []
+    advice = "A switch keeps the table's rows for the ties. In later ties, the record that is loaded last wins."
+    names = sorted({name for row in ties for name in row["columns"]})
+    if names and log.rule.versioned:
+        advice += (
+            f" If a new {', '.join(names)} alone should not change a row, repeat adopt with"
+            f" {spell_option('change_only', ','.join([*names, *differences.stamps]))}."
+        )
+    return [advice]
 
 
 def _collect_examples(rows: DataFrame) -> list[Row]:
@@ -76,6 +114,7 @@ def _collect_examples(rows: DataFrame) -> list[Row]:
         "difference",
         "columns",
         "copies",
+        "is_tie",
         "ours.partition",
         "ours.offset",
         "ours.tombstone",
@@ -119,6 +158,9 @@ def _describe_theirs(log: TopicLog, row: Row) -> str:
     if not row["copies"] and row["shown_offset"] is None:
         return "has no row"
     shown = _name_record(log, row["shown_version"], row["shown_offset"])
+    if row["is_tie"]:
+        rank = f"with the same {shown}" if log.rule.versioned else "of the same file or commit"
+        return f"has {'another record' if row['copies'] else 'applied a delete'} {rank}"
     is_late = row["cause"] == MISTAKE and (row["shown_offset"] or 0) > row["offset"]
     if not row["copies"]:
         return f"applied the late delete at {shown}" if is_late else f"has had no row since the delete at {shown}"
@@ -136,7 +178,7 @@ def _name_record(log: TopicLog, version: str | None, offset: int | None) -> str:
 
 def _list_values(log: TopicLog, row: Row) -> str:
     """Show the first values that differ. An explained difference has named its ordering values already."""
-    is_explained = row["cause"] in (MISTAKE, PENDING)
+    is_explained = row["cause"] in (MISTAKE, TIE, PENDING)
     names = [name for name in row["columns"] if not is_explained or name not in log.rule.columns]
     values = [
         f"{name} is {_format_text(row['their_texts'][name])} instead of {_format_text(row['our_texts'][name])}"

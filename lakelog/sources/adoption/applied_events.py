@@ -7,10 +7,11 @@ read each source partition in the order of places.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
-from lakelog.model.config import UNPUBLISHED_COLUMNS
+from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS, UNPUBLISHED_COLUMNS
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import quote_identifier
 from lakelog.model.spark_functions import F
@@ -22,10 +23,11 @@ if TYPE_CHECKING:
 
 # Stands for "no such event" in the `Evidence` about a last place.
 NOWHERE = -1
+MAX_ORDERED_PLACES = 1000
 
 
 class Evidence(NamedTuple):
-    """What the rows' versions show about one source partition.
+    """What the rows show about one source partition.
 
     Attributes:
         matches: The number of rows that equal an event, which the old job has therefore applied.
@@ -35,6 +37,7 @@ class Evidence(NamedTuple):
         last_tie: The last place of an event with its row's version and other values. It is either a change that is
             still to be applied, or the row was edited afterwards.
         last_invalid: The last place of an invalid record.
+        ordered_places: Without versions, the places whose events count as newer than other values of their keys.
     """
 
     matches: int
@@ -43,6 +46,7 @@ class Evidence(NamedTuple):
     first_update: int | None
     last_tie: int
     last_invalid: int
+    ordered_places: Collection[int] = ()
 
 
 class Baseline(NamedTuple):
@@ -68,40 +72,90 @@ def list_source_only_columns(log: TopicLog) -> list[str]:
     return [name for name in select_columns(log, UNPUBLISHED_COLUMNS) if name in log.rule.columns]
 
 
-def reduce_to_events(log: TopicLog, records: DataFrame, *, is_partial: bool) -> DataFrame:
+def has_versions(log: TopicLog, volatile: Collection[str]) -> bool:
+    """Return whether columns order the events. One from the clock only tells when an event was read."""
+    ordering = set(map(str.lower, log.rule.columns))
+    return bool(ordering) and ordering.isdisjoint(map(str.lower, volatile))
+
+
+def reduce_to_events(log: TopicLog, records: DataFrame, volatile: Collection[str], *, is_partial: bool) -> DataFrame:
     """Keep what the comparison needs of a request's rows, which also have ``source_partition`` and ``place``."""
+    is_complete = F.lit(not is_partial)
+    if not has_versions(log, volatile):
+        # The digest leaves out kept columns, and no version would show that such an event is new.
+        for name in set(select_columns(log, KEPT_COLUMNS)) - set(select_columns(log, INSERT_ONLY_COLUMNS)):
+            is_complete &= F.col("value")[name].isNull()
     return records.select(
         *("source_partition", "place", "key"),
         log.rule.version().alias("version"),
         F.expr("tombstone OR value IS NULL").alias("tombstone"),
         F.expr("problem IS NULL AND key IS NOT NULL").alias("is_valid"),
         # A partial update does not equal the row that it has led to, so its version alone must do.
-        F.when(~F.lit(is_partial), _hash_value(log)).alias("digest"),
+        F.when(is_complete, _hash_value(log, volatile)).alias("digest"),
     )
 
 
-def _hash_value(log: TopicLog) -> Column:
-    """Hash the columns that every event replaces. JSON tells which column is NULL, and a hash alone would not."""
+def _hash_value(log: TopicLog, volatile: Collection[str]) -> Column:
+    """Hash the columns that an event determines. JSON tells which column is NULL, and a hash alone would not."""
     value_type: Any = log.types.value
-    carried = select_columns(log, *CARRYING_SETTINGS)
+    ignored = set(map(str.lower, [*select_columns(log, *CARRYING_SETTINGS), *volatile]))
     fields = [
         f"{build_comparable_sql(f'value.{quote_identifier(field.name)}', field.dataType)} AS f{index}"
         for index, field in enumerate(value_type.fields)
-        if field.name not in carried
+        if field.name.lower() not in ignored
     ]
     return F.expr(f"xxhash64(to_json(struct({', '.join(fields)})))")
 
 
-def collect_evidence(log: TopicLog, events: DataFrame, current: DataFrame) -> dict[int, Evidence]:
-    """Compare events with each key's latest record, and return the evidence of each source partition with events."""
-    from pyspark.sql import Window
+def collect_evidence(
+    log: TopicLog, events: DataFrame, current: DataFrame, volatile: Collection[str] = ()
+) -> dict[int, Evidence]:
+    """Compare events with each key's latest record, and return the evidence of each source partition with events.
 
+    The ``volatile`` columns, which come from the clock, are not compared.
+    """
     rows = current.select(
         "key",
         F.col("version").alias("row_version"),
         (~F.col("tombstone")).alias("is_live"),
-        _hash_value(log).alias("row_digest"),
+        _hash_value(log, volatile).alias("row_digest"),
     )
+    compare = _compare_versions if has_versions(log, volatile) else _compare_values
+    return {partition: Evidence(*found) for partition, *found in compare(events.join(rows, "key", "left")).collect()}
+
+
+def _compare_values(pairs: DataFrame) -> DataFrame:
+    """Compute the `Evidence` of events that have no versions, so that the last event of each key should be its row."""
+    from pyspark.sql import Window
+
+    agrees = F.expr("is_valid AND if(tombstone, is_live IS NOT TRUE, is_live AND digest = row_digest) IS TRUE")
+    last_agreed = F.max(F.when(agrees, F.col("place"))).over(Window.partitionBy("source_partition", "key"))
+    judged = pairs.withColumns(
+        {"agrees": agrees, "differs": F.col("is_valid") & ~agrees, "agreed": F.coalesce(last_agreed, F.lit(NOWHERE))}
+    )
+    keys = judged.groupBy("source_partition", "key").agg(
+        F.expr("min(if(agrees AND NOT tombstone, place, NULL)) AS matched"),
+        F.expr("min(if(differs AND place > agreed, place, NULL)) AS changed"),
+        F.expr(f"max(if(differs AND place = agreed, place, {NOWHERE})) AS tied"),
+        F.expr(f"max(if(is_valid, {NOWHERE}, place)) AS invalid"),
+        F.expr("max(if(differs AND place <= agreed, agreed, NULL)) AS ordered"),
+    )
+    return keys.groupBy("source_partition").agg(
+        F.count("matched"),
+        F.coalesce(F.max("matched"), F.lit(NOWHERE)),
+        F.min("changed"),
+        F.lit(None).cast("bigint"),
+        F.max("tied"),
+        F.max("invalid"),
+        # Only the last places can be after the last match.
+        F.slice(F.sort_array(F.collect_set("ordered"), asc=False), 1, MAX_ORDERED_PLACES),
+    )
+
+
+def _compare_versions(pairs: DataFrame) -> DataFrame:
+    """Compute the `Evidence` of events with versions."""
+    from pyspark.sql import Window
+
     is_upsert = "is_valid AND NOT tombstone"
     is_delete = "is_valid AND tombstone"
     has_row_version = f"{is_upsert} AND is_live AND version <=> row_version"
@@ -116,7 +170,7 @@ def collect_evidence(log: TopicLog, events: DataFrame, current: DataFrame) -> di
         "barrier_place": f"max(if({is_delete} AND version IS NULL, place, NULL))",
     }
     by_key = Window.partitionBy("key")
-    paired = events.join(rows, "key", "left").withColumns(
+    paired = pairs.withColumns(
         {name: F.expr(aggregate).over(by_key) for name, aggregate in of_key.items()}
         | {
             name: F.expr(aggregate).over(Window.partitionBy("key", "source_partition"))
@@ -141,7 +195,7 @@ def collect_evidence(log: TopicLog, events: DataFrame, current: DataFrame) -> di
     def find_last(condition: str) -> Column:
         return F.expr(f"max(if({condition}, place, {NOWHERE}))")
 
-    partitions = paired.groupBy("source_partition").agg(
+    return paired.groupBy("source_partition").agg(
         F.expr(f"count(DISTINCT if({is_first_match}, key, NULL))"),
         find_last(is_first_match),
         F.expr(f"min(if(({updates}) OR ({inserts}) OR ({deletes}), place, NULL))"),
@@ -149,7 +203,6 @@ def collect_evidence(log: TopicLog, events: DataFrame, current: DataFrame) -> di
         find_last(f"{has_row_version} AND digest != row_digest"),
         find_last("NOT is_valid"),
     )
-    return {partition: Evidence(*found) for partition, *found in partitions.collect()}
 
 
 def build_baseline(log: TopicLog, applied: DataFrame, current: DataFrame) -> Baseline:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
@@ -30,6 +31,11 @@ class SourceEvents:
     replay: Replay
     _last_read: tuple[Position, DataFrame | None] | None = None
 
+    @functools.cached_property
+    def volatile(self) -> list[str]:
+        """The columns that come from the clock, and so differ each time that an event is read."""
+        return self.source.mapping.volatile_columns
+
     def read(self, before: Position) -> DataFrame | None:
         """Return the events before a position, as `applied_events` takes them, or None if there are none."""
         if self._last_read is None or self._last_read[0] != before:
@@ -43,7 +49,8 @@ class SourceEvents:
         for part in self.replay.read(before):
             opened = open_source(self.context, part.records, part.options, mapping)
             _, request = parse_input(log, opened, mapping, "ignore")
-            parts.append(applied_events.reduce_to_events(log, part.locate(request.rows), is_partial=mapping.partial))
+            located = part.locate(request.rows)
+            parts.append(applied_events.reduce_to_events(log, located, self.volatile, is_partial=mapping.partial))
         if not parts:
             return None
         events = frames.checkpoint_lazily(frames.union_all(parts).filter("source_partition IS NOT NULL"), ordered=False)

@@ -1,4 +1,4 @@
-"""Find how far the old job has read a source, from the versions in the adopted rows.
+"""Find how far the old job has read a source, from the versions and values of the adopted rows.
 
 The job has applied an event that equals its row, and everything before that event. It has not applied an event that
 would change a row. If a change precedes an applied event, the job has made a mistake or someone has edited the table,
@@ -26,7 +26,7 @@ CONTRADICTED = "the table reflects some events, but not others that arrived with
 
 
 class UnknownPosition(Exception):
-    """The versions do not tell the position. The argument says why."""
+    """The rows do not tell the position. The argument says why."""
 
 
 def find_position(source: SourceEvents, current: DataFrame) -> Position:
@@ -35,21 +35,33 @@ def find_position(source: SourceEvents, current: DataFrame) -> Position:
     The search moves back from the source's end until the events before it agree with ``current``.
 
     Raises:
-        UnknownPosition: There is no such position, or the rows have no versions.
+        UnknownPosition: There is no such position, or the table does not store the versions.
     """
     log = source.context.log
     replay = source.replay
-    position = replay.end
-    if current.isEmpty() or source.read(position) is None:
+    if current.isEmpty() or source.read(replay.end) is None:
         return replay.start
-    if not log.rule.columns:
+    if log.rule.versioned and not log.rule.columns:
         raise UnknownPosition("the topic has no ordering column")
     if source_only := applied_events.list_source_only_columns(log):
         raise UnknownPosition(f"the table does not store {', '.join(source_only)}")
+    if applied_events.has_versions(log, source.volatile):
+        return _search(source, current, needs_match=False)
+    try:
+        # A wrong mapping makes every event look new. With versions, the ties show that.
+        return _search(source, current, needs_match=True)
+    except UnknownPosition as error:
+        raise UnknownPosition(f"the events have no ordering column, and {error}") from error.__cause__
+
+
+def _search(source: SourceEvents, current: DataFrame, *, needs_match: bool) -> Position:
+    log = source.context.log
+    replay = source.replay
+    position = replay.end
     expected_matches = 0
     for _ in range(MAX_READS):
         events = _read_past(source, position)
-        evidence = {} if events is None else applied_events.collect_evidence(log, events, current)
+        evidence = {} if events is None else applied_events.collect_evidence(log, events, current, source.volatile)
         matches = sum(found.matches for found in evidence.values())
         if matches < expected_matches:
             raise UnknownPosition(CONTRADICTED)
@@ -59,6 +71,8 @@ def find_position(source: SourceEvents, current: DataFrame) -> Position:
             if (place := step_back(replay, partition, found)) is not None
         }
         if not earlier:
+            if needs_match and not matches:
+                raise UnknownPosition("none of them equals its row")
             _require_no_hidden_change(replay, position, evidence, events, current)
             return position
         is_split = any(_is_partly_applied(replay, found) for found in evidence.values())
@@ -85,6 +99,10 @@ def step_back(replay: Replay, partition: int, found: Evidence) -> int | None:
         if replay.is_rewrite(found.last_match) or _is_partly_applied(replay, found):
             return found.last_match
         raise UnknownPosition(CONTRADICTED)
+    shuffled = [place for place in found.ordered_places if place >= found.last_match and replay.is_rewrite(place)]
+    if found.first_change is None and shuffled:
+        # An old event that was written again would hide a newer one.
+        return max(shuffled)
     if found.first_change is None and found.last_invalid > found.last_match:
         # The job may have failed on that record, so a load has to report it.
         return max(found.last_match + 1, replay.start[partition])
@@ -102,7 +120,7 @@ def _require_no_hidden_change(
 ) -> None:
     """Raise `UnknownPosition` if a change without a newer version may lie between the last match and the position."""
     if any(found.last_tie > found.last_match for found in evidence.values()):
-        raise UnknownPosition("an event has the same version as its row, but other values")
+        raise UnknownPosition("an event has the same version as its row, or arrived with it, but has other values")
     last_match = max((found.last_match for found in evidence.values()), default=NOWHERE)
     if replay.has_removals(last_match, position):
         live = current.filter("NOT tombstone")

@@ -51,7 +51,7 @@ def take_over(topic: Topic, sources: Sequence[Source], *, as_options: bool = Fal
         as_options: Ask for a position as an option of ``adopt``, and not as a setting of the source.
 
     Raises:
-        Refused: A source states no position, and the rows' versions do not tell it (POSITION_UNKNOWN).
+        Refused: A source states no position, and the rows do not tell it (POSITION_UNKNOWN).
 
     Cost: the first call reads each source two or three times, and joins its keys with the latest table.
     """
@@ -92,7 +92,8 @@ def take_over(topic: Topic, sources: Sequence[Source], *, as_options: bool = Fal
 def _describe_kept_columns(names: Sequence[str]) -> str:
     return (
         f"The source lacks {', '.join(names)}, so existing rows keep their values ({KEPT_COLUMNS}), and new rows get"
-        f" NULL. {_advise_filling(names[0])} A kept time of the last update no longer shows which rows change."
+        f" the table's default or NULL. {_advise_filling(names[0])} A kept time of the last update no longer shows"
+        " which rows change."
     )
 
 
@@ -141,7 +142,9 @@ class _Steps:
             position = self.replay.stated or find_position(self.events, self._read_rows())
         except UnknownPosition as error:
             raise self._ask_for_position(str(error)) from error.__cause__
-        if self.context.rule.columns:
+        if self.replay.stated is None and position != self.replay.end:
+            self._note_uncertain(position)
+        if applied_events.has_versions(self.context.log, self.events.volatile):
             if (applied := self._read_applied(position)) is not None:
                 self._append_baseline(applied)
             elif applied_events.list_source_only_columns(self.context.log):
@@ -190,6 +193,18 @@ class _Steps:
                 f" the old job has read from {self.source}. Such a key stays as it is until its next change." + example
             )
 
+    def _note_uncertain(self, position: Position) -> None:
+        found = self._spell_position(position)
+        self.notes.append(
+            f"The table does not show the newest events of {self.source}, so they load, as with `{found}`. It is"
+            " uncertain whether the old job has read them. If it has, it skipped them or their rows were edited"
+            " afterwards, and loading them changes those rows."
+        )
+
+    def _spell_position(self, position: Position) -> str:
+        spell = _spell_adopt_option if self.as_options else spell_source_option
+        return spell(self.replay.OPTION, self.replay.to_option(position))
+
     def _note_unversioned(self, count: int) -> None:
         if count:
             self.notes.append(
@@ -201,9 +216,6 @@ class _Steps:
     def _ask_for_position(self, reason: str) -> Refused:
         replay = self.replay
         option = replay.OPTION
-        everything = replay.to_option(replay.end)
-        nothing = replay.to_option(replay.start)
-        spell = _spell_adopt_option if self.as_options else spell_source_option
         request = f"Set {locate_source_option(option)} to"
         if self.as_options:
             request = f"Repeat {name_invocation()}, and give in {name_option(option)}"
@@ -211,12 +223,12 @@ class _Steps:
             f"{self.topic.name}: cannot tell which events of {self.source} the old job has applied to the adopted"
             f" table, because {reason}.",
             effect=NOTHING_LOADED,
-            fix=f"{request} {replay.MEANING}: `{spell(option, everything)}` if it has applied everything, or"
-            f" `{spell(option, nothing)}` if it has applied nothing.",
+            fix=f"{request} {replay.MEANING}: `{self._spell_position(replay.end)}` if it has applied everything, or"
+            f" `{self._spell_position(replay.start)}` if it has applied nothing.",
             name=POSITION_UNKNOWN,
             source=str(self.source),
             option=option,
-            value=everything,
+            value=replay.to_option(replay.end),
         )
 
 

@@ -19,6 +19,15 @@ def test_references_exclude_strings_functions_and_aliases():
     assert find_references("upper(a.`b c`) || 'd' /* e */ AS f") == [("a", "b c")]
 
 
+def test_columns_from_the_clock_are_traced_through_select():
+    mapping = RowMapping.of(
+        "*, current_date AS a, year(a) AS b, unix_timestamp() c, seen AS d, 0 AS loaded,"
+        " upper(uuid) AS e, 'now()' AS f, unix_timestamp(at) AS g"
+    )
+    assert mapping.volatile_columns == ["a", "b", "c"]
+    assert mapping.trace_volatile(["seen", "loaded"]) == ["seen", "a", "b", "c", "d"]
+
+
 def test_only_unchanged_columns_keep_the_topic_type():
     mapping = RowMapping.of("*, order_id AS id, cents / 100 AS price, NULL AS note")
     assert mapping.trace_columns({"id": 1, "price": 2, "note": 3, "item": 4}) == {"order_id": 1, "item": 4}
@@ -42,7 +51,7 @@ def test_condition_splits_at_top_level_and(terms):
         ({"select": []}, "select must be a Spark SQL expression"),
         ({"select": "a,"}, "select must be a Spark SQL expression"),
         ({"where": True}, "where must be a Spark SQL expression, got True"),
-        ({"select": "rank() over (ORDER BY a) AS b"}, "window function"),
+        ({"select": "rank() over (ORDER BY a) AS b"}, "window function.*transform"),
         ({"where": "a IN (SELECT 1)"}, "subquery"),
         ({"preset": "aws"}, "preset must be 'dms'"),
         ({"delete_if": "a"}, "Did you mean delete_when"),

@@ -51,6 +51,17 @@ def test_csv_is_filtered_renamed_and_typed(parse):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("source", ["id,qty,n\n1,4,a\n", [{"id": 1, "qty": 4, "n": "a"}]], ids=["csv", "json"])
+def test_select_reads_earlier_results_unless_the_input_has_the_name(parse, source):
+    select = "id, qty AS q, q * 2 AS net, NET + 1 AS gross, gross AS total, upper(n) AS n, n || '!' AS m"
+    value = "q INT, net INT, gross INT, total INT, n STRING, m STRING"
+    assert parse(source, value=value, select=select) == [((1,), (4, 8, 9, 9, "A", "a!"), False)]
+    assert not parse.request.warnings
+    ((_, (first, second), _),) = parse(source, value="a STRING, b STRING", select="id, uuid() AS a, upper(a) AS b")
+    assert first.upper() == second
+
+
+@pytest.mark.long
 def test_star_keeps_metadata_and_omits_condition_columns(parse, spark):
     frame = spark.sql("SELECT 1 id, 'a' item, 950 price, 'U' op, 0 junk, true _tombstone, 3 _partition")
     mapped = parse(frame, select="* EXCEPT (junk), price / 100 AS price", delete_when="op = 'D'")
