@@ -1,6 +1,16 @@
-"""Divide the cases of a test between the default tier and the long one."""
+"""Divide the cases of a test between the tiers, and name the tests that every sample includes."""
+
+from fnmatch import fnmatch
 
 import pytest
+
+# The compatibility tests and the budgets of Spark jobs.
+PROMISES = ("tests/compatibility/*", "tests/api/test_job_counts.py", "tests/*_costs.py")
+
+
+def guards_promise(test):
+    """Return whether a test, given by its id or its file, is among the `PROMISES`."""
+    return any(fnmatch(test.partition("::")[0], pattern) for pattern in PROMISES)
 
 
 def mark_long(*cases):

@@ -15,20 +15,19 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The long suite runs in three parts, because together they come near the time limit.
+        # The long tier runs in parts, because of the time limit. The integration tests run on every push.
         command:
-          - pytest -m long tests/conformance tests/properties tests/races
-          - pytest -m long tests/api tests/cli tests/docs tests/job
+          - pytest -m "long and not integration" tests/conformance tests/properties tests/races tests/recovery
+          - pytest -m "long and not integration" tests/api tests/cli tests/docs tests/ingest tests/job tests/sources
           - >-
-            pytest -m long --ignore tests/conformance --ignore tests/properties --ignore tests/races
-            --ignore tests/api --ignore tests/cli --ignore tests/docs --ignore tests/job
+            pytest -m "long and not integration" --ignore tests/conformance --ignore tests/properties
+            --ignore tests/races --ignore tests/recovery --ignore tests/api --ignore tests/cli --ignore tests/docs
+            --ignore tests/ingest --ignore tests/job --ignore tests/sources
           # The default suite on the paths that clusters take.
           - LAKELOG_METADATA_READER=spark pytest
           - LAKELOG_TEST_SESSION=connect pytest
           - LAKELOG_TEST_CODE=generated pytest
-          - env -u PIP_CONSTRAINT nox
-    env:
-      PIP_CONSTRAINT: ${{ github.workspace }}/.ci/constraints.txt
+          - nox
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
@@ -42,9 +41,5 @@ jobs:
         with:
           distribution: temurin
           java-version: "17"
-      - run: sudo apt-get update && sudo apt-get install -y postgresql mariadb-server
-      - run: conda create -y -p /tmp/pg18 -c conda-forge postgresql=18 && echo PG18_BIN=/tmp/pg18/bin >> $GITHUB_ENV
-      - run: conda create -y -p /tmp/minio -c conda-forge minio-server && sudo ln -s /tmp/minio/bin/minio /usr/local/bin/
-      - run: npm install --global azurite
-      - run: pip install -e '.[test]'
+      - run: pip install -c .ci/constraints.txt -e '.[test]'
       - run: ${{ matrix.command }}
