@@ -80,11 +80,6 @@ class ErasureRule:
     properties: Mapping[str, str]
     erasures: Sequence[Erasure]
 
-    @classmethod
-    def read(cls, log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> ErasureRule:
-        """Read the erasures. See `erased_keys.read_erasures` for the cost."""
-        return cls(log, end, properties, erased_keys.read_erasures(log, end, properties))
-
     def require_current(self, current: LogEnd) -> None:
         """Raise LOG_MOVED if keys were erased since the rule was read, so that the append starts again."""
         if all(tail.state == self.end.tails[index].state for index, tail in current.tails.items()):

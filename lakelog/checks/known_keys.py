@@ -13,9 +13,11 @@ from lakelog.ingest.values.native_records import to_python
 from lakelog.latest.fresh import TopicState, read_fresh_rows, read_topic_state
 from lakelog.latest.key_filter import MAX_KEYS, KeyFilter
 from lakelog.latest.native_ranking import NativeReader
-from lakelog.metadata.tail import read_log_end
+from lakelog.log.append_conditions import AppendConditions
+from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.records import UNUSED_FIELD
 from lakelog.model.spark_functions import F
+from lakelog.model.widening import widen_column
 from lakelog.storage import tables
 
 if TYPE_CHECKING:
@@ -25,6 +27,14 @@ if TYPE_CHECKING:
     from lakelog.model.topic_log import TopicLog
 
 COLUMNS = ("key", "version", "tombstone")
+
+
+def read_rows_at(log: TopicLog, wider: TopicLog, end: LogEnd) -> DataFrame:
+    """Return each key's latest record at ``end``, in the types of ``wider``. Raises LOG_MOVED if the log is past it."""
+    state = read_topic_state(log, known=end)
+    AppendConditions(as_of=end).require_unmoved(state.end)
+    rows = read_fresh_rows(log, state)
+    return rows.withColumn("value", widen_column(rows["value"], log.types.value, wider.types.value))
 
 
 def read_known_keys(log: TopicLog) -> DataFrame | None:

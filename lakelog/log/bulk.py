@@ -52,6 +52,7 @@ def load(
     on_progress: Callable[[int, int], None],
     problems: int = 20,
     gate: Gate | None = None,
+    check_batch: Callable[[Batch], Mapping[str, int]] = lambda batch: {},
 ) -> Loaded:
     """Write a request in chunks, skipping records that an earlier run committed.
 
@@ -61,6 +62,7 @@ def load(
         request: The records, in the same order on every run.
         problems: Maximum number of invalid records to list in an error.
         gate: A quality gate, which accepts or rejects the entire request.
+        check_batch: Returns further warnings for the staged request, or rejects it.
 
     Raises:
         Refused: The load's tokens expired (LOAD_EXPIRED) or belong to a different input (LOAD_DIFFERS), or the files
@@ -85,6 +87,7 @@ def load(
         # Resume under the legacy identity if an older lakelog version started this load.
         if identity.earlier is not None and read_chunk_tokens(log, identity.earlier):
             load_id = identity.earlier
+    warnings = {**check_batch(batch), **batch.warnings}
     # Capture the epoch first: the resume position is valid only within it.
     initial_end = read_log_end(log)
     if gate is not None:
@@ -149,7 +152,7 @@ def load(
         spans = _extend_spans(spans, chunk_spans)
         on_progress(done, batch.records)
     offsets = dict(sorted(spans.items()))
-    return Loaded(name, offsets, batch.records, count, skipped, load_id, version, warnings=dict(batch.warnings))
+    return Loaded(name, offsets, batch.records, count, skipped, load_id, version, warnings=warnings)
 
 
 @dataclass(frozen=True)

@@ -8,12 +8,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.binding.context import TopicContext
-from lakelog.api.operations.appending.append import (
-    append_prepared,
-    carry_columns,
-    create_append_gate,
-    read_current_rows,
-)
+from lakelog.api.operations.appending.append import append_prepared, create_append_gate, read_current_rows
+from lakelog.api.operations.appending.checklist import STATED_ROW_CHECKS, carry_columns
 from lakelog.checks.partial import complete_again
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.inputs.opening import FileOptions
@@ -96,7 +92,9 @@ def append_requeued(context: TopicContext, source: Any, options: AppendOptions) 
         gate.requeue = True
         gate.suite = replace(gate.suite, checks=tuple(check for check in gate.suite.row_checks if check.mostly >= 1))
     rewrite = None if source == [] else partial(_complete_partial_updates, context)
-    return append_prepared(context, source, FileOptions(), replace(options, gate=gate), rewrite=rewrite)
+    return append_prepared(
+        context, source, FileOptions(), replace(options, gate=gate), checks=STATED_ROW_CHECKS, rewrite=rewrite
+    )
 
 
 def _complete_partial_updates(context: TopicContext, log: TopicLog, request: Request, end: LogEnd, now: int) -> Request:

@@ -1,4 +1,4 @@
-"""Append one batch to the log."""
+"""Append one batch to the log with Spark. `_Append.attempt` has the steps."""
 
 from __future__ import annotations
 
@@ -6,15 +6,13 @@ import functools
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.api.binding.context import TopicContext
-from lakelog.api.operations.appending.parsing import Rewrite, parse_and_evolve
-from lakelog.checks import adopted_keys, redelivery, revivals
-from lakelog.checks.erased_records import ErasureRule
-from lakelog.checks.key_updates import flag_unknown_keys
-from lakelog.checks.partial import NO_RULES, complete_records
-from lakelog.checks.skipped_rows import flag_skipped_rows
+from lakelog.api.operations.appending.checklist import CHECKS, STATED_ROW_CHECKS, describe_attempt
+from lakelog.api.operations.appending.parsing import parse_and_evolve
+from lakelog.checks.check import NO_MAPPING, Attempt, Checklist, Input, Rewrite
+from lakelog.checks.known_keys import read_rows_at
 from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidRecords, LakelogError
 from lakelog.ingest.inputs import fitting
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
@@ -24,38 +22,30 @@ from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.limits import compute_record_limit
 from lakelog.ingest.request import RecordSource, Request
 from lakelog.ingest.sharing import MustSplit
-from lakelog.ingest.staging import hazards
 from lakelog.ingest.staging.spark import Batch
-from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.log import append
-from lakelog.log.append import AppendOptions, CapturedEnd, Gate
-from lakelog.log.append_conditions import LOG_MOVED, AppendConditions, require_same_settings
-from lakelog.log.ledger import CORRECTION, DUMP, SourceToken
+from lakelog.log.append import AppendOptions, CapturedEnd
+from lakelog.log.append_conditions import LOG_MOVED, require_same_settings
+from lakelog.log.ledger import DUMP, SourceToken
 from lakelog.log.tokens import Token
 from lakelog.metadata.tail import LogEnd
-from lakelog.model.changes import UNAVAILABLE
-from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
 from lakelog.model.config import INFERRED
-from lakelog.model.input_settings import ALIASES, SKIP_OLDER, parse_aliases
+from lakelog.model.input_settings import ALIASES, parse_aliases
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Appended
 from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import widen_column
 from lakelog.quality import quarantine, suite_loader
 from lakelog.quality.dump_gate import DumpGate
 from lakelog.quality.file_gate import FileGate
 from lakelog.quality.gate import AppendGate, OpenGate
-from lakelog.recovery.revert import correction
-from lakelog.storage import tables
 from lakelog.storage.lost_executors import is_lost, repeat_if_lost
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 LOGGER = logging.getLogger("lakelog")
-NO_MAPPING = RowMapping()
 
 
 def append_records(
@@ -68,6 +58,7 @@ def append_records(
     token: str | Token | None = None,
     epoch: int | None = None,
     problems: int = 20,
+    checks: Checklist = CHECKS,
     rewrite: Rewrite | None = None,
     dump: tuple[str, ...] | None = None,
     judge_dump: bool = False,
@@ -93,7 +84,7 @@ def append_records(
             "an earlier attempt quarantined records", [path for path in deliveries if deliveries[path] in used]
         )
     options = replace(options, gate=gate or OpenGate(context.log, now))
-    return append_prepared(context, source, files, options, mapping, rewrite)
+    return append_prepared(context, source, files, options, mapping, checks=checks, rewrite=rewrite)
 
 
 def append_prepared(
@@ -102,26 +93,28 @@ def append_prepared(
     files: FileOptions,
     options: AppendOptions,
     mapping: RowMapping = NO_MAPPING,
+    *,
+    checks: Checklist = CHECKS,
     rewrite: Rewrite | None = None,
 ) -> Appended:
-    """Look up the token, parse, stage, check quality, commit and report. Every append goes through here.
+    """Append one batch unless its token is already committed, and report the result.
 
     The caller has called `TopicContext.prepare_write` and chosen the gate. The configuration is not reloaded, so a
     concurrent change to the validation settings causes a conflict.
     """
+    if rewrite is not None and checks is CHECKS:
+        checks = STATED_ROW_CHECKS
     result = append.find_committed(context.log, options, context.clock())
     if result is None:
         captured = append.capture_end(context.log, options, context.cached_end)
         opener = build_opener(context, source, files, mapping)
-        is_plain = rewrite is None
-        own = rewrite or functools.partial(_complete_partial_records, context, mapping, options.gate)
-        placed = _keep_later_loads(context, list_paths(source), options, own)
+        given = Input(mapping=mapping, paths=list_paths(source), rewrite=rewrite)
         # The commit is the last reader of the rows, and `bronze.append` looks for it before it raises any error.
         result = repeat_if_lost(
             context.name,
-            lambda _: _Append(context, opener(), mapping, options, captured, placed, is_plain=is_plain).run(),
+            lambda _: _Append(context, functools.cache(opener), given, options, checks, captured).run(),
             # The caller may still read what its own rewrite has computed.
-            release=is_plain,
+            release=rewrite is None,
         )
 
     LOGGER.info(
@@ -137,20 +130,31 @@ def append_prepared(
 
 @dataclass
 class _Append:
-    """The steps from an opened input to its commit. Each method repeats the next one for a reason of its own.
+    """The steps from an input to its commit, and the reasons to repeat them.
 
     Attributes:
+        open_input: Returns the same opened input for each attempt.
         captured: The log end on which the current attempt builds.
-        is_plain: The caller has no rewrite of its own.
     """
 
     context: TopicContext
-    opened: TabularInput | RecordSource
-    mapping: RowMapping
+    open_input: Callable[[], TabularInput | RecordSource]
+    given: Input
     options: AppendOptions
+    checks: Checklist
     captured: CapturedEnd
-    rewrite: Rewrite
-    is_plain: bool
+
+    def attempt(self, now: int, *, fit: bool) -> Appended:
+        """Open, map, check, stage and commit. With ``fit``, inferred types are widened to fit the input."""
+        context = self.context
+        checks = self.checks
+        opened = self.open_input()
+        with translate_mapping_errors(self.given.mapping):
+            mapped = map_input(context, opened, self.given, self.options, checks, self.captured, now, fit=fit)
+            request, options = checks.check_records(mapped.attempt, mapped.request)
+            batch = append.stage_batch(context.log, request, options, mapped.captured.end, now, assume=True)
+            request = replace(request, warnings={**request.warnings, **checks.check_batch(mapped.attempt, batch)})
+            return _commit(context, request, batch, options, mapped.captured, now)
 
     def run(self) -> Appended:
         """Append. Start again if the records were derived from rows that another writer has changed since."""
@@ -169,7 +173,7 @@ class _Append:
                 same_epoch = replace(self.options, epoch=self.captured.end.epoch)
                 self.captured = append.capture_end(context.log, same_epoch, end)
             try:
-                with advise_on_renames(context.log, self.opened, self.mapping):
+                with advise_on_renames(context.log, self.open_input(), self.given.mapping):
                     result = self._fit_if_invalid(context.clock())
                 if result.batch is None and self.options.on_no_commit is not None:
                     self.options.on_no_commit()
@@ -183,47 +187,42 @@ class _Append:
         options = self.options
         can_fit = bool(self.context.config.names(INFERRED)) and options.as_of is None
         if can_fit and options.gate is not None and options.gate.rules.quarantine:
-            return self._parse_and_commit(now, fit=True)
+            return self.attempt(now, fit=True)
         try:
-            return self._parse_and_commit(now, fit=False)
+            return self.attempt(now, fit=False)
         except InvalidRecords:
             if not can_fit or options.is_shared:
                 raise
-        return self._parse_and_commit(now, fit=True)
+        return self.attempt(now, fit=True)
 
-    def _rewrite_unerased(self, wider: TopicLog, request: Request, end: LogEnd, now: int) -> Request:
-        """Return the records that must be valid before columns are added. Old records of erased keys need not be."""
-        if self.options.dump is None:
-            # The stored rows do not have the new types yet.
-            rule = ErasureRule.read(self.context.log, end, self.context.properties)
-            request = rule.apply(request, self.options.token)
-        return self.rewrite(wider, request, end, now)
 
-    def _parse_and_commit(self, now: int, *, fit: bool) -> Appended:
-        context = self.context
-        mapping = self.mapping
-        options = self.options
-        with translate_mapping_errors(mapping):
-            parsed, captured = parse_and_evolve(
-                context, self.opened, mapping, options, self.captured, now, self._rewrite_unerased, fit=fit
-            )
-            erasures = ErasureRule.read(context.log, captured.end, context.properties)
-            if options.dump is None:
-                parsed = erasures.apply(parsed, options.token)
-            if self.is_plain:
-                parsed = flag_undone_deletes(context, parsed, captured.end, is_shared=options.is_shared)
-                parsed = flag_unknown_keys(context.log, parsed, captured.end, mapping)
-                parsed = flag_skipped_rows(context.log, self.opened, mapping, parsed, captured.end, now)
-            request = self.rewrite(context.log, parsed, captured.end, now)
-            if context.config.flag(SKIP_OLDER) and _may_be_redelivered(context, request, options):
-                request = revivals.skip_older_records(context.log, request, captured.end, is_shared=options.is_shared)
-            if request is not parsed:
-                options = replace(options, as_of=captured.end)
-            if options.dump:
-                # Leaving a row out of a dump before the comparison would delete its key.
-                request = erasures.apply(request, options.token, is_dump=True)
-            options = replace(options, require_current=erasures.require_current)
-            return _stage_and_commit(context, request, options, captured, now)
+class Mapped(NamedTuple):
+    """An input as records of the topic, with the log end after any new columns, and what the checks need to know."""
+
+    request: Request
+    captured: CapturedEnd
+    attempt: Attempt
+
+
+def map_input(
+    context: TopicContext,
+    opened: TabularInput | RecordSource,
+    given: Input,
+    options: AppendOptions,
+    checks: Checklist,
+    captured: CapturedEnd,
+    now: int,
+    *,
+    fit: bool,
+) -> Mapped:
+    """Turn an opened input into records. The topic gets new columns only if what ``checks`` leave of them is valid."""
+    describe = functools.partial(describe_attempt, context, replace(given, opened=opened), options)
+
+    def preview(wider: TopicLog, request: Request, end: LogEnd, now: int) -> Request:
+        return checks.preview_records(describe(wider, request, end, now), request)
+
+    request, captured = parse_and_evolve(context, opened, given.mapping, options, captured, now, preview, fit=fit)
+    return Mapped(request, captured, describe(context.log, request, captured.end, now))
 
 
 def open_source(
@@ -249,66 +248,11 @@ def build_opener(
     return opener if list_paths(source) else functools.cache(opener)
 
 
-def flag_undone_deletes(context: TopicContext, request: Request, end: LogEnd, *, is_shared: bool = False) -> Request:
-    """Flag the records that may undo a sync's delete, or one from before the topic's table was adopted."""
-    if redelivery.is_checked(context.log, context.properties):
-        request = redelivery.flag_redeliveries(context.log, request, end, is_shared=is_shared)
-    newest = adopted_keys.find_newest_version(context.log, context.properties)
-    if newest is None:
-        return request
-    return adopted_keys.flag_late_keys(context.log, request, end, newest, is_shared=is_shared)
-
-
-def _may_be_redelivered(context: TopicContext, request: Request, options: AppendOptions) -> bool:
-    """Return whether `revivals` applies. A dump or a direct append says that its keys exist, so it is not checked."""
-    is_from_source = isinstance(options.token, SourceToken) or request.offsets
-    return is_from_source and options.dump is None and revivals.is_wanted(context.log)
-
-
-def _flag_revivals(
-    context: TopicContext, request: Request, batch: Batch, options: AppendOptions, end: LogEnd
-) -> Request:
-    """Report the deleted keys that a source's staged batch would bring back with an old version."""
-    log = context.log
-    is_checked = _may_be_redelivered(context, request, options)
-    has_barriers = batch.barriers or revivals.HAS_BARRIERS in context.properties
-    if is_checked and has_barriers and not log.config.flag(SKIP_OLDER):
-        warnings = revivals.check_batch(log, batch, end, is_shared=options.is_shared)
-        request = replace(request, warnings={**request.warnings, **warnings})
-    # A topic that rejects hazards also guards the keys that were deleted directly.
-    is_guarded = is_checked or log.config.text(hazards.SETTING).startswith("fail")
-    if batch.barriers and is_guarded and revivals.HAS_BARRIERS not in context.properties:
-        redelivery.enable_check(log, revivals.HAS_BARRIERS)
-    return request
-
-
-def _keep_later_loads(context: TopicContext, paths: list[str], options: AppendOptions, rewrite: Rewrite) -> Rewrite:
-    """Extend a rewrite so that a file with the path of a reverted one takes its place in the order of loads."""
-    token = options.token if isinstance(options.token, SourceToken) else None
-    # A direct sync states what the table is now.
-    may_correct = options.dump is None if token is None else token.compared == CORRECTION
-    if not paths or not may_correct:
-        return rewrite
-    # A writer that names the epoch knows of the revert.
-    is_new = token is None and options.epoch is not None
-
-    def rewrite_and_place(log: TopicLog, parsed: Request, end: LogEnd, now: int) -> Request:
-        request = rewrite(log, parsed, end, now)
-        found = correction.find_correction(log, end, paths, token, is_new=is_new)
-        if found is None:
-            return request
-        with tables.translate_errors(log.name), tables.translate_input_errors():
-            return correction.take_place(log, request, found, read_current_rows(context, log, end), end, now)
-
-    return rewrite_and_place
-
-
-def _stage_and_commit(
-    context: TopicContext, request: Request, options: AppendOptions, captured: CapturedEnd, now: int
+def _commit(
+    context: TopicContext, request: Request, batch: Batch, options: AppendOptions, captured: CapturedEnd, now: int
 ) -> Appended:
+    """Pass the gate and commit. Stage the request again if the write shows that staging has assumed too much."""
     log = context.log
-    batch = append.stage_batch(log, request, options, captured.end, now, assume=True)
-    request = _flag_revivals(context, request, batch, options, captured.end)
     try:
         result, context.cached_end = append.admit_and_commit(log, request, batch, options, captured, now)
         return result
@@ -344,36 +288,9 @@ def _stage_if_resplit(
     return again if again.shares == batch.shares and again.bases != batch.bases else None
 
 
-def _complete_partial_records(
-    context: TopicContext,
-    mapping: RowMapping,
-    gate: Gate | None,
-    log: TopicLog,
-    request: Request,
-    end: LogEnd,
-    now: int,
-) -> Request:
-    if not mapping.partial and UNAVAILABLE not in request.events and not select_columns(log, *CARRYING_SETTINGS):
-        return request
-    with tables.translate_errors(log.name), tables.translate_input_errors():
-        current = read_current_rows(context, log, end)
-        rules = NO_RULES if gate is None else gate.rules
-        return complete_records(log, request, current, now, ignore_nulls=mapping.ignore_nulls, rules=rules)
-
-
-def carry_columns(context: TopicContext, log: TopicLog, request: Request, end: LogEnd, now: int) -> Request:
-    """Apply ``keep.columns`` and ``insert.only.columns`` to complete rows, such as those of a dump."""
-    if not select_columns(log, *CARRYING_SETTINGS):
-        return request
-    return _complete_partial_records(context, NO_MAPPING, None, log, request, end, now)
-
-
 def read_current_rows(context: TopicContext, wider: TopicLog, end: LogEnd) -> DataFrame:
     """Return each key's latest record at ``end``, in the types of ``wider``. Raises LOG_MOVED if the log is past it."""
-    state = read_topic_state(context.log, known=end)
-    AppendConditions(as_of=end).require_unmoved(state.end)
-    rows = read_fresh_rows(context.log, state)
-    return rows.withColumn("value", widen_column(rows["value"], context.types.value, wider.types.value))
+    return read_rows_at(context.log, wider, end)
 
 
 def create_append_gate(

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import functools
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from lakelog.api.binding.context import TopicContext
-from lakelog.api.operations.appending.append import build_opener, carry_columns, create_append_gate, flag_undone_deletes
-from lakelog.api.operations.appending.parsing import parse_and_evolve
+from lakelog.api.operations.appending.append import build_opener, create_append_gate, map_input
+from lakelog.api.operations.appending.checklist import CHECKS, CORRECTED_FILES, OLDER_RECORDS
+from lakelog.checks.check import Input
 from lakelog.errors import NOTHING_WRITTEN, Refused
 from lakelog.ingest.files.file_order import BY_CHARACTER, sort_paths
 from lakelog.ingest.identity import InputIdentity
@@ -26,6 +28,9 @@ from lakelog.recovery.revert.correction import find_correction
 from lakelog.storage.lost_executors import repeat_if_lost
 
 LOGGER = logging.getLogger("lakelog")
+# A load resumes by counting records, so no check may leave out other records the second time. It refuses a corrected
+# file instead.
+BULK_CHECKS = CHECKS.without(CORRECTED_FILES, OLDER_RECORDS)
 
 
 def load_files(
@@ -48,14 +53,14 @@ def load_files(
     opener = build_opener(context, source, files, mapping)
     gate = create_append_gate(context, whole=True, now=now)
     options = AppendOptions(problems=problems, gate=gate)
+    given = Input(mapping=mapping, paths=list_paths(source))
 
     def load_remaining_chunks(is_repeat: bool) -> Loaded:
         current = capture_end(context.log, replace(options, epoch=captured.end.epoch), None) if is_repeat else captured
         opened = opener()
         with translate_mapping_errors(mapping), advise_on_renames(context.log, opened, mapping):
-            request, current = parse_and_evolve(context, opened, mapping, options, current, now)
-            request = flag_undone_deletes(context, request, current.end)
-            request = carry_columns(context, context.log, request, current.end, now)
+            mapped = map_input(context, opened, given, options, BULK_CHECKS, current, now, fit=True)
+            request = BULK_CHECKS.check_records(mapped.attempt, mapped.request).request
             context.cached_end = None
             loaded = bulk.load(
                 context.log,
@@ -67,6 +72,7 @@ def load_files(
                 on_progress=on_progress,
                 problems=problems,
                 gate=gate,
+                check_batch=functools.partial(BULK_CHECKS.check_batch, mapped.attempt),
             )
         return replace(loaded, warnings={**request.warnings, **loaded.warnings})
 

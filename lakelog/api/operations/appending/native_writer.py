@@ -15,7 +15,9 @@ from typing import Any, NoReturn, cast
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_table import LakeTable
-from lakelog.checks import adopted_keys, erased_native, known_keys, redelivery, revivals
+from lakelog.api.operations.appending.checklist import CHECKS
+from lakelog.checks import known_keys
+from lakelog.checks.check import Attempt
 from lakelog.errors import NOTHING_WRITTEN, Conflict, NotFound, TopicNotFound, build_needs_spark_error
 from lakelog.ingest.columns import list_awaited
 from lakelog.ingest.staging.native import NativeBatch, collect_input, stage_input
@@ -23,10 +25,8 @@ from lakelog.latest.erasure import erased_keys
 from lakelog.latest.erasure.erased import Erasure
 from lakelog.log import append, bronze, native_append, state
 from lakelog.log.append import AppendOptions
-from lakelog.log.ledger import SourceToken
 from lakelog.log.native_view import LogView
 from lakelog.metadata.pause import stop_if_paused
-from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
 from lakelog.model.config import INFERRED
 from lakelog.model.delta_types import DeltaType
 from lakelog.model.mirroring import require_mirror_source
@@ -100,6 +100,7 @@ class NativeWriter:
         with self.current_view() as view:
             if original := _admit(view, options, check, now):
                 return original
+            self._begin_attempt(view, options, now)
             log = view.log
             options = replace(options, epoch=view.end.epoch)
         logging.getLogger("lakelog").debug("%s: appending with the native writer, without Spark", log.name)
@@ -124,27 +125,33 @@ class NativeWriter:
                     )
                 if original := _admit(view, options, check, now):
                     return original
+                attempt = self._begin_attempt(view, options, now)
                 if view.log is not log:
                     log = view.log
                     batch = stage(log, records, now)
-                if isinstance(options.token, SourceToken) and options.dump is None and _may_revive_keys(view, batch):
-                    raise build_needs_spark_error("Comparing records with the rows of deleted keys", log.root)
-                if erasures := self._read_erasures(view):
-                    if isinstance(options.token, SourceToken):
-                        raise build_needs_spark_error("Leaving out the old records of erased keys", log.root)
-                    returning = erased_native.check_native_records(log, batch.rows, erasures)
-                    batch = replace(batch, warnings=batch.warnings | returning)
-                if redelivery.is_checked(log, view.table.properties):
-                    batch = replace(batch, warnings=batch.warnings | redelivery.check_native_records(log, batch.rows))
-                if newest := adopted_keys.find_newest_version(log, view.table.properties):
-                    late = adopted_keys.check_native_records(log, batch.rows, newest)
-                    batch = replace(batch, warnings=batch.warnings | late)
-                if options.is_shared and (batch.warnings or redelivery.is_checked(log, view.table.properties)):
+                batch = replace(batch, warnings=batch.warnings | CHECKS.check_natively(attempt, batch.rows))
+                if options.is_shared and batch.warnings:
                     _refuse_hazards(log)
                 if files:
                     batch = _add_files(batch, files)
                 if result := _commit(view, batch, options, attempts.retries, now):
                     return result
+
+    def _begin_attempt(self, view: LogView, options: AppendOptions, now: int) -> Attempt:
+        """Return what the checks need to know. Raise NEEDS_SPARK if only Spark can check or make this append."""
+        log = view.log
+        attempt = Attempt(
+            log=log,
+            stored=log,
+            properties=view.table.properties,
+            end=view.end,
+            erasures=self._read_erasures(view),
+            options=options,
+            now=now,
+        )
+        if reason := CHECKS.explain_need_for_spark(attempt) or _explain_unsupported(view, options):
+            raise build_needs_spark_error(f"Appending to {log.name}, {reason},", log.root)
+        return attempt
 
     def _read_erasures(self, view: LogView) -> list[Erasure]:
         """Return the erased keys. An erasure changes the log's state, so they are read once for each state."""
@@ -152,13 +159,6 @@ class NativeWriter:
         if state_id not in self._erasures:
             self._erasures = {state_id: erased_keys.read_erasures(view.log, view.end, view.table.properties)}
         return self._erasures[state_id]
-
-
-def _may_revive_keys(view: LogView, batch: NativeBatch) -> bool:
-    """Return whether the log or the batch may have a delete without a version. See `revivals`."""
-    return revivals.is_wanted(view.log) and (
-        revivals.HAS_BARRIERS in view.table.properties or any(record.tombstone for record in batch.rows)
-    )
 
 
 def _refuse_hazards(log: TopicLog, keys: object = None) -> NoReturn:
@@ -199,8 +199,6 @@ def _admit(
         )
     append.check_epoch(log.name, options.epoch, view.end.epoch)
     require_mirror_source(log.name, view.end.tails, None)
-    if reason := _explain_unsupported(view, options):
-        raise build_needs_spark_error(f"Appending to {log.name}, {reason},", log.root)
     return None
 
 
@@ -208,10 +206,6 @@ def _explain_unsupported(view: LogView, options: AppendOptions) -> str | None:
     """Return why only Spark can make this append, or None."""
     log = view.log
     token = options.parsed_token
-    if carrying := [setting for setting in CARRYING_SETTINGS if select_columns(log, setting)]:
-        return f"which has {carrying[0]}"
-    if log.config.text(adopted_keys.SETTING) == "reject":
-        return f"which has {adopted_keys.SETTING}=reject"
     if log.config.text("unknown.columns") == "ignore" and list_awaited(log.types.value, log.config.names(INFERRED)):
         return f"which would ignore the columns in {INFERRED} that it does not have yet"
     if load_gate_suite(log, "append") is not None:

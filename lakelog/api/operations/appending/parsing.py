@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.topics.configuration import require_publishable
+from lakelog.checks.check import Rewrite
 from lakelog.checks.known_keys import find_unused_columns, read_known_keys
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest
 from lakelog.ingest.columns import list_awaited, list_names
@@ -25,7 +25,6 @@ from lakelog.log.append import AppendOptions, CapturedEnd, Gate
 from lakelog.log.append_conditions import require_same_settings
 from lakelog.log.cdc import resolve_changes
 from lakelog.maintenance import configure
-from lakelog.metadata.tail import LogEnd
 from lakelog.model.config import INFERRED
 from lakelog.model.input_settings import ALL_COLUMNS
 from lakelog.model.mapping import RowMapping
@@ -38,10 +37,6 @@ from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
-
-# Derives the records to append from the parsed ones and the topic's rows at a log end, given the current time. It
-# returns the same request if the records do not depend on those rows.
-Rewrite = Callable[[TopicLog, Request, LogEnd, int], Request]
 
 
 def parse_input(
@@ -126,11 +121,11 @@ def parse_and_evolve(
     options: AppendOptions,
     captured: CapturedEnd,
     now: int,
-    rewrite: Rewrite = lambda log, request, end, now: request,
+    preview: Rewrite,
     *,
-    fit: bool = True,
+    fit: bool,
 ) -> tuple[Request, CapturedEnd]:
-    """Map and parse the input. Add and widen the columns that it needs, once it is known to be valid."""
+    """Map and parse the input. Add and widen the columns that it needs, once its ``preview`` is known to be valid."""
     # Adding columns changes the log's state, which ``as_of`` forbids.
     policy = context.config.text("unknown.columns") if options.as_of is None else "fail"
     checks_columns = isinstance(options.gate, AppendGate) and options.gate.needs_columns
@@ -154,7 +149,7 @@ def parse_and_evolve(
         is_drift = policy == "add" and all(
             item.added for item in plan_type_changes(context.types.value, wider.types.value)
         )
-        added = _add_columns(context, wider, rewrite(wider, request, captured.end, now), options, captured, now)
+        added = _add_columns(context, wider, preview(wider, request, captured.end, now), options, captured, now)
         captured = append.capture_end(context.log, replace(options, epoch=captured.end.epoch), context.cached_end)
         if context.types == wider.types:
             notice = f"Added to the topic under unknown.columns=add: {added}."

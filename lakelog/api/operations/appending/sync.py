@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.appending import append
+from lakelog.api.operations.appending.checklist import STATED_ROW_CHECKS, carry_columns
 from lakelog.api.operations.appending.parsing import parse_input
 from lakelog.checks import redelivery
 from lakelog.checks.sync import OUTCOMES, Difference, compare_dump
@@ -104,6 +105,7 @@ def sync_dump(
         mapping,
         token=token,
         epoch=epoch,
+        checks=STATED_ROW_CHECKS,
         rewrite=rewrite,
         dump=paths,
         judge_dump=True,
@@ -149,7 +151,9 @@ def _record_agreement(context: TopicContext, end: LogEnd, paths: tuple[str, ...]
         return replace(request, is_whole_dump=True)
 
     options = AppendOptions(token=SyncToken(f"sync-{uuid.uuid4().hex}"), as_of=end, dump=paths)
-    return append.append_prepared(context, [], FileOptions(), options, rewrite=mark_whole).version
+    return append.append_prepared(
+        context, [], FileOptions(), options, checks=STATED_ROW_CHECKS, rewrite=mark_whole
+    ).version
 
 
 def sync_rows(
@@ -186,7 +190,15 @@ def sync_rows(
 
     with contextlib.suppress(_NoDifferences):
         result = append.append_records(
-            context, rows, FileOptions(), mapping, token=token, epoch=epoch, rewrite=rewrite, dump=()
+            context,
+            rows,
+            FileOptions(),
+            mapping,
+            token=token,
+            epoch=epoch,
+            checks=STATED_ROW_CHECKS,
+            rewrite=rewrite,
+            dump=(),
         )
         return result, None if result.repeated else comparer.difference
     return None, comparer.difference
@@ -222,7 +234,7 @@ class _DumpComparer:
 
     def __call__(self, log: TopicLog, dump: Request, end: LogEnd, now: int) -> Request:
         with tables.translate_errors(log.name), tables.translate_input_errors():
-            dump = append.carry_columns(self.context, log, dump, end, now)
+            dump = carry_columns(self.context, log, dump, end, now)
             current = append.read_current_rows(self.context, log, end)
             if self.narrow is not None:
                 dump, current = self.narrow(dump, current)
