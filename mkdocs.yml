@@ -55,6 +55,7 @@ nav:
       - guides/monitoring.md
       - guides/repair.md
       - guides/backup.md
+      - guides/upgrade.md
       - guides/troubleshooting.md
   - Deploy:
       - guides/platforms.md
@@ -70,6 +71,9 @@ nav:
       - reference/configuration.md
       - reference/lakelog-toml.md
       - reference/sources.md
+      - reference/folders.md
+      - reference/runs.md
+      - reference/reverts.md
       - reference/records.md
       - reference/errors.md
       - reference/limits.md
@@ -77,5 +81,6 @@ nav:
   - Project:
       - performance.md
       - architecture.md
+      - shortcuts.md
       - contributing.md
       - changelog.md
