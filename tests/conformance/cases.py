@@ -169,5 +169,12 @@ def select_covering_cases(
         others = [other for other in chosen if other is not case]
         if wanted <= collect_rules(others):  # later choices made this case redundant
             chosen = others
+    return add_free_cases(chosen, cases, cost)
+
+
+def add_free_cases(
+    chosen: Sequence[Case], cases: Sequence[Case], cost: Callable[[Sequence[Case]], float]
+) -> list[Case]:
+    """Return the chosen cases, and those of ``cases`` that add no cost to them."""
     before = cost(chosen)
     return [*chosen, *[case for case in cases if case not in chosen and cost([*chosen, case]) == before]]

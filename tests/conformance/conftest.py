@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.conformance import support
-from tests.conformance.cases import CASES_DIRECTORY, Case, load_cases, select_covering_cases
+from tests.conformance.cases import CASES_DIRECTORY, Case, add_free_cases, load_cases, select_covering_cases
 from tests.conformance.runner import run
 from tests.conformance.script import build_script, estimate_cost
 
@@ -28,8 +28,8 @@ class Suites:
 
     def __init__(self, folder: str | None) -> None:
         self.all = load_cases(Path(folder) if folder else CASES_DIRECTORY)
-        light = [case for case in self.all if not {step["do"] for step in case.steps} & support.SLOW_STEPS]
-        self.quick = self.all if folder else select_covering_cases(light, estimate_cost)
+        named = [case for case in self.all if any(case.id in ids for ids in support.DEFAULT_CASES.values())]
+        self.quick = self.all if folder else add_free_cases(named, self.all, estimate_cost)
         others = [case for case in self.all if case not in self.quick]
         self.long = select_covering_cases(others, estimate_cost, beside=self.quick)
         self.rest = [case for case in others if case not in self.long]

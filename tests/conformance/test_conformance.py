@@ -21,7 +21,7 @@ def _assert_passes(case: Case, failures: Failures) -> None:
 
 @pytest.mark.java
 def test_case(case: Case, failures: Failures) -> None:
-    """Cover every rule that needs no slow step or, with ``--cases``, every case in that directory."""
+    """Cover each KIP and the cleaner or, with ``--cases``, every case in that directory."""
     _assert_passes(case, failures)
 
 
@@ -33,7 +33,7 @@ def test_slow_case(case: Case, failures: Failures) -> None:
 
 @pytest.mark.soak
 def test_remaining_case(case: Case, failures: Failures) -> None:
-    """Run all other cases. Without ``--dist loadfile``, several workers would repeat those that share a topic."""
+    """Run all other cases. Without ``--dist loadgroup``, several workers would repeat those that share a topic."""
     _assert_passes(case, failures)
 
 
@@ -44,8 +44,12 @@ def choice(request: pytest.FixtureRequest) -> Suites:
     return Suites(None) if chosen.complete else chosen
 
 
+def test_default_suite_has_each_kip_and_the_main_operations(choice: Suites) -> None:
+    assert {name for names in support.DEFAULT_CASES.values() for name in names} <= {case.id for case in choice.quick}
+    assert {"append", "clean", "snapshot", "restore"} <= {step["do"] for case in choice.quick for step in case.steps}
+
+
 def test_suites_cover_every_rule(choice: Suites) -> None:
-    assert collect_rules(choice.quick) == collect_rules(choice.all) - support.LONG_SUITE_RULES
     assert collect_rules([*choice.quick, *choice.long]) == collect_rules(choice.all)
 
 

@@ -71,7 +71,6 @@ def _assert_rejected(lake: Lake, examples: int, *, derandomize: bool) -> None:
     assert topic.append([{**GOOD, "partition": 1}]).offsets == {1: (1, 2)}, "rejected records do not use up offsets"
 
 
-@pytest.mark.long
 def test_rejected_batch_changes_no_table(lake: Lake) -> None:
     """A producer can fix the record and resend the batch without checking what was written."""
     _assert_rejected(lake, 6, derandomize=True)
@@ -142,7 +141,6 @@ def _merge_in_steps(topic: Any, model: Model, commits: list[dict[int, int]], cut
         at = merged.to_offsets
 
 
-@pytest.mark.long
 def test_batches_are_atomic_and_consumers_miss_nothing(lake: Lake) -> None:
 
     @limit_examples(1)
