@@ -38,6 +38,11 @@ class SourceFlags(Flags):
     """The options that say how to read a source, besides its `SourceInputs`. ``folder`` has the `FOLDER_OPTIONS`."""
 
     folder: Mapping[str, Any]
+    transform: str | None = flag(
+        None,
+        "Pass the rows through this PySpark function. Its module is beside lakelog.toml, or installed.",
+        metavar="MODULE:FUNCTION",
+    )
     types: str | None = flag(
         None, "Types to use in place of inferred ones: 'zip STRING, price DECIMAL(18,4)'.", metavar="DDL"
     )
@@ -75,7 +80,7 @@ def parse_source_options(flags: SourceFlags, inputs: Inputs, *assignments: str, 
 
     assigned = parse_settings([*(flags.source_option or ()), *assignments], "--source-option")
     folder = {name: value for name, value in flags.folder.items() if name in keywords.SOURCE_KEYWORDS}
-    given = {**folder, **own, **keywords.parse_source_assignments(assigned)}
+    given = {**folder, "transform": flags.transform, **own, **keywords.parse_source_assignments(assigned)}
     return {**keywords.parse_source_keywords(given), **to_toml_types(inputs)}
 
 

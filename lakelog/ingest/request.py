@@ -54,7 +54,7 @@ class Request:
             DataFrames over those, and cached DataFrames.
         held: The rows are in this process's memory and cannot change.
         lines: All lines of the files (``src``, ``block``), from which an error computes line numbers.
-        numbered: ``line`` is already the line number in the file.
+        numbered: ``line`` is already the line number in the file, or 0 for a row that a transform has returned.
         offsets: ``line`` is the record's offset in its source log, and ``src`` names the partition there.
         combines_partitions: The records may come from several partitions of that log, and do not keep them.
         mirrored: Set if the records keep their source offsets.
@@ -73,6 +73,7 @@ class Request:
         find_unused_columns: Returns those of some value columns that an input may lack without a hazard.
         is_whole_dump: The rows are all the differences between a dump and the whole table.
         is_unordered: The order of the rows within each ``src`` means nothing, as in a version of a table.
+        dropped_rows: How many rows fewer a transform has returned than it was given.
     """
 
     rows: DataFrame
@@ -98,6 +99,7 @@ class Request:
     find_unused_columns: Callable[[list[str]], list[str]] = lambda names: []
     is_whole_dump: bool = False
     is_unordered: bool = False
+    dropped_rows: int = 0
 
 
 def list_warning_columns(rows: DataFrame) -> list[str]:

@@ -24,6 +24,7 @@ from lakelog.ingest.staging import screening
 from lakelog.ingest.staging.invalid_records import format_location
 from lakelog.ingest.staging.screening import Screening
 from lakelog.ingest.staging.spark import Batch
+from lakelog.ingest.transforms.applying import TransformedInput
 from lakelog.log import tokens
 from lakelog.log.append import Stage, fence_batch
 from lakelog.metadata import extent, verdicts
@@ -116,7 +117,7 @@ class AppendGate:
         if self.requeue:
             self._skip(input_values.list_rules_on_written_times(self.suite, self.log.types))
             return source
-        self._hides_input = masking.hides_input(self.log, mapping)
+        self._hides_input = isinstance(source, TransformedInput) or masking.hides_input(self.log, mapping)
         written = self.suite if self._input is None else self._input.suite
         self._input = input_values.tap_input(self.log, written, source, mapping)
         return self._input.source

@@ -1,4 +1,4 @@
-"""Keep out of the quarantine what a source's ``select`` drops or transforms, such as a column that it hashes.
+"""Keep out of the quarantine what a source's ``select`` or transform drops or changes, such as a hashed column.
 
 The ``raw`` of an invalid record is normally its input. Under ``quarantine.raw=mapped``, it is the record's place in the
 source, with the values that the mapping could produce.
@@ -59,8 +59,10 @@ def mask_input(log: TopicLog, rows: DataFrame, request: Request, screened: Scree
 
 def _select_place(request: Request, screened: Screening) -> Column:
     """Select a record's ``offset``, ``line`` or ``row`` in its source, as an error would name it."""
-    if request.offsets or request.numbered:
-        return F.col("line").alias("offset" if request.offsets else "line")
+    if request.offsets:
+        return F.col("line").alias("offset")
+    if request.numbered:
+        return F.expr("nullif(line, 0) AS line")
     lines = {} if request.lines is None else read_line_numbers(request.lines)
     first_of_file: dict[str, int] = {}
     shifts = {}

@@ -41,6 +41,7 @@ from lakelog.model.retry import Attempts
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.transform import UNTRANSFORMED
 from lakelog.quality import quarantine, requeue_conflicts
 from lakelog.quality.conditions import summarize_spark_error
 from lakelog.quality.selection import RECORD, Fix, build_sort_order
@@ -105,6 +106,7 @@ class Correction:
                 not completely replace an unparseable record.
             InvalidRecords: Some replacements are invalid.
         """
+        _require_transformed(log, rows)
         rows = rows.withColumn("old_partition", F.col("partition"))
         if self.corrected is None:
             self._require_readable(log, rows)
@@ -180,6 +182,19 @@ class Correction:
             routed=partial["routed"] & F.lit("_partition" not in assigned),
         )
         return rows.withColumn("headers", headers)
+
+
+def _require_transformed(log: TopicLog, rows: DataFrame) -> None:
+    """Reject the records that never reached their source's transform, because a requeue would skip it."""
+    if count := rows.filter(derived.read_header(UNTRANSFORMED).isNotNull()).count():
+        raise InvalidRequest(
+            f"{log.name}: {count} of the selected records could not be parsed, and so never reached their source's"
+            " transform, which a requeue would skip.",
+            effect=NOTHING_WRITTEN,
+            fix="Send the corrected rows through the source, in a new file or message, and drop these records. Select"
+            " the others by rule or key.",
+            name=INVALID,
+        )
 
 
 def _list_value_fields(log: TopicLog) -> list[str]:

@@ -22,6 +22,7 @@ from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping, find_references
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
 from lakelog.model.text import get_hinted_topic
 from lakelog.model.topic_defaults import MAX_LAG, choose_for_init, choose_limits
+from lakelog.model.transform import INPUT_TYPES
 from lakelog.model.widening import build_struct
 from lakelog.publishing.target import SETTING, is_enabled
 from lakelog.setup import sample_checks
@@ -325,11 +326,11 @@ def is_same_topic(
 
 
 def _list_sources(section: Mapping[str, Any], given_formats: Collection[str]) -> list[Any]:
-    """List a section's sources without their `ADJUSTABLE` options and the formats that were detected."""
+    """List a section's sources without their `ADJUSTABLE` options and the formats and types that were detected."""
     sources = []
     for source in section.get("sources", ()):
         if isinstance(source, Mapping):
-            source = {"select": "*", **source, **dict.fromkeys(ADJUSTABLE)}
+            source = {"select": "*", **source, **dict.fromkeys((*ADJUSTABLE, INPUT_TYPES))}
             if isinstance(source.get("decode"), Mapping):
                 source["decode"] = {name: source["decode"].get(name) for name in given_formats}
         sources.append(source)

@@ -19,6 +19,7 @@ from lakelog.model.names import check_topic_name, quote_identifier
 from lakelog.model.ordering import add_order_by
 from lakelog.model.records import format_ddl
 from lakelog.model.text import hints_for_config
+from lakelog.model.transform import INPUT_TYPES, TRANSFORM, Transform
 from lakelog.model.warning import warn
 from lakelog.setup.init import ADJUSTABLE, NONE, Choices, split_names
 from lakelog.setup.kept_options import CHOICES, keep_options, warn_of_dropped
@@ -168,6 +169,9 @@ def _format_settled(request: SetupRequest, source: Mapping[str, Any]) -> str:
     if "removed_rows" in source:
         # A later call that leaves this choice out must not turn trimming into deletes.
         added["removed_rows"] = source["removed_rows"]
+    if INPUT_TYPES in source:
+        # As pairs, because the order of the columns matters.
+        added[INPUT_TYPES] = list(source[INPUT_TYPES].items())
     if "decode" in source:
         given = request.source_table.get("decode", {})
         added["decode"] = {name: value for name, value in source["decode"].items() if name not in given}
@@ -177,7 +181,7 @@ def _format_settled(request: SetupRequest, source: Mapping[str, Any]) -> str:
 def _select_options(source: Mapping[str, Any]) -> dict[str, Any]:
     """Return the settings of a source that `Lake.init` has keywords for, except those that may hold secrets."""
     return {
-        name: value
+        name: str(Transform(value)) if name == TRANSFORM else value
         for name, value in source.items()
         if name in KEYWORDS
         and name not in ("decode", "options")
@@ -207,8 +211,21 @@ def _warn_of_changed_options(context: TopicContext, source: Mapping[str, Any]) -
 
 def _recall_source(context: TopicContext, request: SetupRequest) -> dict[str, Any] | None:
     """Complete a source with what an earlier call settled, or return None if there was no such call."""
-    settled = json.loads(context.properties.get(SETTLED, "{}")).get(request.source.KIND)
-    return None if settled is None else request.override(settled)
+    stored = json.loads(context.properties.get(SETTLED, "{}"))
+    settled = stored.get(request.source.KIND)
+    if settled is None:
+        return None
+    earlier = stored.get(LAST_OPTIONS, {}).get(TRANSFORM)
+    if earlier and request.source.transform is None:
+        raise InvalidRequest(
+            f"{context.name} was set up with the transform {earlier}, which this call leaves out.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Pass {TRANSFORM}= in every call, because code is never loaded from the lake. To start again without"
+            " it, pass replace=True once.",
+        )
+    if INPUT_TYPES in settled:
+        settled[INPUT_TYPES] = dict(settled[INPUT_TYPES])
+    return request.override(settled)
 
 
 def _sample_source(context: TopicContext, request: SetupRequest) -> dict[str, Any]:

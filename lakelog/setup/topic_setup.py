@@ -16,11 +16,13 @@ from lakelog.model.mapping import find_references
 from lakelog.model.names import TableRef
 from lakelog.model.records import format_ddl
 from lakelog.model.toml_tables import flatten_table
+from lakelog.model.transform import INPUT_TYPES
 from lakelog.setup import init
 from lakelog.setup.init import NONE, Choices
 from lakelog.setup.map_columns import propose_maps
 from lakelog.setup.mapped_sample import map_sample
 from lakelog.setup.sample_checks import describe_empty_keys
+from lakelog.setup.transformed_sample import transform_sample
 from lakelog.setup.value_formats import select_formats, settle_formats
 from lakelog.sources.configured import parse_source
 from lakelog.sources.files.dumps import ADVICE
@@ -80,6 +82,8 @@ class SetupRequest:
         source = {**settled, **self.source_table}
         if isinstance(settled.get("decode"), Mapping):
             source["decode"] = {**settled["decode"], **source["decode"]}
+        if INPUT_TYPES in settled and isinstance(source[INPUT_TYPES], Mapping):
+            source[INPUT_TYPES] = {**settled[INPUT_TYPES], **source[INPUT_TYPES]}
         if not source.get("decode"):
             source.pop("decode", None)
         if self.choices.sync is not None:
@@ -144,6 +148,9 @@ def derive_section(
     sampler = open_sampler(request)
     with dialog.show_progress(f"reading {source}") if sampler.NEEDS_SPARK else nullcontext():
         sample = sampler.read(keys, _list_named_columns(request))
+    if source.transform is not None:
+        sample, added = transform_sample(sampler, sample, source.transform)
+        request = replace(request, source_table={**request.source_table, **added})
 
     def shape(sample: Sample | DerivedTopic) -> Sample | DerivedTopic:
         mapped = map_sample(start_spark, sample, source.mapping)
@@ -217,6 +224,8 @@ def adjust_section(existing: Mapping[str, Any], derived: Mapping[str, Any], requ
         if name == init.PARTS_BY_DATE and name not in source
     }
     given = {name: value for name, value in request.source_table.items() if name in init.ADJUSTABLE}
+    if INPUT_TYPES in request.source_table:
+        given[INPUT_TYPES] = request.override(source)[INPUT_TYPES]
     section = {**existing, "sources": [{**source, **proposed, **given}]}
     if request.settings:
         section["settings"] = {**dict(flatten_table(existing.get("settings", {}))), **request.settings}

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import FencedEpoch, InvalidRequest, LakelogError, Refused
 from lakelog.metadata.pause import TOPIC_PAUSED, obey_pause, stop_if_paused
 from lakelog.model.results import Appended, Taken
+from lakelog.model.transform import Deliveries
 from lakelog.model.warning import log_warning
 from lakelog.sources.protocol import ProgressCallback, Source, ignore_progress
 from lakelog.storage import own_session
@@ -84,7 +85,9 @@ def try_append(
     from lakelog.sources.native_files import append_parquet
 
     result = None
-    if token is not None and not sync and not any(value for name, value in options.items() if name != "file_order"):
+    if isinstance(records, Deliveries):
+        topic._require_session("append with a transform")
+    elif token is not None and not sync and not any(value for name, value in options.items() if name != "file_order"):
         result = append_parquet(topic, records, token, epoch)
     try:
         if sync:

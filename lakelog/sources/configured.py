@@ -9,6 +9,7 @@ from typing import Any
 from lakelog.errors import InvalidConfig
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping
 from lakelog.model.toml_tables import NonEmpty, SettingType, validate_table
+from lakelog.model.transform import TRANSFORM_SETTINGS, Transform
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.sources.kafka.source import KafkaSource
@@ -86,8 +87,10 @@ def parse_source(settings: Any, where: str, folder: Any) -> Source:
             raise InvalidConfig(f"{where}.{name} does not apply to a {kind.KIND} source.", setting=f"{where}.{name}")
     validate_table(settings, types, where)
     mapping = RowMapping.of(*(settings.get(name) for name in MAPPING_OPTIONS), prefix=f"{where}.")
-    own = {name: value for name, value in settings.items() if name not in MAPPING_OPTIONS}
-    return kind.parse(own, where, folder).with_mapping(mapping)
+    own = {name: value for name, value in settings.items() if name not in (*MAPPING_OPTIONS, *TRANSFORM_SETTINGS)}
+    source = kind.parse(own, where, folder).with_mapping(mapping)
+    transform = Transform.parse(settings, where, folder)
+    return source if transform is None else replace(source, transform=transform)
 
 
 def _choose_kind(settings: Mapping[str, Any], where: str) -> type[Source]:

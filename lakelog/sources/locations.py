@@ -57,6 +57,6 @@ def correct_kind(source_table: Mapping[str, Any], error: InvalidRequest) -> dict
     """
     options = dict(source_table)
     location = options.pop(DirectorySource.KIND, None)
-    if location and error.details.get("is_delta_table") and options.keys() <= COMMON_SETTINGS.keys():
+    if location and error.details.get("is_delta_table") and options.keys() <= {*COMMON_SETTINGS, *TableSource.SETTINGS}:
         return {TableSource.KIND: location, **options}
     return None

@@ -13,11 +13,12 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import Field, asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, LakelogError
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.toml_tables import SettingType
+from lakelog.model.transform import TRANSFORM, Deliveries, Transform
 from lakelog.sources.remainder import Remainder
 
 if TYPE_CHECKING:
@@ -65,6 +66,7 @@ class Source(ABC):
         DIGESTS_ITS_READ: After `append`, `read_digest` describes what that read. A table may change and change back.
         name: The source's name in the ledger, if the user chose one.
         mapping: How its rows become records.
+        transform: The function through which its rows pass before the mapping.
     """
 
     # Tells type checkers that every source is a dataclass.
@@ -75,6 +77,7 @@ class Source(ABC):
     DIGESTS_ITS_READ: ClassVar[bool] = False
     name: str | None
     mapping: RowMapping
+    transform: Transform | None = None
 
     @classmethod
     @abstractmethod
@@ -112,7 +115,9 @@ class Source(ABC):
 
     def describe_settings(self) -> dict[str, Any]:
         """Return what determines the source's behavior, for the digest of a run's configuration."""
-        return asdict(self)
+        if self.transform is not None:
+            return replace(self, transform=None).describe_settings() | self.transform.describe_settings()
+        return {name: value for name, value in asdict(self).items() if name != TRANSFORM}
 
     def override(self, options: Mapping[str, Any]) -> Source:
         """Return the source with some of its `SETTINGS` replaced by the options of a command."""
@@ -121,6 +126,28 @@ class Source(ABC):
     def with_mapping(self, mapping: RowMapping) -> Source:
         """Return the source with the mapping options that ``mapping`` sets."""
         return replace(self, mapping=replace(self.mapping, **mapping.arguments()))
+
+    def deliver(self, records: Any, **details: Any) -> Any:
+        """Return input as an append takes it: unchanged, or as `Deliveries` with these details for the transform."""
+        return records if self.transform is None else Deliveries(records, self.transform, **details)
+
+    def _reject_with_transform(self, conflicts: Mapping[str, object]) -> None:
+        """Raise `InvalidConfig` if the source has a transform, and a setting under which that could lose changes.
+
+        ``conflicts`` says whether each such setting of this kind of source applies, by its description.
+        """
+        mapping = self.mapping
+        common = {
+            "partial or ignore_nulls, because its result cannot tell an absent column from a NULL": mapping.partial,
+            "preset, because it could lose the deletes and the order of the changes": mapping.preset,
+        }
+        found = [text for text, applies in {**common, **conflicts}.items() if applies]
+        if found and self.transform is not None:
+            raise InvalidConfig(
+                f"{self}: a {TRANSFORM} cannot be combined with {found[0]}.",
+                fix="Remove one of them. Expressions in select have no such limit.",
+                setting=TRANSFORM,
+            )
 
     def create_sampler(self, topic: str, start_spark: Callable[[], SparkSession]) -> Sampler[Any]:
         """Return what reads the source's sample and stated schema for the setup of a topic."""

@@ -2,26 +2,30 @@
 
 from __future__ import annotations
 
+import json
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
-from lakelog.ingest.columns import fold_name
+from lakelog.ingest.columns import clean_name, fold_name
 from lakelog.ingest.inputs.guessing import guess_text_type, guess_type, has_whole_floats, to_columns
 from lakelog.ingest.inputs.inference import clean_names
 from lakelog.ingest.inputs.json_lines import JsonLines
 from lakelog.ingest.inputs.tabular import TabularInput, flatten_type
 from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.ingest.options import ValueFormats
-from lakelog.model.names import TableRef
+from lakelog.ingest.request import RecordSource
+from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.widening import build_struct
 
 if TYPE_CHECKING:
-    from pyspark.sql import SparkSession
+    from pyspark.sql import DataFrame, SparkSession
     from pyspark.sql.types import StructType
 
 SourceT = TypeVar("SourceT")
+# No proposal reads values of these types, which can be large.
+UNSAMPLED_TYPES = ("array", "binary", "map", "variant", "void")
 
 
 @dataclass(frozen=True)
@@ -39,6 +43,7 @@ class Sample:
         delimiters: The delimiters of the CSV files.
         infer_schema: Infers the schema under other date and number formats. None if the source takes no formats.
         open_formats: For each column whose format is not settled, the options to choose from.
+        written_names: The names of columns as the source writes them, which may have spaces.
     """
 
     schema: StructType
@@ -53,6 +58,7 @@ class Sample:
     delimiters: Collection[str] = ()
     infer_schema: Callable[[ValueFormats], StructType] | None = None
     open_formats: Mapping[str, str] = field(default_factory=dict)
+    written_names: Sequence[str] = ()
 
 
 @dataclass(frozen=True)
@@ -145,6 +151,10 @@ class Sampler(ABC, Generic[SourceT]):
             InvalidRequest: The source is empty or unreadable.
         """
 
+    def open_inputs(self, sample: Sample) -> Mapping[str, TabularInput | RecordSource]:
+        """Open each sampled layout, so that a transform can be tried on it."""
+        return {name: open_input() for name, open_input in sample.inputs.items()}
+
     def find_dumps(self, sample: Sample, keys: Sequence[str]) -> str | None:
         """Say why each input looks like the whole table, or return None."""
         return None
@@ -167,6 +177,16 @@ class Sampler(ABC, Generic[SourceT]):
             InvalidRequest: The first run would fail on the sample.
         """
         return ()
+
+
+def collect_rows(rows: DataFrame, limit: int) -> list[dict[str, Any]]:
+    """Collect the first rows of a DataFrame for a `Sample`."""
+    sampled = ", ".join(
+        f"{quote_identifier(column.name)} AS {quote_identifier(clean_name(column.name))}"
+        for column in rows.schema
+        if column.dataType.typeName() not in UNSAMPLED_TYPES
+    )
+    return [json.loads(text) for (text,) in rows.selectExpr(f"to_json(struct({sampled}))").limit(limit).collect()]
 
 
 def guess_columns(

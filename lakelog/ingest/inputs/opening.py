@@ -58,6 +58,7 @@ from lakelog.model.options import select_fields
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
+from lakelog.model.transform import Deliveries
 from lakelog.storage import frames, offered_session, spark_files, tables
 from lakelog.storage.input_access import is_file, open_file
 from lakelog.storage.location import resolve_local_path
@@ -113,6 +114,8 @@ def parse_request(spark: SparkSession, source: Any, options: FileOptions | None,
 
 def list_paths(source: Any) -> list[str]:
     """Return the paths that a source consists of, or an empty list if it is anything else."""
+    if isinstance(source, Deliveries):
+        return list_paths(source.records)
     items = source if isinstance(source, (list, tuple)) else [source]
     return [os.fspath(item) for item in items] if all(isinstance(item, (str, os.PathLike)) for item in items) else []
 

@@ -40,16 +40,20 @@ def is_repeatable(frame: DataFrame) -> bool:
     That is true only for deterministic projections and filters over a fixed list of Parquet files or over local rows.
     It is false for tables (whose latest version may change), shuffles, samples and user code.
     """
+    return is_plan_repeatable(explain_frame(frame))
+
+
+def explain_frame(frame: DataFrame) -> str:
+    """Return the output of ``EXPLAIN EXTENDED`` for a DataFrame, with complete lists of columns."""
     spark = frame.sparkSession
     view = f"lakelog_{uuid.uuid4().hex}"
     frame.createOrReplaceTempView(view)
     try:
         # Planning makes Delta list the files of the tables that the DataFrame reads.
         with override_conf(spark, ALL_FIELDS), run_foreign_query(spark):
-            text = str(spark.sql(f"EXPLAIN EXTENDED SELECT * FROM {quote_identifier(view)}").collect()[0][0])  # noqa: S608
+            return str(spark.sql(f"EXPLAIN EXTENDED SELECT * FROM {quote_identifier(view)}").collect()[0][0])  # noqa: S608
     finally:
         spark.catalog.dropTempView(view)
-    return is_plan_repeatable(text)
 
 
 def is_plan_repeatable(text: str) -> bool:

@@ -67,7 +67,7 @@ def list_problems(
             entry["file"] = format_file_path(row["src"])
             before, min_line = lines.get((entry["file"], row["block"]), (0, 0))
             if request.numbered:
-                entry["line"] = row["line"]
+                entry |= {"line": row["line"]} if row["line"] else {}
             elif lines:
                 entry["line"] = before + row["line"] - min_line + 1
             else:

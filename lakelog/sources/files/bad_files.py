@@ -46,7 +46,8 @@ def hash_settings(topic: Topic, source: DirectorySettings) -> str:
     """Hash the settings of a source and its topic. A change to any of them may let a file load."""
     stored = sorted(topic._context.settings.items()), has_quarantine(topic)
     types = [topic.key.simpleString(), topic.value.simpleString()]
-    settings = (sorted(source.files.items()), source.mapping.arguments(), types, stored)
+    transform = {} if source.transform is None else source.transform.describe_settings()
+    settings = (sorted(source.files.items()), source.mapping.arguments() | transform, types, stored)
     return hashlib.sha256(repr(settings).encode()).hexdigest()[:16]
 
 
@@ -99,6 +100,9 @@ def _is_broken(topic: Topic, source: DirectorySettings, file: File, contents: Co
     except InvalidRequest:
         return True
     referenced = [path[0] for path in find_references(*source.mapping.expressions)]
+    if source.transform is not None:
+        # Without stored types, nothing says which columns the function reads.
+        referenced += found.names if found.form == "parquet" else source.transform.input_types or found.names
     expected = set(map(fold_name, [*flatten_types(topic.types), *referenced, "key"]))
     is_damaged = get_codec(file.name) is not None and contents.hash_unpacked(file) is None
     return is_damaged or expected.isdisjoint(map(fold_name, found.names))
@@ -114,7 +118,9 @@ def explain_stop(
         edit_message(error, lambda text: drop_subject(text, topic))
         extend_message(error, before=f"{topic}: {source.directory}/{delivery.name}:")
     if isinstance(error, InvalidRecords) and error.problems and error.problems[0].get("kind") == MISMATCH:
-        extend_message(error, after=_advise_type_change(topic))
+        # A value that does not fit the input types of a transform has a line, and its own advice.
+        if source.transform is None or "line" not in error.problems[0]:
+            extend_message(error, after=_advise_type_change(topic))
     stop = f"The source stops here, with {format_count(waiting, 'new file')}, until that file is corrected."
     exclude = advice.list_exclude(delivery.name)
     # A database's exclude names tables.

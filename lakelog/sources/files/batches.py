@@ -82,7 +82,8 @@ def group_loads(
         yield from ([load] for load in loads)
         return
     options = replace(FileOptions.of(**source.files), mapping=source.mapping, decode=source.decode)
-    settings = build_csv_settings(options, flatten_types(topic.types), list_names("key", topic.types.key))
+    columns = flatten_types(topic.types) if source.transform is None else source.transform.input_types
+    settings = build_csv_settings(options, columns, list_names("key", topic.types.key))
     limit = BatchLimit(topic.log.spark)
     batch: list[Load] = []
     files: list[File] = []

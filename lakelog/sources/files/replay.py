@@ -70,7 +70,7 @@ class DirectoryReplay(Replay):
         wanted = loads if self.has_events else loads[-1:]
         for group in batches.group_loads(self._topic, source, wanted, self._listing.contents):
             paths = [FileInDirectory(file.path, source.directory) for load in group for file in load.delivery.files]
-            yield Part(paths, options, functools.partial(_locate, places))
+            yield Part(source.deliver(paths, is_dump=not self.has_events), options, functools.partial(_locate, places))
 
     def skip_to(self, position: Position) -> None:
         """Record the files as loaded without records, so that their copies and rewrites are recognized too."""

@@ -16,6 +16,7 @@ from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.model.hints import spell_source_option
 from lakelog.model.mapping import RowMapping
 from lakelog.model.toml_tables import SettingType
+from lakelog.model.transform import TRANSFORM_SETTINGS, Transform
 from lakelog.sources.files.listing import File, list_files
 from lakelog.sources.files.name_order import AUTO, FILE_ORDERS, NameOrder, strip_codec
 from lakelog.sources.files.options import FOLDER_OPTIONS, FolderOptions
@@ -41,6 +42,7 @@ class DirectorySettings(FolderOptions, Source):
     SETTINGS: ClassVar[Mapping[str, SettingType]] = {
         **{name: option.setting_type for name, option in (FOLDER_OPTIONS | FILE_OPTIONS).items()},
         "decode": (str, dict),
+        **TRANSFORM_SETTINGS,
     }
 
     directory: str
@@ -49,8 +51,10 @@ class DirectorySettings(FolderOptions, Source):
     decode: str | Mapping[str, str] | None = None
     mapping: RowMapping = RowMapping()
     declared: tuple[str, ...] = field(default=(), compare=False)
+    transform: Transform | None = None
 
     def __post_init__(self) -> None:
+        self._reject_with_transform({"decode, because it could lose the deletes of the messages": self.decode})
         if self.file_order not in (None, *FILE_ORDERS):
             raise InvalidConfig(
                 f"{self.directory}: there is no file_order {self.file_order!r}.",

@@ -308,7 +308,7 @@ def _append_step(
         with kafka.translate_errors(position.connection):
             frame = kafka.read_messages(topic.spark, position.connection, span)
             records = KafkaRecords(frame, position.decoding, mirrored=mirrored, single_partition=len(span) == 1)
-            result = try_append(topic, records, token, position.epoch, **source.mapping.arguments())
+            result = try_append(topic, source.deliver(records), token, position.epoch, **source.mapping.arguments())
     except ExpectedOffsetMismatch:
         if mirrored is None:
             raise

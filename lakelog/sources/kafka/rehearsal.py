@@ -7,8 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.inputs.mapping import parse_known_columns, translate_mapping_errors
+from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.messages.decoding import SIDES, Decoding
 from lakelog.ingest.messages.kafka import KafkaRecords
+from lakelog.ingest.transforms.applying import open_records
 from lakelog.model.hints import configure_hint, name_option
 from lakelog.model.problems import split_problem
 from lakelog.model.records import Types
@@ -32,8 +34,11 @@ def rehearse(topic: str, source: KafkaSettings, messages: DataFrame, section: Ma
     # One task is enough for a sample, and needs only one Python worker.
     records = KafkaRecords(messages.coalesce(1), decoding, partial=source.mapping.partial)
     with translate_mapping_errors(source.mapping), tables.translate_input_errors():
+        opened = open_records(
+            messages.sparkSession, source.deliver(records), FileOptions(mapping=source.mapping), types
+        )
         # The topic lacks the fields that have only been null, and gets them with their first value.
-        rows = parse_known_columns(records, source.mapping, types).select("src", "line", "problem").collect()
+        rows = parse_known_columns(opened, source.mapping, types).select("src", "line", "problem").collect()
     invalid = [row for row in rows if row["problem"]]
     if not invalid:
         return []

@@ -26,14 +26,13 @@ def read_remaining_records(topic: Topic, source: KafkaSettings) -> DataFrame:
     """Decode the messages that a first load would read."""
     connection = reader.Connection.of(source)
     decoding = Decoding.of(source.decode, f"{source}: decode")
-    mapping = source.mapping
     ends = reader.fetch_end_offsets(topic.spark, connection)
     spans = {(source.topic, index): (reader.EARLIEST, end) for index, end in ends.items()}
-    with reader.translate_errors(connection), translate_mapping_errors(mapping):
+    with reader.translate_errors(connection), translate_mapping_errors(source.mapping):
         messages = reader.read_remaining(topic.spark, connection, spans)
         for index, offset in source.starting_offsets.items():
             messages = messages.filter((F.col("partition") != index) | (F.col("offset") >= offset))
-        return decode_messages(topic, messages, decoding, mapping)
+        return decode_messages(topic, messages, decoding, source)
 
 
 def select_expired_ranges(source: KafkaSettings, entries: Sequence[LedgerRow]) -> list[LedgerRow] | None:

@@ -59,7 +59,8 @@ class KafkaReplay(Replay):
         if spans := {(self._source.topic, index): span for index, span in self._list_spans(before).items()}:
             messages = reader.read_remaining(self._topic.spark, self._found.connection, spans)
             # Each message keeps its place, so the partitions need not be put in order.
-            yield Part(KafkaRecords(messages, self._found.decoding, single_partition=True), FileOptions(), _locate)
+            records = KafkaRecords(messages, self._found.decoding, single_partition=True)
+            yield Part(self._source.deliver(records), FileOptions(), _locate)
 
     def skip_to(self, position: Position) -> None:
         """Record a step that reads nothing."""

@@ -11,9 +11,11 @@ from typing import TYPE_CHECKING
 from lakelog.api.operations.appending.sync import sync_rows
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.inputs.mapping import parse_known_columns, translate_mapping_errors
+from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging import hazards
+from lakelog.ingest.transforms.applying import open_records
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.log.loads import Appends
 from lakelog.model.hints import command_hint, locate_source_option
@@ -24,6 +26,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.sources.kafka import reader as kafka_reader
 from lakelog.sources.kafka.compaction import Cleanup
+from lakelog.sources.protocol import Source
 from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
@@ -107,7 +110,7 @@ def _find_missing_rows(topic: Topic, source: KafkaSettings, connection: Connecti
     if spans:
         with kafka_reader.translate_errors(connection), translate_mapping_errors(source.mapping):
             messages = kafka_reader.read_remaining(topic.spark, connection, spans)
-            records = decode_messages(topic, messages, decoding, source.mapping)
+            records = decode_messages(topic, messages, decoding, source, only_keys=True)
         rows = rows.join(records.select("key"), "key", "left_anti")
     return frames.checkpoint_lazily(rows.select("partition", "offset"))
 
@@ -125,10 +128,18 @@ def _are_loaded_from(topic: Topic, source: KafkaSettings, rows: DataFrame) -> bo
     return rows.join(foreign.hint("broadcast"), is_inside, "left_semi").isEmpty()
 
 
-def decode_messages(topic: Topic, messages: DataFrame, decoding: Decoding, mapping: RowMapping) -> DataFrame:
-    """Decode and map messages as an append would, ignoring the columns that the topic lacks."""
+def decode_messages(
+    topic: Topic, messages: DataFrame, decoding: Decoding, source: Source, *, only_keys: bool = False
+) -> DataFrame:
+    """Decode and map messages as an append would, ignoring the columns that the topic lacks.
+
+    With ``only_keys``, messages bypass a transform if they can, so that a row which it drops today keeps its key.
+    """
+    mapping = source.mapping
+    records = source.deliver(KafkaRecords(messages, decoding, partial=mapping.partial), as_tombstones=only_keys)
     with tables.translate_errors(topic.name), tables.translate_input_errors():
-        return parse_known_columns(KafkaRecords(messages, decoding, partial=mapping.partial), mapping, topic.types)
+        opened = open_records(topic.spark, records, FileOptions(mapping=mapping), topic.types)
+        return parse_known_columns(opened, mapping, topic.types)
 
 
 def _delete_rows(topic: Topic, missing: DataFrame) -> Appended | None:

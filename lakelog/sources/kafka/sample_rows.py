@@ -220,6 +220,7 @@ class _Examination:
             stated=tuple(name for name, shape in stated.shape.items() if shape != VOID),
             comments={".".join(path): comment for path, comment in stated.comments.items()},
             has_gaps=True,
+            written_names=tuple(spellings.values()),
             decode=self._decode,
             precise=precise,
         )

@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
-from lakelog.ingest.messages.decoding import SIDES
+from lakelog.ingest.messages.decoding import SIDES, Decoding
 from lakelog.ingest.messages.framing import Framed, split_bytes
-from lakelog.ingest.messages.kafka import DerivedTopic
+from lakelog.ingest.messages.kafka import DerivedTopic, KafkaRecords
 from lakelog.ingest.messages.options import KEY_IDENTIFIES_ROW
 from lakelog.ingest.messages.values import NANOSECOND_OPTION
 from lakelog.model.hints import replace_hint, spell_option
@@ -77,6 +77,13 @@ class KafkaSampler(Sampler[KafkaSettings]):
         parts = [{(connection.topic, index): span for index, span in part.items()} for part in spans]
         return frames.union_all([kafka_reader.read_remaining(self.start_spark(), connection, part) for part in parts])
 
+    def open_inputs(self, sample: Sample) -> Mapping[str, KafkaRecords]:
+        """Read the sampled offsets again, with the options that `declare` is likely to choose."""
+        assert isinstance(sample, MessageSample)
+        likely = {KEY_IDENTIFIES_ROW: "true" if sample.key_columns else "false", NANOSECOND_OPTION: "truncate"}
+        messages = self._read_spans(Connection.of(self.source), sample.spans).coalesce(1)
+        return {str(self.source): KafkaRecords(messages, Decoding.of({**likely, **sample.decode}, "decode"))}
+
     def declare(self, sample: Sample | DerivedTopic, chosen: Chosen) -> Additions:
         """Declare how to decode the messages, whether their key is the row's key, and the partitions of a mirror."""
         assert isinstance(sample, (MessageSample, ChangeSample))
@@ -94,6 +101,8 @@ class KafkaSampler(Sampler[KafkaSettings]):
                 )
                 warnings += _offer_message_key(sample, chosen.keys)
             times = [column.name for column in sample.schema if "timestamp" in column.dataType.simpleString()]
+            if transform := self.source.transform:
+                times += [name for name, text in transform.input_types.items() if "timestamp" in text.lower()]
             precise = [name for name in sorted(sample.precise) if name in times or name not in sample.schema.names]
             if times and precise and NANOSECOND_OPTION not in decode:
                 decode[NANOSECOND_OPTION] = "truncate"

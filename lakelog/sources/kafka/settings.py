@@ -8,6 +8,7 @@ from typing import ClassVar
 
 from lakelog.model.mapping import RowMapping
 from lakelog.model.toml_tables import NonEmpty, SettingType
+from lakelog.model.transform import TRANSFORM_SETTINGS, Transform
 from lakelog.sources.protocol import Source
 
 
@@ -40,6 +41,7 @@ class KafkaSettings(Source):
         "max_offsets": int,
         "missing_keys": NonEmpty,
         "resync": bool,
+        **TRANSFORM_SETTINGS,
     }
     CONNECTORS: ClassVar[tuple[str, ...]] = ("kafka",)
 
@@ -54,6 +56,20 @@ class KafkaSettings(Source):
     mapping: RowMapping = RowMapping()
     missing_keys: str = "report"
     resync: bool = False
+    transform: Transform | None = None
+
+    def __post_init__(self) -> None:
+        if self.transform is None:
+            return
+        from lakelog.ingest.messages.decoding import Decoding
+
+        has_changes = Decoding(self.decode).value_format.has_changes
+        self._reject_with_transform(
+            {
+                "mirror, which needs exactly one record for each offset": self.mirror,
+                "a change format, because it could lose the deletes and positions of the events": has_changes,
+            }
+        )
 
     @property
     def identity(self) -> str:

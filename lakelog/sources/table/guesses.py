@@ -53,7 +53,8 @@ def needs_confirmation(source: TableSettings, properties: Mapping[str, str]) -> 
 def find_due_warning(source: TableSettings, properties: Mapping[str, str], warned: Collection[str]) -> str | None:
     """Return what the source has to warn of when it next happens, given what it has ``warned`` of."""
     origin = find_origin(source, properties)
-    if origin == CONFIRMED:
+    # A source with a transform has no other value to choose.
+    if origin == CONFIRMED or source.transform is not None:
         return None
     due = DELETED_KEYS
     if source.removed_rows == IGNORE:

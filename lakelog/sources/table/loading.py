@@ -121,7 +121,13 @@ class _Loader:
             result = try_record(self._topic, replace(token, paths=(), own_tokens=()), self._position.epoch)
         else:
             rows = name_versions(records.rows, source, records.versions, self._topic.rule.columns)
-            result = try_append(self._topic, rows, token, self._position.epoch, **source.mapping.arguments())
+            result = try_append(
+                self._topic,
+                self._reader.deliver(rows, records.versions),
+                token,
+                self._position.epoch,
+                **source.mapping.arguments(),
+            )
         if result is not None:
             self.consumed = records.versions[-1]
             self._warned = warned

@@ -117,6 +117,11 @@ def explain_removed_keys(topic: Topic, source: TableSettings, table: TableRef, d
         return []
     removed = f"{format_count(count, 'key')} that {source} no longer has"
     restart = f"start the trial again with {spell_option('replace')} and"
+    if source.transform is not None:
+        return [
+            f"{table} lacks {removed}, or that its transform now drops. With a transform, the topic keeps such keys. If"
+            " the old job deletes them, have the source mark its deletes for delete_when."
+        ]
     if keeps_keys:
         return [
             f"{table} lacks {removed}. The topic keeps such keys ({spell_source_option('removed_rows', IGNORE)})."

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import LakelogError, NotFound, Refused
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
@@ -88,6 +89,19 @@ class VersionReader:
             with _translate_expired_files(self.topic, self.source, records.versions[-1]):
                 yield records
 
+    def deliver(self, rows: DataFrame, versions: Sequence[int]) -> Any:
+        """Return the named rows of some versions as an append takes them."""
+        source = self.source
+        if source.transform is None or len(versions) > 1:
+            return source.deliver(rows, may_split=True)
+        (version,) = versions
+        keep_rows = None
+        if version in self.position.rewrites and (
+            source.reload_without_feed or is_overwrite(self.position.commits[version])
+        ):
+            keep_rows = functools.partial(drop_erased, self.topic._context, mapping=source.mapping)
+        return source.deliver(rows, name=source.name_version(version), keep_rows=keep_rows)
+
     def has_repeated_keys(self, version: int) -> bool:
         """Return whether a version has several rows for a key. An expired version counts as having none."""
         with contextlib.suppress(NotFound), change_feed.translate_missing_files(self.source.ref):
@@ -105,7 +119,8 @@ class VersionReader:
         return rows if newest == version else extend_columns(rows, self._read_pinned(newest))
 
     def _drop_erased(self, rows: DataFrame) -> DataFrame:
-        return drop_erased(self.topic._context, rows, self.source.mapping)
+        """Drop the erased keys, unless only a transform tells the keys. Then `deliver` drops them from its result."""
+        return rows if self.source.transform else drop_erased(self.topic._context, rows, self.source.mapping)
 
     def _read_rewrite(self, version: int) -> Records:
         source = self.source

@@ -7,13 +7,16 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import NotFound
 from lakelog.ingest.inputs.mapping import parse_known_columns
-from lakelog.ingest.inputs.opening import FileOptions, open_input
+from lakelog.ingest.inputs.opening import FileOptions
+from lakelog.ingest.inputs.tabular import SRC
+from lakelog.ingest.transforms.applying import open_records
 from lakelog.log.loads import Appends
 from lakelog.log.source_positions import (
     TableVersion,
 )
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.hints import locate_source_option
+from lakelog.model.spark_functions import F
 from lakelog.recovery.restore.removed_inputs import Directories
 from lakelog.sources.remainder import Remainder
 from lakelog.sources.table.added_files import list_added_files
@@ -56,7 +59,8 @@ def _can_repeat_from(topic: Topic, source: TableSettings, first: int) -> bool:
 
 def read_records(topic: Topic, source: TableSettings) -> DataFrame:
     """Return the table's rows as records."""
-    rows = open_input(topic.spark, tables.read(topic.spark, source.ref), FileOptions(), topic.types)
+    table = tables.read(topic.spark, source.ref).withColumn(SRC, F.lit(str(source)))
+    rows = open_records(topic.spark, source.deliver(table, name=str(source)), FileOptions(), topic.types)
     return parse_known_columns(rows, source.mapping, topic.types)
 
 

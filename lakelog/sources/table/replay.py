@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.ingest.inputs.opening import FileOptions
-from lakelog.ingest.inputs.tabular import EXTRA
+from lakelog.ingest.inputs.tabular import SRC
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.source_positions import (
     TableVersion,
@@ -71,8 +71,9 @@ class TableReplay(Replay):
         versions = [*(version for version in self._commits if version < last), last]
         rows = history.read_pinned(self._topic.spark, self._source.ref, last)
         rows = rows.withColumn(WRITTEN_MS, F.unix_millis(get_file_metadata(rows)["file_modification_time"]))
-        rows = rows.withColumn(f"{EXTRA}place", F.expr(self._build_place_sql(versions))).drop(WRITTEN_MS)
-        yield Part(rows, FileOptions(), lambda parsed: parsed.withColumn("source_partition", F.lit(ONLY_PARTITION)))
+        rows = rows.withColumn(SRC, F.expr(f"string({self._build_place_sql(versions)})")).drop(WRITTEN_MS)
+        located = {"source_partition": F.lit(ONLY_PARTITION), "place": F.col("src").cast("bigint")}
+        yield Part(self._source.deliver(rows), FileOptions(), lambda parsed: parsed.withColumns(located))
 
     def _build_place_sql(self, versions: list[int]) -> str:
         """Build a binary search for the first of these versions that was committed after a row's file was written."""

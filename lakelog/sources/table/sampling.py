@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -12,16 +11,17 @@ from lakelog.ingest.inputs.drift import parse_with_drift
 from lakelog.ingest.inputs.inference import clean_names
 from lakelog.ingest.inputs.mapping import apply_mapping, translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, open_input
-from lakelog.ingest.inputs.tabular import TabularInput
+from lakelog.ingest.inputs.tabular import SRC, TabularInput
 from lakelog.ingest.messages.kafka import DerivedTopic
+from lakelog.ingest.request import Request
 from lakelog.model.comments import walk_fields
 from lakelog.model.hints import locate_source_option, name_option, replace_hint, spell_option, spell_source_option
-from lakelog.model.names import quote_identifier
 from lakelog.model.records import Types, make_nullable
+from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
 from lakelog.model.widening import build_struct
 from lakelog.publishing.state import read_table_state
-from lakelog.sources.sample import Additions, Chosen, Sample, Sampler
+from lakelog.sources.sample import Additions, Chosen, Sample, Sampler, collect_rows
 from lakelog.sources.table.old_job import choose_for_adoption
 from lakelog.sources.table.removals import choose_removed_rows, spell_choice
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
@@ -32,8 +32,6 @@ if TYPE_CHECKING:
 
 # The types are stated, so the rows serve only to propose the key and the delete condition.
 SAMPLE_ROWS = 2000
-# No proposal reads values of these types, which can be large.
-UNSAMPLED_TYPES = ("array", "binary", "map", "variant", "void")
 
 
 class TableSampler(Sampler[TableSettings]):
@@ -47,12 +45,7 @@ class TableSampler(Sampler[TableSettings]):
         with tables.translate_errors(self.source.ref):
             table = self._read_table()
             stated = table.schema
-            sampled = ", ".join(
-                f"{quote_identifier(field.name)} AS {quote_identifier(clean_name(field.name))}"
-                for field in stated
-                if field.dataType.typeName() not in UNSAMPLED_TYPES
-            )
-            texts = table.selectExpr(f"to_json(struct({sampled}))").limit(SAMPLE_ROWS).collect()
+            rows = collect_rows(table, SAMPLE_ROWS)
         schema = clean_names(build_struct({field.name: make_nullable(field.dataType) for field in stated}))
         comments = {
             ".".join((clean_name(path[0]), *path[1:])): field.metadata["comment"]
@@ -61,15 +54,23 @@ class TableSampler(Sampler[TableSettings]):
         }
         return Sample(
             schema,
-            rows=[json.loads(text) for (text,) in texts],
+            rows=rows,
             inputs={str(self.source): lambda: self._open(Types(BinaryType(), schema))},
             stated=tuple(schema.names),
             comments=comments,
         )
 
+    def open_inputs(self, sample: Sample) -> Mapping[str, TabularInput]:
+        """Open the table as one delivery."""
+        rows = self._read_table().withColumn(SRC, F.lit(str(self.source)))
+        return {str(self.source): TabularInput(Request(rows), flat=True)}
+
     def declare(self, sample: Sample | DerivedTopic, chosen: Chosen) -> Additions:
         """Choose what the removal of a row means. Cost: a scan of the table's key columns."""
         given = self.source.removed_rows
+        if self.source.transform is not None and "removed_rows" not in chosen.source_table:
+            note = f"With a transform, removing rows from {self.source} deletes no key."
+            return Additions(source={"removed_rows": IGNORE}, notes=[note])
         if given == IGNORE:
             return Additions()
         choice = choose_removed_rows(self.start_spark(), self.source, has_repeated_keys=self._repeats(chosen.keys))
@@ -96,13 +97,14 @@ class TableSampler(Sampler[TableSettings]):
         """Check that the table's columns convert to the topic's types. Reads no row."""
         types = Types(*(frames.parse_type(self.start_spark(), section[side], what=side) for side in ("key", "value")))
         with tables.translate_input_errors():
-            opened = self._open(types)
+            assert isinstance(sample, Sample)
+            opened = self._open(types) if self.source.transform is None else sample.inputs[str(self.source)]()
             if self.source.mapping.transforms:
                 opened = apply_mapping(opened, self.source.mapping, types, raw=False, ignore_unknown=True)
             parse_with_drift(opened, types, "ignore", raw=False)
         mapping = self.source.mapping
         has_events = mapping.delete_when or mapping.preset or self.source.removed_rows == IGNORE
-        if isinstance(sample, Sample) and not sample.rows and not has_events:
+        if not sample.rows and not has_events:
             return [
                 f"{self.source} has no rows yet, so it does not show whether it holds events or how it marks deletes."
                 f" For events, {replace_hint()}, {name_option('delete_when')} and {spell_choice(IGNORE)}."

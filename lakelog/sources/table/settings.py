@@ -9,6 +9,7 @@ from typing import ClassVar
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import TableRef
 from lakelog.model.toml_tables import SettingType
+from lakelog.model.transform import TRANSFORM_SETTINGS, Transform
 from lakelog.sources.protocol import Source, list_identities, normalize_location
 
 # The values of ``removed_rows``.
@@ -34,6 +35,7 @@ class TableSettings(Source):
         "starting_version": int,
         "reload_without_feed": bool,
         "removed_rows": str,
+        **TRANSFORM_SETTINGS,
     }
 
     table: str
@@ -43,6 +45,13 @@ class TableSettings(Source):
     mapping: RowMapping = RowMapping()
     declared: tuple[str, ...] = field(default=(), compare=False)
     removed_rows: str | None = None
+    transform: Transform | None = None
+
+    def __post_init__(self) -> None:
+        conflict = f"removed_rows={DELETE}, because the keys that it made of a removed row are unknown"
+        self._reject_with_transform({conflict: self.removed_rows == DELETE})
+        if self.transform is not None:
+            object.__setattr__(self, "removed_rows", IGNORE)
 
     @property
     def identity(self) -> str:

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lakelog.ingest.files.file_order import RANK_FORMAT
-from lakelog.ingest.inputs.tabular import BLOCK, INTERNAL, SRC, UNORDERED
+from lakelog.ingest.inputs.tabular import SRC, UNORDERED
+from lakelog.ingest.inputs.unordered import assign_blocks
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.source_positions import (
     TableVersion,
 )
-from lakelog.model.names import quote_identifier
 from lakelog.model.segments import MAX_NAMED_FILES
 from lakelog.model.spark_functions import F
 from lakelog.sources.files.batches import BatchLimit
@@ -24,9 +24,7 @@ from lakelog.sources.table.position import NO_VERSION, TablePosition
 from lakelog.sources.table.settings import IGNORE, TableSettings
 
 if TYPE_CHECKING:
-    from pyspark.sql import Column, DataFrame, SparkSession
-
-PLACE = f"{INTERNAL}place"
+    from pyspark.sql import DataFrame, SparkSession
 
 
 @dataclass(frozen=True)
@@ -94,35 +92,16 @@ def name_versions(
 ) -> DataFrame:
     """Give each row its version as its file. Rows of several versions must have the column `VERSION`.
 
-    In a table of events, a delete often repeats its row's value in the ``ordering`` columns. To win that tie, it goes
-    into the second block of its version.
+    In a table of events, a delete wins a tie in the ``ordering`` columns; see `assign_blocks`.
     """
     name = F.lit(source.name_version(versions[0]))
     if len(versions) > 1:
         rank = F.format_string(RANK_FORMAT, F.col(VERSION) - versions[0])
         name = F.concat(rank, F.lit(source.version_prefix), F.col(VERSION).cast("string"))
-    is_last = None
-    if source.removed_rows == IGNORE:
-        inputs = source.mapping.trace_columns(dict.fromkeys(ordering[:1]))
-        is_last = _select_ordered_deletes(rows, source.mapping.delete_when, list(inputs))
-    block = F.lit(0) if is_last is None else F.when(is_last, 1).otherwise(0)
-    rows = rows.withColumns({SRC: name, BLOCK: block, UNORDERED: F.lit(True)})
-    if len(versions) > 1 or is_last is not None:
-        # Staging orders the blocks, but needs the rows of each to be adjacent within a task.
-        rows = rows.withColumn(PLACE, F.monotonically_increasing_id()).sortWithinPartitions(SRC, BLOCK, PLACE)
-    return rows.drop(VERSION, PLACE)
-
-
-def _select_ordered_deletes(rows: DataFrame, condition: str | None, ordering: Sequence[str]) -> Column | None:
-    """Test for a delete with an ordering value. Return None if the table's own columns do not tell that."""
-    from pyspark.errors import AnalysisException
-
-    if not condition or not ordering:
-        return None
-    try:
-        is_delete = F.expr(condition) & F.col(quote_identifier(ordering[0])).isNotNull()
-        # Force analysis, which is lazy over Spark Connect. The append reports an invalid condition.
-        rows.filter(is_delete).schema  # noqa: B018
-    except AnalysisException:
-        return None
-    return is_delete
+    rows = rows.withColumn(SRC, name).drop(VERSION)
+    if source.transform is not None:
+        # Its result is arranged in the same way.
+        return rows
+    rows = rows.withColumn(UNORDERED, F.lit(True))
+    tied = ordering if source.removed_rows == IGNORE else ()
+    return assign_blocks(rows, source.mapping, tied, is_mixed=len(versions) > 1)

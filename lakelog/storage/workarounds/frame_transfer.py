@@ -69,6 +69,16 @@ def keep_versions(frame: DataFrame) -> DataFrame:
     return frame
 
 
+def pin_frame(frame: DataFrame) -> DataFrame:
+    """Return a DataFrame that keeps its meaning when a temporary view that it reads is replaced."""
+    spark = frame.sparkSession
+    if not is_connect_session(spark):
+        return frame
+    name, always = _name_view()
+    frame.filter(always).createTempView(name)
+    return _read_view(_View(spark, name, frame), always)
+
+
 def _has_time_travel(frame: Any) -> bool:
     return b" VERSION AS OF " in frame._plan.plan(frame.sparkSession.client).SerializeToString()
 
@@ -83,7 +93,8 @@ def _rebind(frame: Any, spark: Any) -> DataFrame:
     return moved
 
 
-def _move_through_views(frame: DataFrame, spark: SparkSession) -> DataFrame:
+def _name_view() -> tuple[str, str]:
+    """Drop the unused views. Return a new name, and a true condition that no other plan has."""
     while _unused_views:
         # Its session may have ended.
         with contextlib.suppress(Exception):
@@ -91,7 +102,11 @@ def _move_through_views(frame: DataFrame, spark: SparkSession) -> DataFrame:
             unused.spark.catalog.dropTempView(unused.name)
     name = f"{VIEW_PREFIX}{uuid.uuid4().hex}"
     # Dropping a view uncaches every DataFrame with the same plan. A filter on each side makes that plan unique.
-    always = f"'{name}' IS NOT NULL"
+    return name, f"'{name}' IS NOT NULL"
+
+
+def _move_through_views(frame: DataFrame, spark: SparkSession) -> DataFrame:
+    name, always = _name_view()
     frame.filter(always).createGlobalTempView(name)
     try:
         schema = spark.conf.get("spark.sql.globalTempDatabase", "global_temp")
@@ -99,8 +114,12 @@ def _move_through_views(frame: DataFrame, spark: SparkSession) -> DataFrame:
         spark.table(f"{schema}.{name}").createTempView(name)
     finally:
         spark.catalog.dropGlobalTempView(name)
-    moved = spark.table(name)
-    weakref.finalize(moved._plan, _unused_views.append, _View(spark, name, frame))
+    return _read_view(_View(spark, name, frame), always)
+
+
+def _read_view(view: _View, always: str) -> DataFrame:
+    moved = view.spark.table(view.name)
+    weakref.finalize(moved._plan, _unused_views.append, view)
     return moved.filter(always)
 
 

@@ -16,13 +16,14 @@ from lakelog.checks.known_keys import read_rows_at
 from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidRecords, LakelogError
 from lakelog.ingest.inputs import fitting
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
-from lakelog.ingest.inputs.opening import FileOptions, list_paths, mark_partial, open_input
+from lakelog.ingest.inputs.opening import FileOptions, list_paths, mark_partial
 from lakelog.ingest.inputs.renames import advise_on_renames
 from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.limits import compute_record_limit
 from lakelog.ingest.request import RecordSource, Request
 from lakelog.ingest.sharing import MustSplit
 from lakelog.ingest.staging.spark import Batch
+from lakelog.ingest.transforms.applying import open_records
 from lakelog.log import append
 from lakelog.log.append import AppendOptions, CapturedEnd
 from lakelog.log.append_conditions import LOG_MOVED, require_same_settings
@@ -36,6 +37,7 @@ from lakelog.model.results import Appended
 from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.transform import Deliveries
 from lakelog.quality import quarantine, suite_loader
 from lakelog.quality.dump_gate import DumpGate
 from lakelog.quality.file_gate import FileGate
@@ -231,7 +233,7 @@ def open_source(
     """Open an input under the topic's limit on the size of a record."""
     limit = compute_record_limit(context.config.number("max.message.bytes"))
     files = replace(files, mapping=mapping, aliases=parse_aliases(context.config.text(ALIASES)))
-    opened = open_input(context.spark, source, files, context.types, limit)
+    opened = open_records(context.spark, source, files, context.types, limit, context.rule.columns)
     opened = fitting.clear_empty_texts(opened, context.types, mapping, context.config.names(INFERRED))
     return mark_partial(opened) if mapping.partial else opened
 
@@ -241,11 +243,11 @@ def build_opener(
 ) -> Callable[[], TabularInput | RecordSource]:
     """Return `open_source` for a step that may be repeated.
 
-    Files are opened again each time, because that can make checkpoints. Any other source may be an iterator, and is
-    opened once.
+    Files and the input of a transform are opened again each time, because that can make checkpoints. Any other source
+    may be an iterator, and is opened once.
     """
     opener = functools.partial(open_source, context, source, files, mapping)
-    return opener if list_paths(source) else functools.cache(opener)
+    return opener if list_paths(source) or isinstance(source, Deliveries) else functools.cache(opener)
 
 
 def _commit(

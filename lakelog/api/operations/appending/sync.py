@@ -28,13 +28,14 @@ from lakelog.log.loads import Appends
 from lakelog.log.tokens import SyncToken, Token
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.equality import build_comparable_sql
-from lakelog.model.hints import cli_hint
+from lakelog.model.hints import cli_hint, configure_hint
 from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Appended, Synced
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.transform import Deliveries
 from lakelog.model.widening import widen_column
 from lakelog.recovery.revert.dumps import find_last_dump
 from lakelog.storage import frames, tables
@@ -48,6 +49,10 @@ Narrow = Callable[[Request, "DataFrame"], tuple[Request, "DataFrame"]]
 DescribeRisk = Callable[[TopicLog, Difference], "str | None"]
 MAX_DELETE_RATIO = "sync.max.delete.ratio"
 LATE_ROWS = "Rows were skipped because the table has a later version of their keys."
+DROPPED_ROWS = (
+    "The transform dropped {} of the dump, and the keys that its result lacks were deleted. If a row without a match in"
+    " a lookup table should stay, use a left join."
+)
 
 
 def sync_dump(
@@ -67,7 +72,9 @@ def sync_dump(
             raise InvalidRequest(f"{name} must be True or False, got {flag!r}.", effect=NOTHING_WRITTEN)
     if files.decode:
         raise InvalidRequest("sync reads rows, not messages.", effect=NOTHING_WRITTEN, fix="Use append with decode.")
-    if isinstance(token, SourceToken):
+    if isinstance(source, Deliveries):
+        advice = _advise_on_transformed_file(context)
+    elif isinstance(token, SourceToken):
         advice = _advise_on_source_file(context.name, list_paths(source), files, mapping)
     else:
         advice = "If the dump is complete, " + choose_hint(
@@ -244,6 +251,8 @@ class _DumpComparer:
         request = self.difference.request
         skipped = {LATE_ROWS: self.counts["late"], erased_keys.LEFT_OUT: self.counts["erased"]}
         warnings = {**request.warnings, **{text: count for text, count in skipped.items() if count}}
+        if dump.dropped_rows and self.counts["deleted"]:
+            warnings[DROPPED_ROWS.format(format_count(dump.dropped_rows, "row"))] = self.counts["deleted"]
         if not self.confirm and (risk := (self.describe_risk or _describe_risk)(log, self.difference)):
             if not self.dry_run:
                 raise Refused(
@@ -278,6 +287,15 @@ def _advise_on_source_file(topic: str, paths: list[str], files: FileOptions, map
     command = cli_hint("sync", topic, *paths, **given, confirm=True)
     return "If the dump is complete, " + choose_hint(
         "pass it to sync() with confirm=True and the source's options.", f"run {command}."
+    )
+
+
+def _advise_on_transformed_file(context: TopicContext) -> str:
+    """Explain how to let the source itself load a dump, because a direct sync would skip its transform."""
+    return (
+        "Check that the transform keeps the dump's rows. If the deletes are right, allow them for one run with"
+        f" {configure_hint(context.name, MAX_DELETE_RATIO, '1')}. An empty result also needs {EMPTY_DUMP} in"
+        f" {ALLOWED_HAZARDS}."
     )
 
 

@@ -150,7 +150,10 @@ def sample_directory(
         sample = replace(sample, infer_schema=lambda formats: sample_all(formats).schema)
     warnings = (*sample.warnings, *_describe_bad_files(errors), *_describe_skipped_folders(source))
     delimiters = {found.csv_layout.delimiter for found in readable.values() if found.csv_layout}
-    return replace(sample, warnings=warnings, delimiters=delimiters, renamings=renamings, files=readable)
+    written = tuple(dict.fromkeys(name for found in readable.values() for name in found.written_names))
+    return replace(
+        sample, warnings=warnings, delimiters=delimiters, renamings=renamings, files=readable, written_names=written
+    )
 
 
 def _share_sample(files: Sequence[File]) -> dict[File, float]:

@@ -1,0 +1,174 @@
+"""Open a source's input through its transform. The result is an ordinary input, to which the mapping then applies."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from lakelog.ingest.inputs.flattening import expand_structs
+from lakelog.ingest.inputs.opening import FileOptions, open_input
+from lakelog.ingest.inputs.tabular import LINE, SRC, TabularInput, flatten_types
+from lakelog.ingest.inputs.unordered import assign_blocks
+from lakelog.ingest.limits import MAX_RECORD_BYTES, check_schema
+from lakelog.ingest.options import ValueFormats
+from lakelog.ingest.request import RecordSource
+from lakelog.ingest.transforms import calls, positions
+from lakelog.ingest.transforms.failures import blame_evaluation
+from lakelog.ingest.transforms.typed_rows import TypedRows, read_typed_rows
+from lakelog.model import limits
+from lakelog.model.names import quote_identifier
+from lakelog.model.records import Types
+from lakelog.model.spark_functions import F
+from lakelog.model.transform import Deliveries
+from lakelog.storage import frames, session_conf, tables
+from lakelog.storage.operation_conf import NO_CODEGEN_CONF, VALUE_CONF
+from lakelog.storage.session import count_cores
+from lakelog.storage.statement import plan_once
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, SparkSession
+
+# A sample has at most this many of the first deliveries, and as many of the last.
+SAMPLED_DELIVERIES = 10
+# Spark generates code for each delivery anew. For more small deliveries than this, that takes longer than it saves.
+COMPILED_DELIVERIES = 4
+
+
+@dataclass(frozen=True)
+class TransformedInput(TabularInput):
+    """The computed result of a transform. ``call_again`` returns its query for the first delivery, for inspection."""
+
+    call_again: Callable[[], DataFrame] = field(kw_only=True)
+
+
+class _Result(NamedTuple):
+    rows: DataFrame
+    size: int
+
+
+def open_records(
+    spark: SparkSession,
+    records: Any,
+    options: FileOptions,
+    types: Types,
+    limit: int = MAX_RECORD_BYTES,
+    ordering: Sequence[str] = (),
+) -> TabularInput | RecordSource:
+    """Do what `open_input` does, but pass `Deliveries` through their transform.
+
+    Args:
+        ordering: The topic's ordering columns.
+
+    Raises:
+        InvalidConfig: The function cannot be imported.
+        InvalidRequest: It has failed, or its result cannot be loaded safely.
+
+    Cost: `read_typed_rows`, a call for each delivery, and one query for all of them, whose rows are kept.
+    """
+    if not isinstance(records, Deliveries):
+        return open_input(spark, records, options, types, limit)
+    key = positions.find_message_key(records, options.mapping, types)
+    with tables.translate_errors("the input"), tables.translate_input_errors():
+        typed = read_typed_rows(spark, records, options, key, limit)
+    application = _Application(records, typed, key)
+    result = application.compute()
+    origin = typed.table.origin
+    rows = result.rows
+    if origin.offsets:
+        rows = positions.restore_messages(rows, typed.tombstones, key)
+    if records.keep_rows is not None:
+        rows = records.keep_rows(rows)
+    if typed.invalid is not None:
+        rows = rows.unionByName(typed.invalid, allowMissingColumns=True)
+    if origin.offsets:
+        rows = positions.sort_messages(rows)
+    else:
+        is_mixed = len(typed.sizes) > 1 or typed.invalid is not None
+        rows = assign_blocks(rows, options.mapping, ordering, is_mixed=is_mixed)
+    request = replace(
+        origin,
+        rows=rows,
+        repeatable=False,
+        lines=None,
+        numbered=not origin.offsets,
+        formats=ValueFormats(),
+        is_unordered=not origin.offsets,
+        dropped_rows=max(sum(typed.sizes.values()) - result.size, 0),
+    )
+    table = TransformedInput(
+        request,
+        flat=True,
+        text=typed.table.text.intersection(name for name, kind in result.rows.dtypes if kind == "string"),
+        mapped=True,
+        may_be_untyped=typed.table.may_be_untyped,
+        call_again=application.call_on_first,
+    )
+    return expand_structs(table, tuple(side for side in ("key", "value") if side not in flatten_types(types)))
+
+
+class _Application:
+    """The function applied to one input. ``key`` has the columns that the key of a message fills."""
+
+    def __init__(self, deliveries: Deliveries, typed: TypedRows, key: Collection[str]) -> None:
+        self._deliveries = deliveries
+        self._transform = deliveries.transform
+        self._key = key
+        self._has_messages = typed.table.origin.offsets
+        position = [positions.build_position(key)] if self._has_messages else []
+        self._rows = typed.valid.select(SRC, *map(quote_identifier, typed.columns), *position)
+        self._is_single = self._has_messages or deliveries.is_dump or len(typed.sizes) < 2
+        names = list(typed.sizes)
+        if deliveries.max_rows is not None:
+            del names[SAMPLED_DELIVERIES:-SAMPLED_DELIVERIES]
+        self._sizes = {name: typed.sizes[name] for name in names}
+        self._first = next(iter(names), None)
+
+    def call_on_first(self) -> DataFrame:
+        """Return the function's query for the first delivery."""
+        rows = self._rows if self._is_single else self._rows.filter(F.col(SRC) == F.lit(self._first))
+        return calls.call_once(self._transform, rows.drop(SRC), self._first)
+
+    def compute(self) -> _Result:
+        """Compute the result now, so that every later step sees the same rows, and a failure is the function's."""
+        spark = self._rows.sparkSession
+        with session_conf.run_foreign_query(spark):
+            rows = self._call()
+        check_schema(rows.schema)
+        with (
+            blame_evaluation(self._transform, self._first if self._is_single else None),
+            _use_settings(spark, {} if self._is_single else self._sizes),
+        ):
+            with session_conf.run_foreign_query(spark):
+                rows = frames.checkpoint_lazily(rows)
+            checks = positions.build_checks(rows, self._key) if self._has_messages else {}
+            with plan_once(spark):
+                counts = frames.sum_columns(rows, size=F.lit(1), **checks)
+            frames.seal_checkpoint(rows)
+        if self._has_messages:
+            if self._deliveries.max_rows is None or counts["unplaced"]:
+                # A sample is taken before the topic's key is chosen.
+                positions.require_intact(self._transform, self._key, counts)
+            return _Result(rows, counts["size"])
+        return _Result(rows.withColumn(LINE, F.lit(0).cast("bigint")), counts["size"])
+
+    def _call(self) -> DataFrame:
+        if not self._is_single:
+            rows = calls.call_on_each(self._transform, self._rows, self._sizes, may_split=self._deliveries.may_split)
+            tasks = sum(self._sizes.values()) // limits.SINGLE_TASK_MAX_RECORDS
+            # Each task would receive the plans of all deliveries.
+            return rows.coalesce(max(tasks, count_cores(rows.sparkSession), 1))
+        # Without input, the call only shows the columns of the result.
+        rows = self.call_on_first() if self._sizes else self.call_on_first().limit(0)
+        return rows if self._has_messages else rows.withColumn(SRC, F.lit(self._first).cast("string"))
+
+
+@contextlib.contextmanager
+def _use_settings(spark: SparkSession, sizes: Mapping[str, int]) -> Iterator[None]:
+    """Evaluate the user's expressions under the user's own settings, such as the rules for parsing dates."""
+    settings = dict(session_conf.read_users_values(spark, VALUE_CONF))
+    if len(sizes) > COMPILED_DELIVERIES and max(sizes.values()) <= limits.INTERPRETED_MAX_ROWS:
+        settings |= NO_CODEGEN_CONF
+    with session_conf.override_conf(spark, settings):
+        yield

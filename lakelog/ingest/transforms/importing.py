@@ -1,0 +1,141 @@
+"""Import a transform, and send its code to executors that do not have its files."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import importlib
+import os
+import sys
+import sysconfig
+import threading
+from collections.abc import Iterator
+from importlib.machinery import PathFinder
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
+from lakelog.ingest.transforms.failures import blame_code, is_installed
+from lakelog.model.config import did_you_mean
+from lakelog.model.transform import TRANSFORM, Function, Transform, unwrap_function
+
+
+class _Imported(NamedTuple):
+    folder: str
+    file: str | None
+    content: bytes | None
+
+
+# The import path is global, and the functions of two topics may use one name for a temporary view.
+_lock = threading.RLock()
+# The modules that were imported from beside a configuration, by name.
+_imported: dict[str, _Imported] = {}
+
+
+@contextlib.contextmanager
+def load_function(transform: Transform) -> Iterator[Function]:
+    """Yield the function. In the block, Spark sends the user's modules along with each UDF that uses them.
+
+    Raises:
+        InvalidConfig: There is no such module or function.
+        InvalidRequest: Importing the module raised an exception.
+    """
+    with _lock, contextlib.ExitStack() as cleanup:
+        function = transform.function
+        if isinstance(function, str):
+            cleanup.enter_context(_search_first(transform.folder))
+            module, _, name = function.partition(":")
+            function = _find_function(transform, _import_module(transform, module), name)
+        else:
+            module = unwrap_function(function).__module__
+        cleanup.enter_context(_ship_modules(_find_root(module) or transform.folder))
+        yield function
+
+
+@contextlib.contextmanager
+def _search_first(folder: str) -> Iterator[None]:
+    """Put a folder on the import path. Modules from another configuration, or edited since, are imported again."""
+    if any(item.folder != folder or _read_file(item.file) != item.content for item in _imported.values()):
+        while _imported:
+            sys.modules.pop(_imported.popitem()[0], None)
+    foreign = set(sys.modules) - _imported.keys()
+    skipped_bytecode = sys.dont_write_bytecode
+    # Cached bytecode would hide an edit that keeps the file's size and second.
+    sys.dont_write_bytecode = True
+    sys.path.insert(0, folder)
+    sys.path_importer_cache.pop(folder, None)
+    try:
+        yield
+    finally:
+        for name in set(sys.modules) - foreign - _imported.keys():
+            if name.partition(".")[0] not in foreign and _find_root(name) == folder:
+                file = getattr(sys.modules[name], "__file__", None)
+                _imported[name] = _Imported(folder, file, _read_file(file))
+        sys.dont_write_bytecode = skipped_bytecode
+        with contextlib.suppress(ValueError):
+            sys.path.remove(folder)
+
+
+def _read_file(file: str | None) -> bytes | None:
+    with contextlib.suppress(OSError):
+        return Path(file).read_bytes() if file else None
+    return None
+
+
+def _import_module(transform: Transform, name: str) -> object:
+    package = name.partition(".")[0]
+    beside = PathFinder.find_spec(package, [transform.folder])
+    if beside and beside.origin and package in sys.modules:
+        if os.path.realpath(_find_root(package) or os.sep) != os.path.realpath(transform.folder):
+            raise _reject(transform, f"Python has another module named {package}.", f"Rename {beside.origin}.")
+    with blame_code(transform):
+        try:
+            return importlib.import_module(name)
+        except ModuleNotFoundError as error:
+            if not f"{name}.".startswith(f"{error.name}."):
+                raise
+    fix = f"Put {name.replace('.', '/')}.py in {transform.folder}, or install its package."
+    raise _reject(transform, f"There is no module {name}.", fix)
+
+
+def _find_function(transform: Transform, module: object, name: str) -> Function:
+    function: Any = functools.reduce(lambda owner, part: getattr(owner, part, None), name.split("."), module)
+    if not callable(function):
+        known = [item for item, value in vars(module).items() if callable(value)]
+        problem = f"{getattr(module, '__file__', None) or module} has no function {name}.{did_you_mean(name, known)}"
+        raise _reject(transform, problem, "Name a function that takes a DataFrame and returns one.")
+    found: Function = function
+    return found
+
+
+def _reject(transform: Transform, problem: str, fix: str) -> InvalidConfig:
+    return InvalidConfig(
+        f"The transform {transform} cannot be imported. {problem}", effect=NOTHING_WRITTEN, fix=fix, setting=TRANSFORM
+    )
+
+
+def _find_root(name: str) -> str | None:
+    """Return the entry of the import path that has a module's package, or None for a module without a file."""
+    members = getattr(sys.modules.get(name.partition(".")[0]), "__dict__", {})
+    place = next(iter(members.get("__path__") or ()), None) or members.get("__file__")
+    return os.path.dirname(place) if isinstance(place, str) else None
+
+
+@contextlib.contextmanager
+def _ship_modules(root: str) -> Iterator[None]:
+    """Pickle the modules of a folder by value. Executors need their own copy of an installed package."""
+    from pyspark import cloudpickle
+
+    pickler: Any = cloudpickle.cloudpickle
+    is_library = is_installed(root) or root == sysconfig.get_path("stdlib")
+    skipped = {"lakelog", "__main__", *pickler.list_registry_pickle_by_value()}
+    modules = [
+        module
+        for name, module in sys.modules.copy().items()
+        if not (is_library or "." in name or name in skipped) and _find_root(name) == root and module.__name__ == name
+    ]
+    with contextlib.ExitStack() as cleanup:
+        for module in modules:
+            pickler.register_pickle_by_value(module)
+            cleanup.callback(pickler.unregister_pickle_by_value, module)
+        yield

@@ -1,0 +1,226 @@
+"""Read the input of a transform in its ``input_types``, and set apart the rows that must not reach the function."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+from lakelog.ingest.columns import fold_name, match_aliases, match_names
+from lakelog.ingest.files.file_order import format_file_path
+from lakelog.ingest.inputs.mapping import apply_mapping
+from lakelog.ingest.inputs.opening import FileOptions, open_input
+from lakelog.ingest.inputs.tabular import (
+    BLOCK,
+    CORRUPT,
+    EXTRA,
+    LINE,
+    NO_VALUE,
+    PROBLEM,
+    RAW,
+    REST,
+    SRC,
+    TabularInput,
+    get_column,
+)
+from lakelog.ingest.request import Request
+from lakelog.ingest.staging.groups import count_warnings
+from lakelog.ingest.staging.hazards import Hazard
+from lakelog.ingest.staging.invalid_records import read_line_numbers
+from lakelog.ingest.values import leading_zeros
+from lakelog.ingest.values.conversion import convert_column
+from lakelog.ingest.values.texts import is_parsed
+from lakelog.model import derived
+from lakelog.model.input_settings import ZERO_PADDED
+from lakelog.model.mapping import RowMapping
+from lakelog.model.names import quote_identifier
+from lakelog.model.problems import MISMATCH_PREFIX
+from lakelog.model.records import FLAT_FIELDS, HEADERS, Types
+from lakelog.model.spark_functions import F
+from lakelog.model.transform import INPUT_TYPES, UNTRANSFORMED, Deliveries
+from lakelog.model.widening import build_struct
+from lakelog.storage import frames
+from lakelog.storage.statement import plan_once
+
+if TYPE_CHECKING:
+    from pyspark.sql import Column, DataFrame, SparkSession
+    from pyspark.sql.types import DataType
+
+ALL_COLUMNS = RowMapping(select=("*",))
+
+
+@dataclass(frozen=True)
+class TypedRows:
+    """The input of a transform.
+
+    Attributes:
+        table: All rows, with their internal columns.
+        valid: The rows that the function gets.
+        columns: The columns that it gets.
+        sizes: The number of those rows in each ``src`` that has any, in order. It is 0 if they were not counted.
+        invalid: The place and the problem of each row that could not be parsed, if there are any.
+        tombstones: The tombstones of Kafka messages, if there are any.
+    """
+
+    table: TabularInput
+    valid: DataFrame
+    columns: Sequence[str]
+    sizes: Mapping[str, int]
+    invalid: DataFrame | None = None
+    tombstones: DataFrame | None = None
+
+
+def read_typed_rows(
+    spark: SparkSession, deliveries: Deliveries, options: FileOptions, key: Mapping[str, DataType], limit: int
+) -> TypedRows:
+    """Open, decode and convert the input. ``key`` has the columns that the key of a message fills.
+
+    Cost: one Spark job, whose rows are kept, and another for JSON and messages. None for one version of a table.
+    """
+    types = {
+        name: frames.parse_type(spark, text, what=f"{INPUT_TYPES}.{name}")
+        for name, text in deliveries.transform.input_types.items()
+    }
+    sides = Types(
+        build_struct({name: types.get(name, key[name]) for name in key}),
+        build_struct({name: types[name] for name in types if name not in key}),
+    )
+    opened = deliveries.records
+    if hasattr(opened, "sparkSession"):
+        opened = TabularInput(Request(opened), flat=True)
+        opened = opened.rename(match_aliases(opened.columns, options.aliases))
+        if deliveries.name is not None and not types:
+            return TypedRows(opened, opened.rows, list(opened.columns), {deliveries.name: 0})
+    elif not isinstance(opened, TabularInput):
+        opened = open_input(spark, opened, replace(options, mapping=RowMapping()), sides, limit)
+    is_decoded = not isinstance(opened, TabularInput)
+    if is_decoded:
+        table = apply_mapping(opened, ALL_COLUMNS, sides, raw=True, ignore_unknown=False)
+    else:
+        table = _convert_columns(opened, types)
+    rows = table.rows
+    if is_decoded and deliveries.as_tombstones and key:
+        rows = rows.withColumn(NO_VALUE, F.lit(True))
+    elif is_decoded and not table.origin.offsets:
+        rows = rows.withColumn("_tombstone", F.expr(f"(_tombstone OR {NO_VALUE}) IS TRUE")).drop(NO_VALUE)
+    if deliveries.max_rows is not None:
+        rows = rows.limit(deliveries.max_rows)
+    return _divide_rows(table.with_rows(frames.checkpoint_lazily(rows)), types, is_decoded=is_decoded)
+
+
+def _convert_columns(table: TabularInput, types: Mapping[str, DataType]) -> TabularInput:
+    """Give the columns their stored spelling and types. A column that a file lacks stays absent."""
+    table = table.rename(match_names(table.columns, types))
+    columns = table.columns
+    converted = {}
+    problems = [get_column(table.rows, CORRUPT, "string")]
+    for name in filter(columns.__contains__, types):
+        column = F.col(quote_identifier(name))
+        is_text = name in table.text
+        if is_text and is_parsed(types[name].simpleString()):
+            column = F.when(column != "", column)
+        converted[name], problem = convert_column(
+            column, columns[name], types[name], name, text=is_text, formats=table.origin.formats
+        )
+        problems += [] if problem is None else [problem]
+    if not converted:
+        return table
+    original = F.coalesce(get_column(table.rows, RAW, "string"), F.to_json(F.struct(*map(quote_identifier, columns))))
+    rows = table.rows.withColumn(CORRUPT, F.coalesce(*problems))
+    rows = rows.withColumns({RAW: F.when(F.col(CORRUPT).isNotNull(), original), **converted})
+    return table.with_rows(rows, text=table.text - converted.keys())
+
+
+def _divide_rows(table: TabularInput, types: Mapping[str, DataType], *, is_decoded: bool) -> TypedRows:
+    """Count the rows of each kind, and collect the warnings that single rows carry."""
+    rows = table.rows
+    is_invalid = F.coalesce(get_column(rows, PROBLEM, "string"), get_column(rows, CORRUPT, "string")).isNotNull()
+    is_tombstone = ~is_invalid & get_column(rows, NO_VALUE, "boolean").eqNullSafe(True)
+    is_valid = ~is_invalid & ~is_tombstone
+    # Decoding adds all metadata columns. The function gets only those that the records themselves have.
+    added = FLAT_FIELDS if is_decoded else ()
+    uses = {name: F.col(name).isNotNull() & F.lit(not table.origin.offsets) for name in added}
+    if is_decoded:
+        uses["_tombstone"] = F.col("_tombstone")
+    notes = [F.col(name).alias(name.removeprefix(EXTRA)) for name in rows.columns if name.startswith(f"{EXTRA}warning")]
+    summary = rows.groupBy(F.col(SRC).alias("src"), *notes).agg(
+        F.count("*").alias("all"),
+        F.count_if(is_valid).alias("valid"),
+        F.count_if(is_invalid).alias("invalid"),
+        F.count_if(is_tombstone).alias("tombstones"),
+        *[F.count_if(is_valid & is_used).alias(name) for name, is_used in uses.items()],
+    )
+    with plan_once(rows.sparkSession):
+        groups = summary.collect()
+    frames.seal_checkpoint(rows)
+    table.origin.require_unchanged()
+
+    def occurs(name: str) -> bool:
+        return any(group[name] for group in groups)
+
+    sizes = Counter[str]()
+    for group in groups:
+        sizes[group["src"]] += group["valid"]
+    columns = [name for name in table.columns if name not in added or occurs(name)]
+    valid = rows.filter(is_valid)
+    if is_decoded or not occurs("valid"):
+        # JSON has no order of columns, and an empty file may have no columns at all.
+        missing = {name: F.lit(None).cast(types[name]) for name in types if name not in columns}
+        valid = frames.set_columns(valid, missing)
+        columns = list(dict.fromkeys([*types, *columns]))
+    warnings = {**table.origin.warnings, **count_warnings(summary, groups)}
+    hazards = (*table.origin.hazards, *_list_lost_zeros(types, warnings))
+    return TypedRows(
+        replace(table, origin=replace(table.origin, warnings=warnings, hazards=hazards)),
+        valid,
+        columns,
+        sizes={source: size for source, size in sorted(sizes.items()) if size},
+        invalid=_select_problems(rows.filter(is_invalid), table.origin, list(sizes)) if occurs("invalid") else None,
+        tombstones=rows.filter(is_tombstone) if occurs("tombstones") else None,
+    )
+
+
+def _list_lost_zeros(types: Mapping[str, DataType], warnings: Mapping[str, int]) -> list[Hazard]:
+    """Make a hazard of leading zeros in a number, which the function can no longer tell from the number itself."""
+    return [
+        Hazard(sentence, fix=f"Give {name} that type in the source's {INPUT_TYPES}.", kind=ZERO_PADDED)
+        for name in types
+        for sentence in warnings
+        if fold_name(sentence) == fold_name(leading_zeros.describe(name, types[name]))
+    ]
+
+
+def _select_problems(rows: DataFrame, origin: Request, sources: Sequence[str]) -> DataFrame:
+    """Leave out all values of invalid rows, because the function may be there to hide them."""
+
+    def explain(name: str) -> Column:
+        problem = get_column(rows, name, "string")
+        advice = F.when(problem.contains(MISMATCH_PREFIX), f" (to accept it, change the source's {INPUT_TYPES})")
+        return F.concat(problem, advice.otherwise("")).alias(name)
+
+    return rows.select(
+        SRC,
+        _select_line(origin, sources).cast("bigint").alias(LINE),
+        explain(PROBLEM),
+        explain(CORRUPT),
+        get_column(rows, REST, "boolean").alias(REST),
+        get_column(rows, RAW, "string").alias(RAW),
+        derived.add_header(F.lit(None).cast(HEADERS), UNTRANSFORMED, F.lit("true")).alias("_headers"),
+    )
+
+
+def _select_line(origin: Request, sources: Sequence[str]) -> Column:
+    """Select a row's offset or its line in the file, or 0 if it has neither."""
+    if origin.numbered or origin.offsets:
+        return F.col(LINE)
+    if origin.lines is None:
+        return F.lit(0)
+    names = {format_file_path(source): source for source in sources}
+    shifts = {
+        f"{names.get(file)} {block}": before - lowest + 1
+        for (file, block), (before, lowest) in read_line_numbers(origin.lines).items()
+    }
+    by_block = F.from_json(F.lit(json.dumps(shifts)), "map<string,bigint>")
+    return F.col(LINE) + F.element_at(by_block, F.concat_ws(" ", SRC, BLOCK))

@@ -1,0 +1,130 @@
+"""Pass a source's sample through its transform, so that the topic gets the columns that the function returns."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.ingest.columns import fold_name
+from lakelog.ingest.inputs.drift import drop_untyped, fill_untyped
+from lakelog.ingest.inputs.inference import clean_names
+from lakelog.ingest.inputs.opening import FileOptions
+from lakelog.ingest.inputs.plans import explain_frame
+from lakelog.ingest.inputs.tabular import CORRUPT, PROBLEM, TabularInput
+from lakelog.ingest.messages.kafka import DerivedTopic
+from lakelog.ingest.transforms.applying import TransformedInput, open_records
+from lakelog.ingest.transforms.doubts import list_doubts
+from lakelog.model.config import did_you_mean
+from lakelog.model.hints import name_option
+from lakelog.model.names import quote_identifier
+from lakelog.model.records import FLAT_FIELDS, Types, format_ddl, make_nullable
+from lakelog.model.transform import INPUT_TYPES, TRANSFORM, Deliveries, Transform
+from lakelog.model.widening import add_fields, build_struct, map_leaves
+from lakelog.setup.map_columns import propose_maps
+from lakelog.sources.sample import Sample, Sampler, collect_rows
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+    from pyspark.sql.types import DataType
+
+SAMPLE_ROWS = 5000
+
+
+class TransformedSample(NamedTuple):
+    """A sample of the function's result, and the settings that the source needs for it."""
+
+    sample: Sample
+    settings: Mapping[str, Any]
+
+
+def transform_sample(sampler: Sampler[Any], sample: Sample | DerivedTopic, transform: Transform) -> TransformedSample:
+    """Settle the types of the input, and run the function on each sampled layout.
+
+    No date or number format is proposed afterwards, because the function may parse such text itself.
+
+    Raises:
+        InvalidRequest: The function fails, or the source has change events.
+    """
+    if isinstance(sample, DerivedTopic):
+        raise InvalidRequest(
+            f"{sampler.source} has change events, whose deletes and positions a {TRANSFORM} could lose.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Leave out {name_option(TRANSFORM)}, and transform the published table instead.",
+        )
+    inputs = sampler.open_inputs(sample)
+    input_types = _choose_input_types(sample, inputs, transform.input_types)
+    warnings = [*sample.warnings, *_describe_empty_columns(sample, input_types, transform.input_types)]
+    transform = replace(transform, input_types=input_types)
+    types = Types(build_struct({name: sample.schema[name].dataType for name in sample.key_columns}), sample.schema)
+    results: dict[str, TransformedInput] = {}
+    for name, records in inputs.items():
+        deliveries = Deliveries(records, transform, max_rows=SAMPLE_ROWS)
+        result = open_records(sampler.start_spark(), deliveries, FileOptions(), types)
+        assert isinstance(result, TransformedInput)
+        results[name] = result
+        warnings += list_doubts(transform, explain_frame(result.call_again()))
+    layouts = list(map(_select_values, results.values()))
+    schema: Any = functools.reduce(add_fields, [make_nullable(clean_names(rows.schema)) for rows in layouts])
+    transformed = replace(
+        sample,
+        schema=schema,
+        rows=[row for rows in layouts for row in collect_rows(rows, SAMPLE_ROWS)],
+        inputs={name: functools.partial(results.__getitem__, name) for name in results},
+        warnings=tuple(dict.fromkeys(warnings)),
+        key_columns=sample.key_columns if set(sample.key_columns) <= set(schema.names) else (),
+        stated=tuple(column.name for column in schema if drop_untyped(column.dataType) is not None),
+        infer_schema=None,
+    )
+    return TransformedSample(transformed, {INPUT_TYPES: input_types} if input_types else {})
+
+
+def _choose_input_types(sample: Sample, inputs: Mapping[str, Any], given: Mapping[str, str]) -> dict[str, str]:
+    """Return a type for each column that comes as text or in a message, under the name that the input gives it."""
+    sampled = {fold_name(column.name): column for column in propose_maps(sample, lambda reason, data_type: True)}
+    for name in given:
+        if fold_name(name) not in sampled and (hint := did_you_mean(name, sample.schema.names)):
+            raise InvalidRequest(f"{INPUT_TYPES}: the source has no column {name}.{hint}", effect=NOTHING_WRITTEN)
+    spellings = {fold_name(name): name for name in (*sample.schema.names, *sample.written_names)}
+    untyped: set[str] = set()
+    for records in inputs.values():
+        untyped.update(map(fold_name, records.text) if isinstance(records, TabularInput) else sampled)
+    types = {
+        spellings[name]: format_ddl(_complete_type(column.dataType, is_stated=column.name in sample.stated))
+        for name, column in sampled.items()
+        if name in untyped and name not in FLAT_FIELDS
+    }
+    return types | {spellings.get(fold_name(name), name): text for name, text in given.items()}
+
+
+def _complete_type(sampled: DataType, *, is_stated: bool) -> DataType:
+    """Take a column without values for text. A guessed time is an instant, as in Spark's readers and in a topic."""
+    from pyspark.sql.types import TimestampNTZType, TimestampType
+
+    filled = fill_untyped(sampled)
+    if is_stated:
+        return filled
+    return map_leaves(filled, lambda leaf: TimestampType() if leaf == TimestampNTZType() else leaf) or filled
+
+
+def _describe_empty_columns(sample: Sample, chosen: Mapping[str, str], given: Mapping[str, str]) -> list[str]:
+    guessed = set(map(fold_name, chosen)) - set(map(fold_name, given))
+    empty = [item.name for item in sample.schema if item.dataType.typeName() == "void"]
+    if names := [name for name in empty if fold_name(name) in guessed]:
+        return [
+            f"No row has a value for {', '.join(names)}, so the transform gets a STRING. For another type, change the"
+            f" source's {INPUT_TYPES}."
+        ]
+    return []
+
+
+def _select_values(result: TabularInput) -> DataFrame:
+    """Select the data columns of the rows that the function has returned."""
+    rows = result.rows
+    if PROBLEM in rows.columns:
+        rows = rows.filter(f"{PROBLEM} IS NULL AND {CORRUPT} IS NULL")
+    if "_tombstone" in rows.columns and result.origin.offsets:
+        rows = rows.filter("_tombstone IS NOT TRUE")
+    return rows.select(*[quote_identifier(name) for name in result.columns if name not in FLAT_FIELDS])
