@@ -10,6 +10,7 @@ brings the records back reinstates the entry. An export and a copy carry the led
 
 from __future__ import annotations
 
+import datetime
 import hashlib
 import json
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
@@ -132,6 +133,7 @@ class SourceToken(Token):
     with a ``placement`` is a late file; any other correction replaces a reverted file. ``paths`` has the path of each
     file in the order of the entries, or a single path for all parts of a dump.
     ``repeats_file`` means that the file has grown, and starts with the rows of its previous revision.
+    ``day`` is the date in the name of a dump.
     """
 
     source: str = ""
@@ -141,6 +143,7 @@ class SourceToken(Token):
     placement: Placement | None = None
     paths: tuple[str, ...] = ()
     repeats_file: bool = False
+    day: datetime.date | None = None
 
     @classmethod
     def of(

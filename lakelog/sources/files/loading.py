@@ -365,7 +365,7 @@ def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load],
     options: dict[str, Any] = {"sync": True} if source.sync else {"file_order": "given", "decode": source.decode}
     token = SourceToken.of(source.identity, listing.build_entries(batch), require_unchanged)
     token = replace(token, paths=tuple(f"{source.directory.rstrip('/')}/{load.delivery.name}" for load in batch))
-    token = replace(token, repeats_file=batch[0].completes is not None)
+    token = replace(token, repeats_file=batch[0].completes is not None, day=batch[0].day)
     if batch[0].is_correction or batch[0].placement:
         placement = batch[0].placement
         if placement is not None:

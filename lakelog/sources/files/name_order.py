@@ -6,7 +6,6 @@ date is read in the way that fits its whole series, so ``01-31-2026`` also tells
 
 from __future__ import annotations
 
-import contextlib
 import datetime
 import functools
 import re
@@ -14,10 +13,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from lakelog.ingest.files.file_order import sort_paths
+from lakelog.ingest.files.name_dates import GAP, MONTH, READINGS, read_date, split_date
 from lakelog.ingest.files.tasks import get_codec
 
-# The ways to read a date, most usual first, each with the positions of the year, the month and the day.
-READINGS = {"year_first": (0, 1, 2), "month_first": (2, 0, 1), "day_first": (2, 1, 0)}
 AUTO = "auto"
 NAME = "name"
 MODIFIED = "modified"
@@ -25,33 +23,10 @@ ARRIVAL = "arrival"
 # The values of a source's ``file_order``. A reading implies `NAME`.
 FILE_ORDERS = (AUTO, NAME, *READINGS, MODIFIED, ARRIVAL)
 
-MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
-YEAR = r"(?:19[7-9]\d|20\d\d)"
-MONTH = rf"(?<![a-z])(?:{'|'.join(MONTHS)})(?:r?uary|ch|il|e|y|ust|t|t?ember|ober)?(?![a-z])"
 WEEKDAY = r"(?:mon|tues?|wed(?:nes)?|thu(?:rs)?|fri|sat(?:ur)?|sun)(?:day)?"
-# What separates the fields of a date, including folders such as month=05.
-GAP = r"(?:[-_. /]|/[a-z]+=)"
-DATES = [
-    re.compile(rf"(?<!\d){pattern}", re.ASCII)
-    for pattern in (
-        rf"({YEAR}){GAP}(\d\d?|{MONTH}){GAP}(\d\d?)(?!\d)",
-        rf"(\d\d?){GAP}(\d\d?){GAP}({YEAR})(?!\d)",
-        rf"({MONTH}){GAP}?(\d\d?),?{GAP}({YEAR})(?!\d)",
-        rf"(\d\d?){GAP}?({MONTH}){GAP}?({YEAR}|\d\d)(?!\d)",
-        rf"(){GAP}?({MONTH}){GAP}?({YEAR})(?!\d)",
-        rf"({YEAR}){GAP}?({MONTH})()",
-        rf"({YEAR})([01]\d)([0-3]\d)",
-        rf"(\d\d)(\d\d)({YEAR})(?=(?:\d{{4}}|\d{{6}}(?:\d{{3}})*)?(?!\d))",
-        r"(\d\d)[-_.](\d\d)[-_.](\d\d)(?!\d)",
-        rf"({YEAR})-(\d\d)()(?!\d)",
-        rf"()(\d\d)-({YEAR})(?!\d)",
-    )
-]
-UNIQUE_ID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?=[0-9]*[a-f])[0-9a-f]{20,}")
 NUMBER = re.compile("[0-9]+")
 # In a series, @ stands for the date, * for a unique id and # for any other number.
 TIME_OF_DAY = re.compile(rf"@(?:{GAP}|t)?(?:[01]\d|2[0-3])(?:(?:[0-5]\d){{2}}\d*|[0-5]\d)?(?![\da-f]|.*[ap]m\b)")
-TWELVE_HOUR_TIME = re.compile(rf"@(?:{GAP}|a?t)*(1[0-2]|0?[1-9])((?:[-_.: ]?[0-5]\d){{0,2}}){GAP}?([ap])m(?![a-z])")
 WORD_WITH_DIGIT = re.compile(r"[a-z]*[0-9*][a-z0-9]*")
 # Words that tell the versions of a file apart, but not in the order of the alphabet.
 VERSION = r"(?:v|ver|version|rev|final|draft|fix|fixed|corrected|revised|updated|new|old|latest)\d*"
@@ -137,68 +112,12 @@ def is_dated_by_folder(name: str) -> bool:
 
 @functools.lru_cache(MAX_CACHED_NAMES)
 def _parse_name(name: str) -> _ParsedName:
-    text = UNIQUE_ID.sub("*", get_stem(name).lower())
-    days: dict[str, datetime.date] = {}
-    date = ""
-    # A file's own date goes before that of its folder, which may be the day on which it was archived.
-    starts = dict.fromkeys([text.rfind("/") + 1, 0])
-    if match := next(filter(None, (_find_date(text, start) for start in starts)), None):
-        days = _read_date(match.groups())
-        date = match[0]
-        text = TWELVE_HOUR_TIME.sub(_format_time, f"{text[: match.start()]}@{text[match.end() :]}")
+    text, date, days = split_date(get_stem(name))
     numbers = tuple(map(int, NUMBER.findall(text)))
     has_time = bool(TIME_OF_DAY.search(text))
     return _ParsedName(
         NUMBER.sub("#", text), days, numbers, has_time, "" if has_time else _find_random_word(text), date
     )
-
-
-def _find_date(text: str, start: int) -> re.Match[str] | None:
-    """Find a valid date by the first matching pattern of `DATES`, unless it overlaps a likelier date.
-
-    In ``01-14-2026_09-15-00``, the year and the time of day also look like a date.
-    """
-    matches = [match for pattern in DATES if (match := pattern.search(text, start)) and _read_date(match.groups())]
-    if not matches:
-        return None
-    return next((rival for rival in matches[1:] if _is_likelier(rival, matches[0])), matches[0])
-
-
-def _is_likelier(rival: re.Match[str], date: re.Match[str]) -> bool:
-    """Return whether ``rival``, which starts earlier and overlaps ``date``, is the real date. The separators decide."""
-    if not (rival.start() < date.start() < rival.end() and all(rival.groups())):
-        return False
-    gaps = set(re.findall("[-_. /]", date[0]))
-    rival_gaps = set(re.findall("[-_. /]", rival[0]))
-    shares_year = len(rival[3]) == len(date[1]) == 4
-    if len(gaps) > 1:
-        return shares_year or len(rival_gaps) == 1
-    # The numbers before the date in v1_2_2026_01_05 or store_1_2_2026-01-05 are no part of it.
-    if gaps == rival_gaps:
-        return shares_year and not rival.string[: rival.start()][-1:].isalpha()
-    return shares_year and len(rival_gaps) <= 1 and rival_gaps <= {"-", "."}
-
-
-def _format_time(time: re.Match[str]) -> str:
-    """Rewrite a `TWELVE_HOUR_TIME` with 24 hours."""
-    hour = int(time[1]) % 12 + (12 if time[3] == "p" else 0)
-    return f"@_{hour:02}{time[2]}"
-
-
-def _read_date(fields: Sequence[str]) -> dict[str, datetime.date]:
-    """Return the valid readings of three fields. The day is empty in the name of a monthly file."""
-    days = {}
-    for reading, positions in READINGS.items():
-        year, month, day = (fields[position] for position in positions)
-        if len(year) not in (2, 4) or (month.isalpha() and len(year) == 2 and reading == "year_first"):
-            continue
-        with contextlib.suppress(ValueError):
-            days[reading] = datetime.date(
-                year=int(year if len(year) == 4 else f"20{year}"),
-                month=MONTHS.index(month[:3]) + 1 if month.isalpha() else int(month),
-                day=int(day or 1),
-            )
-    return days
 
 
 def _is_counter(series: Sequence[_ParsedName]) -> bool:
@@ -393,8 +312,8 @@ def _may_be_newer(first: str, second: str) -> bool:
     """Return whether a name may be a later version of another, or have a slightly later date of six digits."""
     for one, other in zip(SIX_DIGITS.findall(first), SIX_DIGITS.findall(second), strict=False):
         if one != other:
-            others = _read_date(other)
-            return any(0 < (day - others.get(way, day)).days < MISTYPED_DAYS for way, day in _read_date(one).items())
+            others = read_date(other)
+            return any(0 < (day - others.get(way, day)).days < MISTYPED_DAYS for way, day in read_date(one).items())
     return VERSION_WORD.findall(first.lower()) != VERSION_WORD.findall(second.lower())
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 from dataclasses import dataclass, field
 
 from lakelog.log.ledger import LedgerEntry, Placement
@@ -26,6 +27,7 @@ class Load:
         completes: The entry of the file's beginning, which was loaded before the rest arrived.
         is_first_reuse: It is the second delivery under its name.
         hazard: Why loading it is probably wrong.
+        day: The date in its name.
     """
 
     delivery: Delivery
@@ -34,6 +36,7 @@ class Load:
     completes: LedgerEntry | None = None
     is_first_reuse: bool = False
     hazard: str = ""
+    day: datetime.date | None = field(default=None, compare=False)
 
     @property
     def is_ordinary(self) -> bool:

@@ -82,7 +82,7 @@ class Planner(ABC):
         if find_copies:
             self._warn_of_mistyped_dates(ready)
             self._check_order(ready)
-        self.plan.loads = [self._place(delivery) for delivery in ready]
+        self.plan.loads = [replace(self._place(delivery), day=self.order.get_day(delivery.name)) for delivery in ready]
 
     def _hold_back(self, delivery: Delivery, inventory: Inventory) -> bool:
         """Record why a delivery does not load now, and return whether that is so."""

@@ -13,6 +13,7 @@ from collections.abc import Collection, Sequence
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.files.lines import JsonSplitter, decode_stream
+from lakelog.ingest.files.name_dates import MONTH
 from lakelog.ingest.files.tasks import SampledStream
 from lakelog.ingest.inputs.opening import FileOptions, detect_format
 from lakelog.ingest.limits import MAX_RECORD_BYTES
@@ -20,7 +21,7 @@ from lakelog.model.proposals import is_key_name
 from lakelog.sources.files.deliveries import list_finished
 from lakelog.sources.files.file_rows import open_unpacked, read_rows
 from lakelog.sources.files.listing import File
-from lakelog.sources.files.name_order import MONTH, WEEKDAY
+from lakelog.sources.files.name_order import WEEKDAY
 from lakelog.sources.files.settings import DirectorySettings
 
 # The part of a file name that changes with each delivery: a date, a counter or a random id.
