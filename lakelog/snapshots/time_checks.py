@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-import re
 import time
 import zoneinfo
 from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidRequest
 from lakelog.model.point_in_time import parse_written_time
+from lakelog.model.time_zones import FIXED_OFFSET, SESSION_TIME_ZONE
 from lakelog.model.warning import warn
 
 if TYPE_CHECKING:
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
 UTC = datetime.timezone.utc
 # The clock that dates commits may be ahead of this machine's.
 MAX_CLOCK_SKEW = datetime.timedelta(minutes=1)
-FIXED_OFFSET = re.compile(r"(?:UTC|GMT|UT|Z)?(?:([+-])(\d\d?)(?::?(\d\d))?)?")
 
 
 def require_past(point: object) -> None:
@@ -44,7 +43,7 @@ def warn_about_zone(spark: SparkSession | None, point: object) -> None:
         return
     readings: dict[str, datetime.datetime | None] = {}
     if spark is not None:
-        zone = str(spark.conf.get("spark.sql.session.timeZone"))
+        zone = str(spark.conf.get(SESSION_TIME_ZONE))
         readings[f"the Spark session's time zone is {zone}"] = _localize(when, zone)
     with contextlib.suppress(OverflowError, OSError, ValueError):
         readings[f"this machine's time zone is {when.astimezone().tzname()}"] = when.astimezone()

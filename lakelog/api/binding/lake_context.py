@@ -13,6 +13,7 @@ from lakelog.errors import Damaged, InvalidRequest, LakelogError, TopicNotFound,
 from lakelog.model.config import did_you_mean
 from lakelog.model.hints import command_hint
 from lakelog.model.names import TableRef, check_topic_name
+from lakelog.model.time_zones import SESSION_TIME_ZONE
 from lakelog.storage import own_session, table_properties
 from lakelog.storage.filesystem import list_directory
 from lakelog.storage.session_state import get_user_session
@@ -37,6 +38,8 @@ class LakeContext:
         self.user_session = self.user_session and get_user_session(self.user_session)
         # The sources of each topic in the configurations that were used with this lake. A restore consults them.
         self.declared_sources: dict[str, Sequence[Rewindable]] = {}
+        # The Spark settings of the configuration that opened this lake without a session.
+        self.declared_conf: dict[str, str] = {}
         self.table = LakeTable(self.user_session, self.root)
         if self.user_session is not None:
             ignore_repeated_close(self.user_session)
@@ -51,6 +54,13 @@ class LakeContext:
     def spark(self) -> SparkSession:
         """The Spark session."""
         return self.table.spark
+
+    @property
+    def time_zone(self) -> str:
+        """The time zone of the user's queries: that of the session, or the one that a session would get."""
+        if self.user_session is not None:
+            return str(self.user_session.conf.get(SESSION_TIME_ZONE))
+        return self.declared_conf.get(SESSION_TIME_ZONE, "UTC")
 
     def require_session(self, method: str) -> None:
         """Raise `NotReady` (NEEDS_SPARK) if there is no session. Call this before any other validation."""

@@ -315,7 +315,9 @@ class Settings:
         from lakelog.api.base_lake import BaseLake
 
         stores.use_settings(self.spark)
-        return BaseLake(None, self.lake_root())
+        lake = BaseLake(None, self.lake_root())
+        lake._context.declared_conf.update(self.spark)
+        return lake
 
 
 def load(
