@@ -45,7 +45,7 @@ class AvroReader:
     def __init__(self, schemas: Sequence[str], *, framed: bool, connect: bool = False) -> None:
         self.schemas = tuple(schemas)
         self.resolved: tuple[Any, dict[str, Any]] | None = None
-        self._connect = connect
+        self.connect = connect
         self._schema, _ = parse_schemas(schemas, logical_types=not connect)
         wrapper, named_types = parse_schemas(schemas)
         schema = wrapper["fields"][0]["type"]
@@ -80,7 +80,7 @@ class AvroReader:
             size = "1 byte" if unread == 1 else f"{unread} bytes"
             return None, f"has {size} after the end of the Avro record, so it was written with another schema"
         text = _dump_json(self._convert(wrapper["value"]))
-        return (f'{{"schema":{self._connect_schema},"payload":{text}}}' if self._connect else text), None
+        return (f'{{"schema":{self._connect_schema},"payload":{text}}}' if self.connect else text), None
 
     def _convert(self, value: Any) -> Any:
         """Convert a value to JSON types without losing information."""
@@ -91,7 +91,7 @@ class AvroReader:
         if isinstance(value, (list, tuple)):
             return [self._convert(item) for item in value]
         if isinstance(value, bytes):
-            return base64.b64encode(value).decode() if self._connect else {"hex": value.hex()}
+            return base64.b64encode(value).decode() if self.connect else {"hex": value.hex()}
         if isinstance(value, float):
             return value if math.isfinite(value) else json.dumps(value)
         return value.isoformat() if hasattr(value, "isoformat") else str(value)

@@ -58,6 +58,10 @@ class _Conversion:
         return target
 
     def _convert_kind(self, kind: str, schema: Any, path: FieldPath, followed: tuple[str, ...]) -> Shape:
+        self.stated.is_from_connect |= any(name.startswith("connect.") for name in schema)
+        if kind == "string" and schema.get("connect.type") == "bytes":
+            self.stated.encoded[path] = {"type": "bytes"}
+        self.stated.add_logical_type(path, schema.get("title"), schema.get("connect.parameters"))
         if kind == "array":
             return [self.convert(schema.get("items"), (*path, "element"), followed)]
         if kind != "object":

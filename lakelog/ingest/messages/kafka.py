@@ -112,6 +112,9 @@ class KafkaRecords(RecordSource):
                 request = replace(request, all_columns_expected=False)
         else:
             request = Request(self._decode_in_spark(types, raw, ignore_unknown))
+        for side, reader in self.decoding.readers.items():
+            warnings = reader.list_warnings(self._find_uses(side), self._list_used_fields(types))
+            request = replace(request, warnings={**request.warnings, **dict.fromkeys(warnings, 0)})
         if self.files:
             files = self.files
             request = replace(

@@ -23,6 +23,7 @@ KEY_IDENTIFIES_ROW = "key.identifies.row"
 KEY_COLUMN = "key.column"
 VALUE_COLUMN = "value.column"
 USE_LATEST = "use.latest.version"
+READ_LOGICAL_TYPES = "logical.types"
 KEY_OPTIONS: Choices = {KEY_IDENTIFIES_ROW: ("true", "false"), KEY_COLUMN: ()}
 # The options that say how a key and a value make up a row.
 LAYOUT_OPTIONS: Choices = {**KEY_OPTIONS, VALUE_COLUMN: ()}

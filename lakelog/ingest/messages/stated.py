@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from lakelog.ingest.messages.shapes import NUMBERS, VOID, Shape, merge_shapes
+from lakelog.ingest.messages.debezium.values import DECIMAL
+from lakelog.ingest.messages.events import Schema
+from lakelog.ingest.messages.shapes import LOGICAL_TYPES, NUMBERS, VOID, Shape, merge_shapes
 
 # The type of what no other Spark type can hold: a choice between types, or a type that contains itself.
 ANY_TYPE = "variant"
@@ -21,11 +23,21 @@ class StatedSchema:
         shape: The type. It is `VOID` wherever the schemas leave it open.
         comments: The documentation of the fields.
         defaults: The fields that have a value other than null in a message from before they were added.
+        encoded: The Connect schemas of the fields that have one of its encodings. ``shape`` has their encoded type.
+        is_from_connect: One of Kafka Connect's converters wrote the schema, so a later version may have such fields.
     """
 
     shape: Shape = VOID
     comments: dict[FieldPath, str] = field(default_factory=dict)
     defaults: set[FieldPath] = field(default_factory=set)
+    encoded: dict[FieldPath, Schema] = field(default_factory=dict)
+    is_from_connect: bool = False
+
+    def add_logical_type(self, path: FieldPath, name: object, parameters: object) -> None:
+        """Record a field's encoding, if ``name`` is a logical type of Connect or Debezium."""
+        if name in (DECIMAL, *LOGICAL_TYPES):
+            self.encoded[path] = {"name": name, "parameters": parameters or {}}
+            self.is_from_connect = True
 
     def add_comment(self, path: FieldPath, text: object) -> None:
         """Record the documentation of a field on one line, if it has any."""
@@ -40,6 +52,8 @@ def combine_schemas(schemas: Iterable[StatedSchema]) -> StatedSchema:
         combined.shape = merge_shapes(combined.shape, schema.shape)
         combined.comments |= schema.comments
         combined.defaults |= schema.defaults
+        combined.encoded |= schema.encoded
+        combined.is_from_connect |= schema.is_from_connect
     return combined
 
 

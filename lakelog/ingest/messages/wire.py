@@ -12,27 +12,27 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidConfig
-from lakelog.ingest.files.tasks import ship_modules
 from lakelog.ingest.messages import (
     avro,
-    avro_reader,
     avro_schemas,
     json_schemas,
-    primitives,
+    logical_types,
     protobuf,
-    protobuf_reader,
     protobuf_schemas,
     schema_registry,
 )
 from lakelog.ingest.messages.avro_reader import AvroReader
 from lakelog.ingest.messages.framing import Framed, SchemaUse, collect_uses, split_frame
-from lakelog.ingest.messages.options import USE_LATEST
+from lakelog.ingest.messages.logical_types import LogicalReader
+from lakelog.ingest.messages.options import READ_LOGICAL_TYPES, USE_LATEST
 from lakelog.ingest.messages.primitives import PRIMITIVE_FORMATS, PrimitiveReader
 from lakelog.ingest.messages.protobuf_reader import ProtobufReader
 from lakelog.ingest.messages.schema_registry import RegisteredSchema, SchemaRegistry
 from lakelog.ingest.messages.shapes import VOID, Shape
+from lakelog.ingest.messages.spark_decoder import ship_decoder
 from lakelog.ingest.messages.stated import StatedSchema, combine_schemas
 from lakelog.ingest.messages.values import NANOSECOND_OPTION
+from lakelog.model.hints import spell_option
 from lakelog.model.spark_functions import F
 
 if TYPE_CHECKING:
@@ -89,6 +89,7 @@ def build_readers(decode: Mapping[str, str], where: str) -> dict[str, WireReader
     options = {name: text for name, text in decode.items() if is_option(name)}
     registry = SchemaRegistry(options, where) if options else None
     truncates = decode.get(NANOSECOND_OPTION) == "truncate"
+    reads_logical = {"true": True, "false": False}.get(decode.get(READ_LOGICAL_TYPES, ""))
     readers = {}
     for side in ("key", "value"):
         form, _, files = decode.get(side, "").partition(":")
@@ -104,9 +105,11 @@ def build_readers(decode: Mapping[str, str], where: str) -> dict[str, WireReader
             readers[side] = WireReader(form, {avro.UNFRAMED: plain, ANY_ID: framed})
         elif files:
             loaded = avro.load_readers(files, f"{where}.{side}", connect=form == "debezium")
-            readers[side] = WireReader(form, loaded, resolves=resolves)
+            readers[side] = WireReader(form, loaded, resolves=resolves, reads_logical=reads_logical)
         elif form and registry:
-            readers[side] = WireReader(form, registry=registry, truncates=truncates, resolves=resolves)
+            readers[side] = WireReader(
+                form, registry=registry, truncates=truncates, resolves=resolves, reads_logical=reads_logical
+            )
     return readers
 
 
@@ -124,6 +127,14 @@ class BatchSchemas:
     json_schemas: dict[str, str] = field(default_factory=dict)
     problems: dict[str, str] = field(default_factory=dict)
 
+    def describe_connect_schemas(self) -> dict[str, StatedSchema]:
+        """Describe the schemas that Kafka Connect wrote, unless their reader passes the Connect schema on itself."""
+        stated = {schema_id: json_schemas.describe_schema(text) for schema_id, text in self.json_schemas.items()}
+        for schema_id, reader in self.readers.items():
+            if isinstance(reader, AvroReader):
+                stated[schema_id] = avro_schemas.describe_schema(reader)
+        return {schema_id: schema for schema_id, schema in stated.items() if schema.is_from_connect}
+
 
 @dataclass(frozen=True)
 class WireReader:
@@ -131,6 +142,7 @@ class WireReader:
 
     With ``truncates``, a registered Protobuf schema's timestamps are cut to microseconds. With ``resolves``, Avro
     records get the fields of the latest schema. The methods' ``columns`` are the topic's; see `avro_schemas.resolve`.
+    ``reads_logical`` is the option ``logical.types``, or None if it is not set.
     """
 
     form: str
@@ -138,6 +150,7 @@ class WireReader:
     registry: SchemaRegistry | None = None
     truncates: bool = False
     resolves: bool = False
+    reads_logical: bool | None = None
 
     def find_uses(self, rows: DataFrame, side: str) -> list[SchemaUse]:
         """Find the schemas to fetch for a batch. With a registry, this takes one Spark job."""
@@ -155,7 +168,8 @@ class WireReader:
         tenth as fast as Spark reads JSON.
         """
         schemas = self._load(self.find_uses(rows, side) if uses is None else uses, columns)
-        readers = schemas.readers
+        readers = self._add_logical_readers(schemas)
+        prefixes = self._build_prefixes(schemas)
         data = F.col(side).cast("binary")
         schema_id, payload = split_frame(rows, side)
         if ANY_ID in self.files:
@@ -171,8 +185,11 @@ class WireReader:
             # JSON never starts with a magic byte, so plain and framed messages can share a topic.
             unframed = _build_result(json=data)
         result = result.when(schema_id.isNull(), unframed)
-        if schemas.json_schemas:
-            result = result.when(schema_id.isin(list(schemas.json_schemas)), _build_result(json=payload))
+        for identifier, prefix in prefixes.items():
+            wrapped = F.concat(F.lit(prefix), payload.cast("string"), F.lit("}"))
+            result = result.when(schema_id == identifier, _build_result(json=wrapped))
+        if plain := [identifier for identifier in schemas.json_schemas if identifier not in readers]:
+            result = result.when(schema_id.isin(plain), _build_result(json=payload))
         for identifier, problem in schemas.problems.items():
             result = result.when(schema_id == identifier, _build_result(problem=problem))
         if readers:
@@ -183,7 +200,8 @@ class WireReader:
     def read_sample(self, sample: Sequence[Framed], uses: Sequence[SchemaUse]) -> list[tuple[bytes | None, str | None]]:
         """Return the JSON or the problem of each sampled key or value, as `to_json` does in Spark."""
         schemas = self._load(uses, VOID)
-        readers = schemas.readers
+        readers = self._add_logical_readers(schemas)
+        prefixes = self._build_prefixes(schemas)
 
         def read(item: Framed) -> tuple[bytes | None, str | None]:
             if item.schema_id is not None and (reader := readers.get(item.schema_id) or readers.get(ANY_ID)):
@@ -192,6 +210,8 @@ class WireReader:
                 text, problem = readers[avro.UNFRAMED].read(item.data)
             elif item.schema_id is None:
                 return (None, NO_SCHEMA_ID) if self.form in BINARY_FORMATS else (item.data, None)
+            elif item.schema_id in prefixes:
+                return prefixes[item.schema_id].encode() + item.payload + b"}", None
             elif item.schema_id in schemas.json_schemas:
                 return item.payload, None
             else:
@@ -213,7 +233,49 @@ class WireReader:
                 stated += [protobuf_schemas.describe_schema(reader, head) for head in heads.get(schema_id, [b""])]
             else:
                 stated.append(StatedSchema(reader.form))
-        return combine_schemas(stated)
+        return combine_schemas(map(logical_types.state_decoded, stated) if self.reads_logical else stated)
+
+    def list_warnings(self, uses: Sequence[SchemaUse], columns: Shape) -> list[str]:
+        """Warn of the fields of a batch whose stored values are not those that the producer meant."""
+        schemas = self._load(uses, columns)
+        warnings = []
+        if self.reads_logical is None:
+            stated = combine_schemas(schemas.describe_connect_schemas().values())
+            if names := logical_types.list_encoded_columns(stated, columns, is_change=self.form == "debezium"):
+                warnings.append(
+                    f"The topic stores {', '.join(names)} as Kafka Connect encodes them: decimals and bytes in base64,"
+                    " and dates and times as numbers. To store their values, repeat init with"
+                    f" {spell_option('replace')}, or load a new topic with the decode option {READ_LOGICAL_TYPES}=true."
+                    " To keep them as they are, set that option to false."
+                )
+        avro_readers = [reader for reader in schemas.readers.values() if isinstance(reader, AvroReader)]
+        if unions := sorted({name for reader in avro_readers for name in avro_schemas.list_misread_unions(reader)}):
+            warnings.append(
+                f"fastavro before 1.15 can change the values of {', '.join(unions)} in messages of an older schema,"
+                " because it reads them as another type of their union. Install fastavro 1.15, which needs Python 3.11,"
+                f" or set the decode option {USE_LATEST} to false."
+            )
+        return warnings
+
+    def _add_logical_readers(self, schemas: BatchSchemas) -> dict[str, Reader | LogicalReader]:
+        """Return the readers of a batch, with a `LogicalReader` for each schema of rows that needs one."""
+        readers: dict[str, Reader | LogicalReader] = dict(schemas.readers)
+        if self.reads_logical and self.form != "debezium":
+            for schema_id, stated in schemas.describe_connect_schemas().items():
+                if stated.encoded:
+                    readers[schema_id] = LogicalReader(
+                        stated, readers[schema_id].read if schema_id in readers else None
+                    )
+        return readers
+
+    def _build_prefixes(self, schemas: BatchSchemas) -> dict[str, str]:
+        """Return, by schema id, the text that puts its Connect schema before the JSON of a change event."""
+        if not self.reads_logical or self.form != "debezium":
+            return {}
+        return {
+            schema_id: f'{{"schema":{logical_types.format_connect_schema(stated)},"payload":'
+            for schema_id, stated in schemas.describe_connect_schemas().items()
+        }
 
     def _explain_unknown_id(self) -> str:
         if self.registry is None:
@@ -289,8 +351,8 @@ def _build_result(json: Column | None = None, problem: Column | str | None = Non
     return F.struct(F.lit(json).cast("string").alias("json"), F.lit(problem).cast("string").alias("problem"))
 
 
-def _read_binary(schema_id: Column, payload: Column, readers: Mapping[str, Reader]) -> Column:
-    ship_modules(avro_reader.__name__, protobuf_reader.__name__, primitives.__name__)
+def _read_binary(schema_id: Column, payload: Column, readers: Mapping[str, Reader | LogicalReader]) -> Column:
+    ship_decoder()
     # Spark calls a Python UDF for every row, even inside a CASE branch that the row does not take.
     read = F.udf(
         lambda key, data: readers[key].read(data) if data is not None and key in readers else (None, None),

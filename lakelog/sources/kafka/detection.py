@@ -18,6 +18,7 @@ from lakelog.ingest.messages.debezium.envelopes import is_envelope
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.formats import FORMATS
 from lakelog.ingest.messages.framing import Framed, list_uses
+from lakelog.ingest.messages.options import READ_LOGICAL_TYPES
 from lakelog.ingest.messages.parsing import split_schema
 from lakelog.ingest.messages.primitives import LAYOUTS, PRIMITIVE_FORMATS
 from lakelog.ingest.messages.schema_registry import URL, SchemaRegistry
@@ -92,7 +93,13 @@ def detect_formats(messages: Messages, given: Mapping[str, str], *, unwraps: boo
     if key in (None, given.get("value")) and (name == "debezium" or not FORMATS[name].has_changes):
         key = _choose_key_format(messages.pick_probes("key"), key, options, is_debezium=name == "debezium")
     others = {name: text for name, text in given.items() if name not in ("key", "value")}
-    return {**({"key": key} if key else {}), "value": value, **others}
+    decode = {**({"key": key} if key else {}), "value": value, **others}
+    decoding = Decoding.of(decode, "decode")
+    if READ_LOGICAL_TYPES in FORMATS[name].own_options and any(
+        messages.pick_probes(side).read_side(side, decoding).stated.is_from_connect for side in decoding.readers
+    ):
+        decode.setdefault(READ_LOGICAL_TYPES, "true")
+    return decode
 
 
 def _choose_value_format(probes: Messages, given: str | None, options: Mapping[str, str], *, unwraps: bool) -> str:
@@ -145,7 +152,7 @@ def _recognize(probes: Messages, side: str, options: Mapping[str, str]) -> str:
         schemas = SchemaRegistry(options, "decode").fetch(use[:2] for use in uses)
         kinds = Counter(schemas[part.schema_id].schema_type.lower() for part in parts if part.schema_id in schemas)
         if 2 * kinds.total() >= len(parts):
-            return kinds.most_common(1)[0][0]
+            return _confirm_schema(probes, side, kinds.most_common(1)[0][0], options)
     if is_usual(_is_text(part.data) for part in parts):
         return _recognize_text([_parse(part.data) for part in parts], side)
     if form := _recognize_number([part.data for part in parts]):
@@ -159,6 +166,20 @@ def _recognize(probes: Messages, side: str, options: Mapping[str, str]) -> str:
             f" option {side} to binary.",
         )
     return "binary"
+
+
+def _confirm_schema(probes: Messages, side: str, form: str, options: Mapping[str, str]) -> str:
+    """Return the format of the schemas, unless the messages are numbers that only start like a schema id.
+
+    ``LongSerializer`` writes 20,000,000 as a zero byte, the id 1 and three more bytes, which that schema cannot read.
+    """
+    parts = probes.list_side(side)
+    number = _recognize_number([part.data for part in parts])
+    if number is None or any(part.schema_id and part.payload == part.data for part in parts):
+        return form
+    texts = probes.read_side(side, Decoding.of({side: form, **options}, "decode")).texts
+    readable = sum(_parse(text) is not NOT_JSON for text, _ in texts)
+    return form if readable >= 0.9 * len(parts) else number
 
 
 def _recognize_text(documents: Sequence[Any], side: str) -> str:

@@ -14,7 +14,7 @@ from lakelog.ingest.messages.debezium.positions import read_position
 from lakelog.ingest.messages.debezium.values import ISO_MICROS, DebeziumConverters
 from lakelog.ingest.messages.events import NO_SCHEMA, ChangeEvent, Schema, TableName
 from lakelog.ingest.messages.format import MessageFormat
-from lakelog.ingest.messages.options import KEY_OPTIONS, Choices, DecodeOptions
+from lakelog.ingest.messages.options import KEY_OPTIONS, READ_LOGICAL_TYPES, Choices, DecodeOptions
 from lakelog.ingest.messages.parsing import read_field, split_schema
 from lakelog.ingest.messages.shapes import ENCODED_TYPES
 from lakelog.ingest.messages.values import InvalidMessage, MessageConverters
@@ -34,7 +34,7 @@ NO_SOURCE: dict[str, Any] = {}
 class DebeziumFormat(MessageFormat):
     """Envelopes, flattened rows and CloudEvents, with or without schemas."""
 
-    own_options: ClassVar[Choices] = {**OPTIONS, **KEY_OPTIONS}
+    own_options: ClassVar[Choices] = {**OPTIONS, **KEY_OPTIONS, READ_LOGICAL_TYPES: ("true", "false")}
     reads_keys = True
     snapshot_advice = "Run a Debezium incremental snapshot"
     position_advice = (

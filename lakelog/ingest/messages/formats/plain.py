@@ -6,7 +6,7 @@ from typing import Any, ClassVar
 
 from lakelog.ingest.messages.events import ChangeEvent
 from lakelog.ingest.messages.format import MessageFormat
-from lakelog.ingest.messages.options import CHANGE_OPTIONS, LAYOUT_OPTIONS, USE_LATEST, Choices
+from lakelog.ingest.messages.options import CHANGE_OPTIONS, LAYOUT_OPTIONS, READ_LOGICAL_TYPES, USE_LATEST, Choices
 from lakelog.ingest.messages.parsing import split_schema
 from lakelog.ingest.messages.values import NANOSECOND_OPTION
 from lakelog.model.changes import CHANGE
@@ -18,6 +18,7 @@ class PlainFormat(MessageFormat):
     own_options: ClassVar[Choices] = {
         **LAYOUT_OPTIONS,
         USE_LATEST: ("true", "false"),
+        READ_LOGICAL_TYPES: ("true", "false"),
         NANOSECOND_OPTION: CHANGE_OPTIONS[NANOSECOND_OPTION],
     }
     has_changes = False
