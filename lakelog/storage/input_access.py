@@ -33,8 +33,7 @@ def access(location: str, directly: Callable[[], T], through_spark: Callable[[Sp
     if to_local_path(location) is not None:
         return directly()
     store = (get_scheme(location), get_bucket(location))
-    has_failed = time.monotonic() - _left_to_spark.get(store, -math.inf) < stores.RECONNECT_SECONDS
-    if has_failed and (spark := offered_session.start_offered()) is not None:
+    if _has_failed(store) and (spark := offered_session.start_offered()) is not None:
         return through_spark(spark)
     try:
         return directly()
@@ -69,6 +68,18 @@ def _needs_spark(spark: SparkSession, location: str) -> bool:
         return stores.is_object_store(location) and not stores.shares_access(spark, location)
     # The disk of a Spark Connect server may be mounted here too.
     return to_local_path(qualify_location(spark, location)) is None or not os.access(path, os.R_OK)
+
+
+def can_open_directly(spark: SparkSession, location: str) -> bool:
+    """Return whether this process is expected to see the same file as Spark, on a disk or in an object store."""
+    if to_local_path(location) is None:
+        if not stores.is_object_store(location) or _has_failed((get_scheme(location), get_bucket(location))):
+            return False
+    return not _needs_spark(spark, location)
+
+
+def _has_failed(store: tuple[str, str]) -> bool:
+    return time.monotonic() - _left_to_spark.get(store, -math.inf) < stores.RECONNECT_SECONDS
 
 
 def open_file(location: str) -> Any:

@@ -27,6 +27,7 @@ from pyarrow import parquet
 from lakelog import Conflict, Damaged, InvalidRequest, Lake, NotFound
 from lakelog.api.base_lake import system_clock
 from lakelog.cli import doctor
+from lakelog.ingest.files.parquet import read_footers
 from lakelog.job.config.settings import Settings
 from lakelog.job.leases import lease, runs_table
 from lakelog.job.running.engines import open_native
@@ -463,3 +464,16 @@ def test_azure(azure_root: str, stored: Lake, cli: Callable[..., CliResult]) -> 
     check_same_answers(root, stored, cli)
     check_one_lease_per_topic(root)
     assert open_original(runs_table.get_runs_table(root)).version() == Table(runs_table.get_runs_table(root)).version
+
+
+def test_parquet_footers_are_read_in_the_store(proxy: Proxy) -> None:
+    folder = f"s3a://{BUCKET}/{uuid.uuid4().hex}"
+    assert Settings(root=folder).connect_store()
+    contents = {"day 1": {"id": [1]}, "day 2": {"id": [2], "at": pyarrow.array([1001], pyarrow.timestamp("ns"))}}
+    for name, columns in contents.items():
+        data = io.BytesIO()
+        parquet.write_table(pyarrow.table(columns), data, use_deprecated_int96_timestamps=True)
+        stores.connect(None, folder).put(f"{stores.get_key(folder)}/{name}.parquet", data.getvalue())
+    footers = read_footers(None, [f"{folder}/day%201.parquet", f"{folder}/day%202.parquet"])
+    assert list(footers.columns.values()) == [{"id"}, {"id", "at"}]
+    assert footers.has_nanoseconds

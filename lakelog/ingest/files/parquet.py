@@ -15,6 +15,7 @@ from lakelog.ingest.files.tasks import WITHOUT_CHECKSUMS, escape_glob, resolve_l
 from lakelog.model.spark_functions import F
 from lakelog.storage.error_conditions import has_condition
 from lakelog.storage.file_reader import create_reader
+from lakelog.storage.input_access import can_open_directly, open_directly
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession
@@ -83,28 +84,36 @@ class Footers:
 
 
 def read_footers(spark: SparkSession, uris: Sequence[str], *, remote: bool = False) -> Footers:
-    """Inspect the files that are on a local or mounted disk. With ``remote``, also find the columns of other files.
+    """Inspect the files that this process can open. With ``remote``, also find the columns of other files.
 
-    The driver reads each local footer, and the INT96 columns of files that Spark did not write. Each of several remote
-    files takes a small Spark job.
+    The driver reads each footer, and the INT96 columns of files that Spark did not write. Each of several files that
+    only Spark can open takes a small Spark job.
     """
+    local = resolve_local_files(spark, uris)
+    locations = list(map(unquote, uris)) if local is None else local
+    columns = {}
+    has_nanoseconds = False
+    for uri, location in zip(uris, locations, strict=True):
+        footer = _read_footer(uri, location) if local or can_open_directly(spark, location) else None
+        if footer is not None:
+            columns |= footer.columns
+            has_nanoseconds = has_nanoseconds or footer.has_nanoseconds
+        elif local is None:
+            return Footers(_read_remote_columns(spark, uris) if remote and len(uris) > 1 else {}, has_nanoseconds)
+    return Footers(columns, has_nanoseconds)
+
+
+def _read_footer(uri: str, location: str) -> Footers | None:
+    """Inspect one file, or return None if that fails. Spark reports a file that it cannot read either."""
     import pyarrow
     from pyarrow import parquet as files
 
-    local = resolve_local_files(spark, uris)
-    if local is None:
-        return Footers(_read_remote_columns(spark, uris) if remote and len(uris) > 1 else {}, False)
-    columns = {}
-    has_nanoseconds = False
-    for uri, path in zip(uris, local, strict=True):
-        try:
-            with files.ParquetFile(path) as file:
-                columns[uri] = _list_columns(file.schema_arrow)
-                has_nanoseconds = has_nanoseconds or _has_int96_nanoseconds(path, file)
-        except (OSError, pyarrow.ArrowException):
-            # Spark reports a file that it cannot read either.
-            continue
-    return Footers(columns, has_nanoseconds)
+    try:
+        with open_directly(location) as data:
+            file = files.ParquetFile(data)
+            return Footers({uri: _list_columns(file.schema_arrow)}, _has_int96_nanoseconds(data, file))
+    except (OSError, InvalidRequest, pyarrow.ArrowException):
+        return None
 
 
 def _read_remote_columns(spark: SparkSession, uris: Sequence[str]) -> dict[str, set[str]]:
@@ -136,10 +145,10 @@ def _list_paths(fields: Any) -> Iterator[tuple[str, ...]]:
             yield from ((field.name, *path) for path in _list_paths(field.type))
 
 
-def _has_int96_nanoseconds(path: str, file: Any) -> bool:
+def _has_int96_nanoseconds(data: Any, file: Any) -> bool:
     is_from_spark = b"org.apache.spark.version" in (file.metadata.metadata or {})
     columns = [] if is_from_spark else int96.list_columns(file)
-    return bool(columns) and any(problems for _, problems in int96.read_batches(path, columns))
+    return bool(columns) and any(problems for _, problems in int96.read_batches(data, columns))
 
 
 def _translate_schema_error(error: Exception, paths: Sequence[str]) -> InvalidRequest | None:
