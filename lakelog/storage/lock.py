@@ -23,7 +23,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.waiting import wait_in_steps
 from lakelog.model.warning import warn
 from lakelog.storage import commit_cache
-from lakelog.storage.location import locate_schema, resolve_local_path
+from lakelog.storage.location import is_connect_session, locate_schema, resolve_local_path
 from lakelog.storage.mounts import describe_host_only_locks
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ def table_lock(spark: SparkSession | None, table: TableRef, *, creating: bool = 
 
 @contextlib.contextmanager
 def _hold_lock(spark: SparkSession | None, table: TableRef, creating: bool) -> Iterator[None]:
-    file = get_lock_path(spark, table)
+    file = get_lock_path(spark, table) or _find_shared_lock(spark, table)
     if file is None or not (creating or os.path.isdir(os.path.dirname(os.path.dirname(os.path.dirname(file))))):
         yield
         return
@@ -76,6 +76,12 @@ def _hold_lock(spark: SparkSession | None, table: TableRef, creating: bool) -> I
         yield
     finally:
         lock.release()
+
+
+def _find_shared_lock(spark: SparkSession | None, table: TableRef) -> str | None:
+    """Return the lock file that other writers use, if the client of a Spark Connect server has its disk mounted too."""
+    file = get_lock_path(None, table) if spark is not None and is_connect_session(spark) else None
+    return file if file is not None and os.access(file, os.W_OK) else None
 
 
 def is_locked(table: TableRef) -> bool:

@@ -15,7 +15,7 @@ import pytest
 from lakelog.errors import Conflict, InvalidRequest
 from lakelog.model.names import TableRef
 from lakelog.storage import lock, tables
-from lakelog.storage.lock import get_lock_path, table_lock
+from lakelog.storage.lock import get_lock_path, is_locked, table_lock
 from lakelog.storage.statement import lock_for_commit
 from tests.tables import read_versions
 
@@ -164,3 +164,14 @@ def test_locks_outlive_topics_but_do_not_recreate_a_lake(lake: Lake) -> None:
     gone = TableRef.of(lake.root + "-gone", "t", "bronze")
     with table_lock(lake.spark, gone):
         assert not Path(lake.root + "-gone").exists()
+
+
+def test_client_of_a_remote_server_takes_the_lock_of_native_writers(tmp_path: Path) -> None:
+    remote = type("SparkSession", (), {"__module__": "pyspark.sql.connect.session"})()
+    table = TableRef.of(str(tmp_path), "orders", "bronze")
+    with table_lock(remote, table, creating=True):
+        assert list(tmp_path.iterdir()) == [], "the path may be on another machine's disk"
+    with table_lock(None, table):
+        assert is_locked(table)
+    with table_lock(remote, table):
+        assert is_locked(table)
