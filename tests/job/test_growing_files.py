@@ -39,17 +39,26 @@ def test_growing_file_holds_back_later_ones(tmp_path, monkeypatch):
     assert names == ["a"]
 
 
-def test_a_single_run_waits_only_for_csv_that_ends_within_a_line(tmp_path, monkeypatch):
-    def select_once(text):
-        (tmp_path / "a.csv").write_text(text)
-        os.utime(tmp_path / "a.csv", (NOW, NOW))
-        return len(DirectorySource(str(tmp_path)).select_complete(list_files(str(tmp_path), recursive=False)))
+@pytest.mark.parametrize(
+    ("name", "text", "seconds"),
+    [("a.csv", "id,qty\n2,12", 2), ("a.csv", "id,qty\n2,12\n", 0.25), ("a.ndjson", '{"id": 2}\n', 0.25)],
+)
+@pytest.mark.parametrize("is_growing", [False, True])
+def test_a_single_run_leaves_a_growing_file(tmp_path, monkeypatch, name, text, seconds, is_growing):
+    file = tmp_path / name
+    file.write_text(text)
+    os.utime(file, (NOW, NOW))
+    pauses = []
 
-    def finish_upload(seconds):
-        (tmp_path / "a.csv").write_text("id,qty\n2,1275\n")
+    def sleep(duration):
+        pauses.append(duration)
+        if is_growing:
+            file.write_text(text * 2)
 
-    monkeypatch.setattr(uploads, "time", SimpleNamespace(time_ns=lambda: NOW * 10**9, sleep=finish_upload))
-    assert (select_once("id,qty\n2,12\n"), select_once("id,qty\n2,12")) == (1, 0)
+    monkeypatch.setattr(uploads, "time", SimpleNamespace(time_ns=lambda: NOW * 10**9, sleep=sleep))
+    files = list_files(str(tmp_path), recursive=False)
+    assert DirectorySource(str(tmp_path)).select_complete(files) == ([] if is_growing else files)
+    assert pauses == [seconds]
 
 
 def test_object_store_is_not_waited_for():

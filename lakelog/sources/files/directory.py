@@ -63,10 +63,12 @@ class DirectorySource(DirectorySettings):
         return list_finished(self)
 
     def select_complete(self, files: Sequence[File]) -> list[File]:
-        """Return the first files that can be loaded now. A single run waits only for CSV that ends within a line."""
-        recent = filter(uploads.is_recent, files) if to_local_path(self.directory) else ()
+        """Return the first files that can be loaded now. The wait is brief, unless a CSV file ends within a line."""
+        if to_local_path(self.directory) is None:
+            return list(files)
+        recent = filter(uploads.is_recent, files)
         is_cut = any(self.is_plain_csv(file.name) and not ends_line(file, file.size) for file in recent)
-        return uploads.wait_until_quiet(files) if is_cut else list(files)
+        return uploads.wait_until_quiet(files, briefly=not is_cut)
 
     def create_sampler(self, topic: str, start_spark: Callable[[], SparkSession]) -> Sampler[Any]:
         """Return the sampler of its files."""
