@@ -91,7 +91,7 @@ def read_footers(spark: SparkSession, uris: Sequence[str], *, remote: bool = Fal
     """
     local = resolve_local_files(spark, uris)
     locations = list(map(unquote, uris)) if local is None else local
-    columns = {}
+    columns: dict[str, set[str]] = {}
     has_nanoseconds = False
     for uri, location in zip(uris, locations, strict=True):
         footer = _read_footer(uri, location) if local or can_open_directly(spark, location) else None
