@@ -17,7 +17,7 @@ from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.job.config.settings import Settings
 from lakelog.latest.erasure import erased_keys
 from lakelog.metadata.adoption import ADOPTED_TABLE, Takeover
-from lakelog.model import config
+from lakelog.model import config, topic_defaults
 from lakelog.model.column_settings import CARRYING_SETTINGS
 from lakelog.model.hints import command_hint, configure_hint, name_invocation, name_option, replace_hint, spell_option
 from lakelog.model.names import TableRef
@@ -145,7 +145,7 @@ class Adoption(Course):
         order = derived.get("order_by", [])
         self._existing = self._examine([order] if isinstance(order, str) else order, source_types)
         existing = self._existing
-        settings = {**derived.get("settings", {}), "unknown.columns": "ignore"}
+        settings = {**derived.get("settings", {}), **topic_defaults.ADOPT_WITH_SOURCE}
         for name in (target.SETTING, config.INFERRED):
             settings.pop(name, None)
         settings |= self._request.settings

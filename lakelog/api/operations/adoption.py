@@ -22,10 +22,10 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, Refus
 from lakelog.log.loads import Appends
 from lakelog.metadata.adoption import Takeover
 from lakelog.model import config as settings
+from lakelog.model import topic_defaults
 from lakelog.model.arguments import validate_settings
 from lakelog.model.column_settings import validate_column_settings
 from lakelog.model.config import TopicConfig
-from lakelog.model.data_limits import choose_limits
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, list_flat_columns
@@ -76,7 +76,7 @@ def adopt(
     ordering = _split_names(order_by or (), "order_by")
     existing = adoption.examine(context.spark, ref, keys, ordering, time_column, source_types)
     stored = _choose_settings(existing, given, resolve_column_options(existing, insert_only, change_only))
-    stored |= settings.parse(choose_limits({**context.table.defaults(), **given}))
+    stored |= settings.parse(topic_defaults.choose_limits({**context.table.defaults(), **given}))
     stored |= settings.parse({SETTING: publish_to or location})
     destination = target.resolve(context.spark, context.root, name, stored[SETTING])
     assert destination is not None
@@ -134,8 +134,7 @@ def resolve_column_options(
 def _choose_settings(
     existing: ExistingTable, given: Mapping[str, str], columns: Mapping[str, Sequence[str]]
 ) -> dict[str, str]:
-    # Readers use the published table, so the latest table needs no reader but lakelog.
-    chosen = {settings.AUTO_VECTORS: "true", settings.PUBLISHED_LAYOUT: "keep"}
+    chosen = settings.parse(topic_defaults.ADOPT)
     if existing.order_by:
         chosen |= {"compaction.strategy": "column", "compaction.strategy.column": ",".join(existing.order_by)}
     chosen |= given
