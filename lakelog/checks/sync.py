@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 from collections import Counter
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
@@ -11,6 +12,7 @@ from lakelog.ingest.inputs.tabular import get_column
 from lakelog.ingest.request import Request, list_warning_columns
 from lakelog.ingest.staging import spark as staging
 from lakelog.ingest.staging.row_hazards import build_suspects
+from lakelog.latest.delete_times import find_time_column
 from lakelog.model import derived
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.records import build_timestamp
@@ -112,6 +114,15 @@ def compare_dump(
         upserts=rows.filter("outcome IN ('inserted', 'updated')"),
         is_only_late={group["outcome"] for group in groups} - {"erased"} == {"late"},
     )
+
+
+def date_deletes(log: TopicLog, changes: Request, dump_time: datetime.datetime) -> Request:
+    """Add the time of a dump to its deletes, if the topic's history has a use for it."""
+    if find_time_column(log) is None:
+        return changes
+    text = F.when(F.col("tombstone"), dump_time.isoformat())
+    headers = derived.add_header(F.col("headers"), derived.DUMP_TIME, text)
+    return replace(changes, rows=changes.rows.withColumn("headers", headers))
 
 
 def _classify_rows(log: TopicLog, dump: Request, current: DataFrame, now: int) -> DataFrame:

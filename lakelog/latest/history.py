@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from lakelog.errors import IncompleteHistoryWarning
+from lakelog.latest.delete_times import find_time_column
 from lakelog.latest.fresh import TopicState, build_records_sql, build_stored_sql
 from lakelog.latest.ordering_sql import build_below_offsets_sql, build_intervals_sql
 from lakelog.latest.views import build_select_list
@@ -76,6 +77,7 @@ def build_flat_intervals_sql(log: TopicLog, records: str) -> str:
         f"{build_comparable_sql(f'value.{quote_identifier(name)}', value_type[name].dataType)} AS f{index}"
         for index, name in enumerate(select_columns(log, HISTORY_COLUMNS))
     ]
+    time_column = find_time_column(log)
     intervals = build_intervals_sql(
         log.rule,
         f"({records})",
@@ -83,6 +85,10 @@ def build_flat_intervals_sql(log: TopicLog, records: str) -> str:
         derived=HAS_DERIVED_VERSION,
         position="version" if log.rule.versioned else "`offset`",
         tracked=f"struct({', '.join(tracked)})" if tracked else None,
+        times=time_column.spark_times if time_column else None,
     )
-    bounds = [f"{column} AS {name}" for column, name in name_interval_columns(log.types).items()]
+    computed = {}
+    if time_column:
+        computed["valid_to"] = f"coalesce({time_column.build_version_sql('end_micros')}, valid_to)"
+    bounds = [f"{computed.get(column, column)} AS {name}" for column, name in name_interval_columns(log.types).items()]
     return f"SELECT {', '.join([*build_select_list(log.types), *bounds])} FROM ({intervals}) AS intervals"

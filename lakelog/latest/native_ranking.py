@@ -15,6 +15,7 @@ from functools import cached_property, reduce
 from typing import TYPE_CHECKING, cast
 
 from lakelog.latest import history, ordering_sql
+from lakelog.latest.delete_times import find_time_column
 from lakelog.latest.fresh import TopicState
 from lakelog.latest.key_filter import MAX_KEYS, KeyFilter
 from lakelog.latest.native_scan import build_flat_fields, flatten_columns, require_latest_table
@@ -92,8 +93,11 @@ class NativeReader:
 
         reader = replace(self, with_headers=self.log.rule.versioned)
         is_derived = HAS_DERIVED_VERSION if reader.with_headers else "false"
+        time_column = find_time_column(self.log)
 
         def read() -> Iterator[pyarrow.RecordBatch]:
+            from pyarrow import compute
+
             state = get_state()
             merged = ordering_sql.build_below_offsets_sql(state.progress.next)
             batches = list(reader._scan_records(state, merged if state.tail_starts and not fresh else "true"))
@@ -111,14 +115,17 @@ class NativeReader:
                     derived=is_derived,
                     position="number",
                     tracked=self._build_tracked_sql(),
+                    times=time_column.duckdb_times if time_column else None,
                 )
                 order = f"{_build_comparable_sql('key', self._schema['key'].dataType)}, `partition`, place"
-                shown, starts, ends, current = _run(
-                    db, f"SELECT number, valid_from, valid_to, is_current FROM ({query}) ORDER BY {order}"
-                )
+                selected = f"number, valid_from, valid_to, is_current, {'end_micros' if time_column else 'NULL'}"
+                shown, starts, ends, current, micros = _run(db, f"SELECT {selected} FROM ({query}) ORDER BY {order}")
             rows = records.take(shown)
             bounds = records[position]
-            for name, column in zip(names, (bounds.take(starts), bounds.take(ends), current), strict=True):
+            valid_to = bounds.take(ends)
+            if time_column:
+                valid_to = compute.coalesce(time_column.to_versions(micros, bounds.type), valid_to)
+            for name, column in zip(names, (bounds.take(starts), valid_to, current), strict=True):
                 rows = rows.append_column(name, column)
             yield from rows.to_batches()
 

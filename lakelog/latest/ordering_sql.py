@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from lakelog.latest.delete_times import RecordTimes
 from lakelog.metadata.tail import group_by_end_offset
 from lakelog.model.names import format_sql_list
 from lakelog.model.ordering import OrderingRule, build_barrier_sql
@@ -61,7 +62,14 @@ def build_winners_sql(rule: OrderingRule, source: str, by_key: str = BY_KEY) -> 
 
 
 def build_intervals_sql(
-    rule: OrderingRule, source: str, *, content: str, derived: str, position: str, tracked: str | None = None
+    rule: OrderingRule,
+    source: str,
+    *,
+    content: str,
+    derived: str,
+    position: str,
+    tracked: str | None = None,
+    times: RecordTimes | None = None,
 ) -> str:
     """Build the query for each key's successive values, with ``valid_from``, ``valid_to`` and ``is_current``.
 
@@ -74,6 +82,8 @@ def build_intervals_sql(
         derived: The condition that a record has the header `model.derived.VERSION`.
         position: The expression to report as the bounds of an interval.
         tracked: An expression that has to change for a new interval to start. An interval then has its last record.
+        times: Given if versions are times. The result then has ``end_micros``, which replaces ``valid_to`` unless it
+            is NULL. See `lakelog.latest.delete_times`.
     """
     order = ", ".join(f"{column} ASC NULLS FIRST" for column in _list_rank_columns(rule))
     in_order = f"OVER ({BY_KEY} ORDER BY {order})"
@@ -86,19 +96,29 @@ def build_intervals_sql(
                     AND ({content} IS NOT DISTINCT FROM lag({content}) {in_order}) END AS repeated
             FROM {_add_barriers(rule, source)}
         ) WHERE NOT repeated"""
-    valid_from = position
     is_shown = "NOT tombstone"
     if tracked is not None:
         records = _keep_interval_edges(records, tracked, in_order)
-        valid_from = f"CASE WHEN is_first THEN {position} ELSE lag({position}) {in_order} END"
         is_shown += " AND is_last"
-    return f"""
-        SELECT * FROM (
-            SELECT *, {valid_from} AS valid_from, lead({position}) {in_order} AS valid_to,
-                lead(`offset`) {in_order} IS NULL AS is_current, row_number() {in_order} AS place
-            FROM ({records})
-        ) WHERE {is_shown}
-    """
+
+    def select_at_start(value: str) -> str:
+        return value if tracked is None else f"CASE WHEN is_first THEN {value} ELSE lag({value}) {in_order} END"
+
+    columns = [
+        f"{select_at_start(position)} AS valid_from",
+        f"lead({position}) {in_order} AS next_position",
+        f"lead(`offset`) {in_order} IS NULL AS is_current",
+        f"row_number() {in_order} AS place",
+    ]
+    ends = "next_position AS valid_to"
+    if times is not None:
+        columns.append(f"{select_at_start(times.version)} AS start_micros")
+        columns.append(f"{times.build_delete_time_sql(in_order)} AS delete_micros")
+        # The period ends no later than the key's next one starts. It is empty if that leaves no time.
+        end = f"least(delete_micros, lead(start_micros) {in_order})"
+        ends = f"""CASE WHEN delete_micros IS NULL THEN next_position ELSE valid_from END AS valid_to,
+            CASE WHEN delete_micros IS NOT NULL AND coalesce({end} > start_micros, true) THEN {end} END AS end_micros"""
+    return f"SELECT *, {ends} FROM (SELECT *, {', '.join(columns)} FROM ({records})) WHERE {is_shown}"
 
 
 def _keep_interval_edges(records: str, tracked: str, in_order: str) -> str:

@@ -7,6 +7,8 @@
 - ``routed``: true if it had no partition, in a topic with several.
 
 `VERSION` marks a record whose version does not date a change at the source. Its value is the origin of the version.
+
+`DUMP_TIME` has the time of the dump that lacked a deleted key, in ISO 8601. The history ends the key's period there.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ if TYPE_CHECKING:
 
 PARTIAL = "lakelog.partial"
 VERSION = "lakelog.version"
+DUMP_TIME = "lakelog.dump.time"
 PARTIAL_FIELDS = "columns ARRAY<STRING>, ignore_nulls BOOLEAN, routed BOOLEAN"
 # The version is that of the key's previous record; the time of a sync; or that of an unchanged row in a dump.
 INHERITED = "inherited"

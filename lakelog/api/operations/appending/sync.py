@@ -14,8 +14,9 @@ from lakelog.api.operations.appending import append
 from lakelog.api.operations.appending.checklist import STATED_ROW_CHECKS, carry_columns
 from lakelog.api.operations.appending.parsing import parse_input
 from lakelog.checks import redelivery
-from lakelog.checks.sync import OUTCOMES, Difference, compare_dump
+from lakelog.checks.sync import OUTCOMES, Difference, compare_dump, date_deletes
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
+from lakelog.ingest.files.name_dates import read_dump_time
 from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, detect_format, list_paths
@@ -91,12 +92,13 @@ def sync_dump(
         return Synced(context.name, None, dry_run, dict(warnings), **comparer.counts)
     token = SyncToken(token) if isinstance(token, str) else token
     paths = tuple(normalize_path(path) for named in list_paths(source) for path in expand_glob(named))
+    dump_time = read_dump_time(paths, token.day if isinstance(token, SourceToken) else None)
 
     def rewrite(log: TopicLog, dump: Request, end: LogEnd, now: int) -> Request:
         request = comparer(log, dump, end, now)
         if token is None and comparer.difference and comparer.difference.is_only_late:
             return _drop_repeated_rows(log, request, end)
-        return request
+        return request if dump_time is None else date_deletes(log, request, dump_time)
 
     agreement_version = None
 
