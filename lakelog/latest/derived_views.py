@@ -13,16 +13,15 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import Damaged
 from lakelog.latest import fresh, history, views
-from lakelog.metadata import published_table
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.metadata.progress import read_progress
 from lakelog.model.column_settings import select_columns
 from lakelog.model.config import HISTORY_COLUMNS, RULE_SETTINGS
 from lakelog.model.log_state import TRUNCATE
 from lakelog.model.names import quote_identifier, quote_literal, quote_schema
-from lakelog.model.table_comments import DERIVED_MARKER, describe_history_limits, describe_view, is_derived_comment
+from lakelog.model.table_comments import DERIVED_MARKER, describe_history_limits, is_derived_comment
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import own_session, tables
+from lakelog.storage import catalog_views, own_session, tables
 from lakelog.storage.catalog import skip_if_restricted
 
 if TYPE_CHECKING:
@@ -30,20 +29,22 @@ if TYPE_CHECKING:
 
 # The settings that the definitions depend on.
 SETTINGS = frozenset({*RULE_SETTINGS, "quality.suites", "history.keep", HISTORY_COLUMNS})
+# Every release has had this in both queries, so it identifies a view from before `catalog_views.MARK`.
+OFFSETS_BY_PARTITION = "map_from_entries(collect_list(struct(`partition`, `offset`)))"
 
 
 def create(log: TopicLog, *, temporary: bool = False) -> None:
-    """Create or replace the views, in the session or in the lake's catalog schema if it has one.
+    """Create or update the views, in the session or in the lake's catalog schema if it has one.
 
-    They are dropped while the latest table needs a rebuild, because its versions cannot be compared with the log's.
+    They raise an error while the latest table needs a rebuild, because its versions cannot be compared with the log's.
     """
     if not temporary and "/" in log.root:
         return
-    if _needs_rebuild(log):
-        if not temporary:
-            drop(log.spark, log.name, log.root)
+    needs_rebuild = _needs_rebuild(log)
+    if needs_rebuild and temporary:
         return
-    for view, query in zip(views.list_derived_view_names(log.name), _build_queries(log), strict=True):
+    queries = _build_failing_queries(log) if needs_rebuild else _build_queries(log)
+    for view, query in zip(views.list_derived_view_names(log.name), queries, strict=True):
         name = quote_identifier(view) if temporary else _qualify(log.root, view)
         with skip_if_restricted([]), tables.translate_errors(log.name):
             if is_taken(log.spark, name):
@@ -52,15 +53,13 @@ def create(log: TopicLog, *, temporary: bool = False) -> None:
                 rows = own_session.hand_over(log.spark.sql(query))
                 rows.withMetadata("_offset", {"comment": DERIVED_MARKER}).createOrReplaceTempView(view)
             else:
-                comment = quote_literal(_describe(log, view))
-                log.spark.sql(f"CREATE OR REPLACE VIEW {name} COMMENT {comment} AS {query}")
+                views.define(log, view, query, _describe_limits(log, view))
 
 
-def _describe(log: TopicLog, view: str) -> str:
-    limits = []
-    if view == f"{log.name}_history":
-        limits = describe_history_limits(select_columns(log, HISTORY_COLUMNS), is_kept=log.config.flag("history.keep"))
-    return describe_view(log.name, view, published_table.locate(log), limits)
+def _describe_limits(log: TopicLog, view: str) -> list[str]:
+    if view != f"{log.name}_history":
+        return []
+    return describe_history_limits(select_columns(log, HISTORY_COLUMNS), is_kept=log.config.flag("history.keep"))
 
 
 def drop(spark: SparkSession, topic: str, schema: str) -> None:
@@ -79,7 +78,15 @@ def is_taken(spark: SparkSession, name: str) -> bool:
     if table.isTemporary:
         # Spark does not report the comment of a temporary view, so one of its columns carries it.
         return all(column.description != DERIVED_MARKER for column in spark.catalog.listColumns(name))
-    return not is_derived_comment(table.name, table.description or "")
+    topic, _, kind = table.name.lower().rpartition("_")
+    if table.tableType != "VIEW" or kind not in ("fresh", "history"):
+        return True
+    if mark := catalog_views.read_mark(spark, name):
+        return mark != kind
+    if is_derived_comment(table.name, table.description or ""):
+        return False
+    query = catalog_views.read_query(spark, name)
+    return OFFSETS_BY_PARTITION not in query or f"`{topic}_silver`" not in query
 
 
 def _qualify(schema: str, view: str) -> str:
@@ -96,7 +103,7 @@ def _needs_rebuild(log: TopicLog) -> bool:
 def _build_queries(log: TopicLog) -> tuple[str, str]:
     """Build the queries of the fresh view and the history view."""
     progress = f"{log.silver.sql()} WHERE bucket = {CONTROL_BUCKET}"
-    by_partition = f"SELECT map_from_entries(collect_list(struct(`partition`, `offset`))) FROM {progress}"
+    by_partition = f"SELECT {OFFSETS_BY_PARTITION} FROM {progress}"
     merged = f"try_element_at(({by_partition}), `partition`)"
     records = fresh.build_records_sql(log, None)
     stored = fresh.build_stored_sql(log, None)
@@ -116,6 +123,14 @@ def _build_queries(log: TopicLog) -> tuple[str, str]:
         problems["unmerged records may have yet to pass a merge suite. Merge first, or query with lakelog."] = tail
     live = views.build_live_sql(fresh.build_overlay_sql(log.rule, stored, tail, broadcast=False), log.types)
     return f"{live} AND {_build_guard(log, problems)}", history_query
+
+
+def _build_failing_queries(log: TopicLog) -> tuple[str, str]:
+    """Build queries with the columns of both views that only raise an error. A dropped view would lose its grants."""
+    records = fresh.build_records_sql(log, None)
+    guard = _build_guard(log, {"the latest table needs a rebuild before this view can be read.": "SELECT 1"})
+    live = views.build_live_sql(records, log.types)
+    return f"{live} AND {guard}", f"{history.build_flat_intervals_sql(log, records)} WHERE {guard}"
 
 
 def _build_guard(log: TopicLog, problems: dict[str, str]) -> str:

@@ -156,7 +156,7 @@ def _commit_table(
             rows,
             log.silver,
             partitioned_by=("bucket",),
-            properties=silver.build_table_properties(log),
+            properties=silver.build_table_properties(log, has_current_types=True),
             replace=replace,
             user_metadata=after.to_commit_metadata(),
         )

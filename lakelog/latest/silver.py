@@ -27,7 +27,7 @@ from lakelog.model.records import HEADERS, build_lookup, build_schema, build_tim
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
-from lakelog.storage import frames, history, table_properties, tables
+from lakelog.storage import frames, history, statistics, table_properties, tables
 from lakelog.storage.catalog import keep_required
 from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY
 
@@ -183,13 +183,17 @@ def _get_retention_ms(properties: Mapping[str, str], name: str) -> int:
     return parse_delta_interval_ms(properties.get(name)) or 0
 
 
-def build_table_properties(log: TopicLog) -> dict[str, str]:
-    """Build all table properties for a new latest table."""
-    skipping = {"delta.dataSkippingStatsColumns": list_skipping_columns(log.types.key)}
+def build_table_properties(log: TopicLog, *, has_current_types: bool = False) -> dict[str, str]:
+    """Build all table properties for a new latest table.
+
+    The ordering columns get statistics only if it ``has_current_types``, because an earlier state may lack them.
+    """
+    ordering = statistics.select_times_and_counters(log.types.value, log.rule.columns) if has_current_types else []
+    columns = [list_skipping_columns(log.types.key), *(f"value.{quote_identifier(name)}" for name in ordering)]
     return {
         FORMAT: str(FORMAT_VERSION),
         IDENTITY: log.uuid,
-        **skipping,
+        statistics.STATS_COLUMNS: ",".join(columns),
         **LAYOUT_PROPERTIES,
         **build_delta_properties(log.config),
     }

@@ -18,14 +18,16 @@ from lakelog.metadata import published_table
 from lakelog.metadata.log_rows import RECORD_COLUMNS
 from lakelog.model.config import did_you_mean
 from lakelog.model.hints import cli_hint
-from lakelog.model.names import TableRef, quote_identifier, quote_literal, quote_schema
+from lakelog.model.names import TableRef, quote_identifier, quote_schema
+from lakelog.model.queries import strip_trailing_semicolons
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.spark_functions import F
-from lakelog.model.table_comments import describe_view, is_user_comment
+from lakelog.model.sql_tokens import blank_comments
+from lakelog.model.table_comments import describe_view
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import LOGGER, log_warning
 from lakelog.model.widening import build_widening_sql
-from lakelog.storage import tables
+from lakelog.storage import catalog_views, tables
 from lakelog.storage.catalog import skip_if_restricted
 
 if TYPE_CHECKING:
@@ -34,9 +36,10 @@ if TYPE_CHECKING:
 
 Result = TypeVar("Result")
 
-DESCRIBE_TABLE = re.compile(r"\s*DESC(?:RIBE)?(?:\s+TABLE)?(?:\s+EXTENDED)?\s+(`?\w+`?)\s*;?\s*", re.IGNORECASE)
+DESCRIBE_TABLE = re.compile(
+    r"\s*DESC(?:RIBE)?(?:\s+TABLE)?(?:\s+EXTENDED|\s+FORMATTED)?\s+(`?\w+`?)\s*;?\s*", re.IGNORECASE
+)
 SPACE = r"(?:\s|--[^\n]*\n|/\*.*?\*/)*"
-TRAILING_SEMICOLON = re.compile(r";(?:\s|--[^\n]*|/\*.*?\*/)*\Z", re.DOTALL)
 QUERY = re.compile(
     rf"(?P<head>{SPACE}(?:(?:EXPLAIN(?:\s+(?:EXTENDED|CODEGEN|COST|FORMATTED))?|DESC(?:RIBE)?\s+QUERY)(?=\W))?)"
     rf"{SPACE}(?P<first>\(|(?:SELECT|WITH|FROM|VALUES|TABLE|MAP|REDUCE)\b)",
@@ -124,7 +127,7 @@ def prepend_views(definitions: Mapping[str, str], query: str) -> str:
         query: A query, optionally under ``EXPLAIN`` or ``DESCRIBE QUERY``. Other statements, such as SHOW, are returned
             unchanged.
     """
-    described = DESCRIBE_TABLE.fullmatch(query)
+    described = DESCRIBE_TABLE.fullmatch(blank_comments(query))
     if described and described[1].strip("`").lower() in definitions:
         query = f"DESCRIBE QUERY SELECT * FROM {described[1]}"  # noqa: S608 - the name is one of our views
     match = QUERY.match(query)
@@ -134,28 +137,40 @@ def prepend_views(definitions: Mapping[str, str], query: str) -> str:
     rest = query[match.end("head") :]
     views = ", ".join(f"{quote_identifier(name)} AS ({select})" for name, select in definitions.items())
     # Nest a query that has its own WITH clause, so that its definitions shadow ours.
-    inner = f"(\n{re.sub(TRAILING_SEMICOLON, '', rest)}\n)" if match["first"].upper() == "WITH" else rest
+    inner = f"(\n{strip_trailing_semicolons(rest, 'spark')}\n)" if match["first"].upper() == "WITH" else rest
     return f"{head} WITH {views} {inner}"
 
 
 def create(log: TopicLog) -> None:
-    """Create or replace a topic's views in its catalog schema. A comment that the user wrote is kept."""
+    """Create or update a topic's views in its catalog schema."""
     if "/" in log.root:
         return
     skipped: list[str] = []
     for name, select in build_view_queries(log.name, log.silver, log.table, log.types).items():
         with skip_if_restricted(skipped), tables.translate_errors(log.name):
-            qualified = f"{quote_schema(log.root)}.{quote_identifier(name)}"
-            comment = describe_view(log.name, name, published_table.locate(log))
-            if log.spark.catalog.tableExists(qualified):
-                existing = log.spark.catalog.getTable(qualified)
-                if name == log.name and existing.tableType != "VIEW":
-                    continue
-                if existing.description and is_user_comment(existing.description):
-                    comment = existing.description
-            log.spark.sql(f"CREATE OR REPLACE VIEW {qualified} COMMENT {quote_literal(comment)} AS {select}")
+            if name != log.name or not is_table(log.spark, log.root, name):
+                define(log, name, select)
     if skipped:
         log_warning("%s Query the topic with %s or Lake.sql().", skipped[0], cli_hint("sql"))
+
+
+def define(log: TopicLog, view: str, query: str, limits: Sequence[str] = ()) -> None:
+    """Create or update one view in the catalog. ``limits`` are sentences for its comment about what it lacks."""
+    is_flat = view != list_view_names(log.name)[2]
+    catalog_views.define(
+        log.spark,
+        f"{quote_schema(log.root)}.{quote_identifier(view)}",
+        query,
+        mark=catalog_views.build_mark(log.name, view),
+        comment=describe_view(log.name, view, published_table.locate(log), limits),
+        column_comments=log.comments if is_flat else {},
+    )
+
+
+def is_marked(spark: SparkSession, schema: str, topic: str, view: str) -> bool:
+    """Return whether the catalog has a view that is marked as this topic's."""
+    qualified = f"{quote_schema(schema)}.{quote_identifier(view)}"
+    return catalog_views.read_mark(spark, qualified) == catalog_views.build_mark(topic, view)
 
 
 def find_reader_view(log: TopicLog) -> str | None:
@@ -196,6 +211,11 @@ def build_unknown_table_error(message: str, existing: Sequence[str]) -> NotFound
     match = re.search(r"name (\S+) does not exist|`(?:\w+`\.`)*(\w+)`", message)
     name = (match[1] or match[2]).strip('"') if match else ""
     hint = did_you_mean(name, existing) if name else ""
+    topic, _, suffix = name.lower().rpartition("_")
+    if name.lower() in existing:
+        hint = f" The view {name} exists only inside a query, under that name alone. Use SELECT or DESCRIBE."
+    elif suffix == published_table.DEFAULT_NAME and topic in existing:
+        hint = f" {topic} has not been published, or only to a catalog that this engine cannot read."
     return NotFound(
         f"{message}{hint} Views: {', '.join(existing) or 'none'}.",
         name="UNKNOWN_TABLE",

@@ -102,9 +102,12 @@ def enable_due_vectors(log: TopicLog, end: LogEnd) -> bool:
 
 
 def add_comments(log: TopicLog, comments: Mapping[str, str]) -> None:
-    """Store column comments for the published table. Other columns keep theirs. Costs at most one commit on the log."""
+    """Store column comments for the published table and the views, in at most one commit. Other columns keep theirs."""
     if (combined := {**log.comments, **comments}) != log.comments:
         table_properties.change(log.spark, log.table, {COMMENTS: json.dumps(combined)})
+        commented = dataclasses.replace(log, comments=combined)
+        views.create(commented)
+        derived_views.create(commented)
 
 
 def widen(log: TopicLog, value: DataType, *, now: int) -> None:

@@ -233,7 +233,9 @@ def require_names_available(spark: SparkSession, root: str, name: str, published
         needed = list(views.list_view_names(name))
         if target.is_live_view(spark, root, name, published) and views.is_table(spark, root, name):
             needed.remove(name)
-        taken += [view for view in needed if derived_views.is_taken(spark, f"{root}.{view}")]
+        existing = [view for view in needed if derived_views.is_taken(spark, f"{root}.{view}")]
+        # A replaced topic leaves its views to its successor.
+        taken += [view for view in existing if not views.is_marked(spark, root, name, view)]
     elif table_properties.read(spark, TableRef(path=f"{root}/{name}")) is not None:
         # A VACUUM of that table would delete the topic's files.
         taken.append(f"{root}/{name}")

@@ -86,7 +86,15 @@ def require_droppable(spark: SparkSession, root: str, existing: list[TableRef]) 
             require_removable(spark, str(table))
 
 
-def drop(spark: SparkSession, root: str, name: str, deleted: str | None, *, keeps_quarantine: bool = False) -> None:
+def drop(
+    spark: SparkSession,
+    root: str,
+    name: str,
+    deleted: str | None,
+    *,
+    keeps_quarantine: bool = False,
+    keeps_views: bool = False,
+) -> None:
     """Drop a topic's views, tables and files. The log is dropped last, because it reserves the topic's name.
 
     Missing and partially deleted tables are tolerated. The published table and anything else of the user's stay, and
@@ -96,6 +104,7 @@ def drop(spark: SparkSession, root: str, name: str, deleted: str | None, *, keep
         deleted: the topic's UUID, or None if its log was missing or unreadable. If the log now has a different UUID,
             the name has been reused, and the new topic is left alone.
         keeps_quarantine: leave the quarantine table to the topic that replaces this one.
+        keeps_views: leave the views to that topic too, with their grants, if it can tell by their mark whose they are.
 
     Raises:
         InvalidRequest: the directories could not be removed.
@@ -109,7 +118,8 @@ def drop(spark: SparkSession, root: str, name: str, deleted: str | None, *, keep
         return read_topic_uuid(spark, root, name) not in (None, deleted)
 
     if "/" not in root:
-        if not was_recreated():
+        keeps_views = keeps_views and views.is_marked(spark, root, name, views.list_view_names(name)[-1])
+        if not keeps_views and not was_recreated():
             views.drop(spark, name, root)
             derived_views.drop(spark, name, root)
         copies = {

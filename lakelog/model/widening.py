@@ -99,6 +99,17 @@ def plan_type_changes(old: DataType, new: DataType, path: tuple[str, ...] = ("va
     return [Change(path, after, False)]
 
 
+def advise_on_views(old: DataType, new: DataType) -> list[str]:
+    """List the warning about the user's own views if a field gets a wider type. New fields alone need none."""
+    widened = [".".join(change.path[1:]) or "value" for change in plan_type_changes(old, new) if not change.added]
+    if not widened:
+        return []
+    return [
+        f"A Spark view of your own keeps the former type of {', '.join(widened)}, so it truncates the wider values or"
+        " fails on them. For each such view, run ALTER VIEW name WITH SCHEMA TYPE EVOLUTION."
+    ]
+
+
 def find_common_type(first: DataType, second: DataType) -> DataType | None:
     """Return the narrowest type to which both widen, such as DECIMAL(12,4) for (10,2) and (10,4). None if none does."""
     from pyspark.sql.types import ArrayType, DecimalType

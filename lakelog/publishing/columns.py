@@ -16,7 +16,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_struct
 from lakelog.publishing import target
 from lakelog.publishing.target import SETTING, TIME_SETTING
-from lakelog.storage import tables
+from lakelog.storage import statistics, tables
 from lakelog.storage.catalog import DELETION_VECTORS, requires_deletion_vectors
 from lakelog.storage.change_feed import FEED_COLUMNS
 from lakelog.storage.errors import get_condition, summarize_error
@@ -127,6 +127,8 @@ def create(log: TopicLog, table: TableRef) -> None:
         f"{quote_identifier(field.name)} {format_ddl(field.dataType)}{comments.get(field.name, '')}" for field in schema
     )
 
+    skipping = statistics.build_properties(schema, [*log.rule.columns, log.config.text(TIME_SETTING)])
+
     def run(properties: dict[str, str]) -> None:
         pairs = ", ".join(f"{quote_literal(name)} = {quote_literal(text)}" for name, text in properties.items())
         log.spark.sql(
@@ -136,7 +138,7 @@ def create(log: TopicLog, table: TableRef) -> None:
 
     with lock_for_commit(log.spark, table, creating=True), tables.translate_errors(table):
         try:
-            run(NEW_TABLE_PROPERTIES)
+            run(NEW_TABLE_PROPERTIES | skipping)
         except Exception as error:
             if "NON_EMPTY_LOCATION" in get_condition(error):
                 raise Refused(
@@ -147,4 +149,4 @@ def create(log: TopicLog, table: TableRef) -> None:
                 ) from error
             if not requires_deletion_vectors(error):
                 raise
-            run({**NEW_TABLE_PROPERTIES, DELETION_VECTORS: "true"})
+            run({**NEW_TABLE_PROPERTIES, **skipping, DELETION_VECTORS: "true"})

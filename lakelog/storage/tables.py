@@ -12,7 +12,7 @@ from lakelog.model.names import TableRef, quote_identifier, quote_literal, quote
 from lakelog.model.retry import Attempts
 from lakelog.model.spark_functions import F
 from lakelog.model.table_comments import describe_table
-from lakelog.storage import commit_cache, commit_file, errors, session_conf, table_properties
+from lakelog.storage import commit_cache, commit_file, errors, session_conf, statistics, table_properties
 from lakelog.storage.catalog import (
     DELETION_VECTORS,
     is_lost_response,
@@ -148,6 +148,7 @@ def overwrite(
         same_schema = dict(rows.dtypes) == dict(read(spark, table).dtypes)
     if same_schema and read_partition_columns(spark, table) == partitioned_by:
         return replace(rows, table, F.lit(True), user_metadata=user_metadata, conf=conf)
+    statistics.remove_missing_columns(spark, table, rows.schema)
     tag = create_commit_tag(user_metadata)
     writer = rows.write.format("delta").mode("overwrite").partitionBy(*partitioned_by)
     writer = writer.options(**WRITER_OPTIONS, overwriteSchema="true", userMetadata=tag)

@@ -106,7 +106,7 @@ def _create_silver(
         rows,
         log.silver,
         partitioned_by=("bucket",),
-        properties=silver.build_table_properties(log),
+        properties=silver.build_table_properties(log, has_current_types=True),
         replace=exists,
         user_metadata=state.to_commit_metadata(),
     )

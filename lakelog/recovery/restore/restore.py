@@ -49,6 +49,7 @@ from lakelog.snapshots.time_travel import StateLocation
 from lakelog.storage import table_properties, tables
 from lakelog.storage.catalog import keep_required
 from lakelog.storage.statement import small_statement
+from lakelog.storage.statistics import STATS_COLUMNS
 
 
 @dataclass(frozen=True)
@@ -356,6 +357,8 @@ def _restore_silver(
             }
             current = table_properties.read(log.spark, log.silver) or {}
             properties = keep_required(current, properties)
+            if STATS_COLUMNS in current:
+                del properties[STATS_COLUMNS]
             if any(current.get(name) != text for name, text in properties.items()):
                 table_properties.change(log.spark, log.silver, properties)
             evolution.reconcile(log, tables.read(log.spark, log.silver).schema)

@@ -19,7 +19,7 @@ from lakelog.maintenance import configure
 from lakelog.model.records import format_ddl
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_defaults import REPLICATE_OVER_JDBC
-from lakelog.model.widening import build_struct, find_common_type, plan_type_changes
+from lakelog.model.widening import advise_on_views, build_struct, find_common_type, plan_type_changes
 from lakelog.sources.jdbc import rebuild
 from lakelog.sources.jdbc.reading import JdbcColumn, JdbcTableReader
 from lakelog.sources.jdbc.state import ReadState, hash_layout
@@ -102,7 +102,9 @@ def follow_columns(
         warnings[f"{reason}. {rebuild.NOTICE}"] = 0
         changes = plan_changes(topic, reader, last)
     if changes.widened:
-        topic.configure(value=format_ddl(build_struct(flatten_type("value", topic.types.value) | changes.widened)))
+        value = build_struct(flatten_type("value", topic.types.value) | changes.widened)
+        warnings |= dict.fromkeys(advise_on_views(topic.types.value, value), 0)
+        topic.configure(value=format_ddl(value))
     _follow_comments(topic, reader)
     return warnings
 

@@ -30,7 +30,7 @@ from lakelog.model.input_settings import ALL_COLUMNS
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types, format_ddl, list_flat_columns
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import add_fields, plan_type_changes, widen_column
+from lakelog.model.widening import add_fields, advise_on_views, plan_type_changes, widen_column
 from lakelog.quality.gate import AppendGate
 from lakelog.quality.input_columns import list_input_columns
 from lakelog.storage import frames, tables
@@ -149,12 +149,14 @@ def parse_and_evolve(
         is_drift = policy == "add" and all(
             item.added for item in plan_type_changes(context.types.value, wider.types.value)
         )
+        advice = advise_on_views(context.types.value, wider.types.value)
         added = _add_columns(context, wider, preview(wider, request, captured.end, now), options, captured, now)
         captured = append.capture_end(context.log, replace(options, epoch=captured.end.epoch), context.cached_end)
         if context.types == wider.types:
             notice = f"Added to the topic under unknown.columns=add: {added}."
             if not is_drift:
                 notice = f"To fit the input, the topic now has {added}. See its setting {INFERRED}."
+                notice = " ".join([notice, *advice])
             elif request.events:
                 notice += (
                     " If the messages have no schemas, a decimal, binary, date or time column is stored undecoded:"

@@ -19,7 +19,7 @@ from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types
 from lakelog.model.results import TopicDescription
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import plan_type_changes
+from lakelog.model.widening import advise_on_views, plan_type_changes
 from lakelog.publishing import columns, publish, target
 from lakelog.storage import frames
 
@@ -43,16 +43,22 @@ def configure_topic(
         target.require_separate(context.spark, context.root, context.name, after.text(target.SETTING))
     if value_type is not None or {target.SETTING, target.TIME_SETTING}.intersection(settings or {}):
         require_publishable(context.log, after, value_type or context.types.value)
+    warnings = {}
     if value_type is not None:
+        for advice in advise_on_views(context.types.value, value_type):
+            warnings["value"] = advice
         configure.widen(context.log, value_type, now=context.clock())
-        configure.add_comments(context.log, frames.parse_comments(context.spark, value=value))
         context.cached_end = None
         context.refresh()
+        if comments := frames.parse_comments(context.spark, value=value):
+            configure.add_comments(context.log, comments)
+            context.refresh()
     if settings:
         configure.change_settings(context.log, stored, settings, context.lake_defaults(), now=context.clock())
     LOGGER.info("%s: configured %s", context.name, settings if value is None else {**(settings or {}), "value": value})
     described = describe_topic(context)
-    return replace(described, warnings={**described.warnings, **checks.check_rule_changed(context.log, context.name)})
+    warnings |= checks.check_rule_changed(context.log, context.name)
+    return replace(described, warnings={**described.warnings, **warnings})
 
 
 def require_publishable(log: TopicLog, settings: TopicConfig, value: DataType) -> None:

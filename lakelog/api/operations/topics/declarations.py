@@ -22,7 +22,8 @@ from lakelog.model.hints import cli_hint, copy_hint, rebuild_hint
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import format_ddl, list_flat_columns
-from lakelog.model.widening import add_fields, order_fields, plan_type_changes
+from lakelog.model.warning import log_warning
+from lakelog.model.widening import add_fields, advise_on_views, order_fields, plan_type_changes
 from lakelog.publishing import target
 from lakelog.snapshots import retention
 from lakelog.storage import frames
@@ -172,7 +173,10 @@ def _execute(lake: BaseLake, plans: list[_Plan]) -> None:
         try:
             if plan.change.action == UPDATE:
                 topic = lake.topic(name)
+                former_type = topic.types.value
                 topic.configure(pending.settings, value=pending.value)
+                for advice in advise_on_views(former_type, topic.types.value):
+                    log_warning("%s: %s", name, advice)
                 configure.add_comments(topic.log, plan.comments)
             else:
                 inherited = find_interrupted(lake._context, name) or Inheritance()

@@ -242,7 +242,7 @@ def delete_topic(context: LakeContext, name: str, *, dry_run: bool, is_replaced:
         topic = context.open_topic(name)
         if topic.uuid == log_uuid:
             delete.begin(topic.log, now=context.clock(), keeps_quarantine=keeps_quarantine)
-    delete.drop(context.spark, context.root, name, log_uuid, keeps_quarantine=keeps_quarantine)
+    delete.drop(context.spark, context.root, name, log_uuid, keeps_quarantine=keeps_quarantine, keeps_views=is_replaced)
     remaining_uuid = context.get_registered_uuid(name)
     if remaining_uuid is not None and remaining_uuid in (registered_uuid, log_uuid):
         context.table.register_topic(name, None)
