@@ -270,7 +270,8 @@ class _Loader:
         keys = list_names("key", self.topic.types.key)
         header = read_rows(file, FileOptions.of(**self.source.files), keys, 0).layout
         plain = {*list_names("value", self.topic.types.value)} - {*self.topic.rule.columns}
-        return bool(self.source.mapping.expressions) or fold_name(header[-1]) not in map(fold_name, plain)
+        is_computed = bool(self.source.mapping.expressions or self.source.transform)
+        return is_computed or fold_name(header[-1]) not in map(fold_name, plain)
 
     def _revert_start(self, file: File, start: LedgerEntry) -> bool:
         """Revert the loaded start of a file, so that the whole file is its correction. Return whether that worked."""
@@ -371,10 +372,11 @@ def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load],
         if placement is not None:
             placement = placement._replace(hazard=locate_hazard(placement.hazard, paths[0]))
         token = replace(token, compared=ledger.CORRECTION, placement=placement)
+    located = [FileInDirectory(path, source.directory) for path in paths]
     with batches.read_in_few_tasks(topic.log.spark, paths):
         return try_append(
             topic,
-            [FileInDirectory(path, source.directory) for path in paths],
+            source.deliver(located, is_dump=bool(source.sync), may_split=len(batch) > 1),
             token,
             listing.epoch,
             **source.files,
