@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from lakelog.errors import Damaged, Refused, VersionMismatch
 from lakelog.latest import completeness, evolution, rebuild, upsert
+from lakelog.latest.erasure import erased
 from lakelog.log import bronze
 from lakelog.log.state import require_complete_log, require_writable
 from lakelog.metadata.progress import (
@@ -104,14 +105,15 @@ def plan_merge(
 ) -> MergePlan:
     """Compute a merge, reading the latest table's progress first and then the log at a pinned version.
 
-    Nothing is written, except to update an outdated schema of the latest table.
+    Nothing is written, except to update an outdated schema of the latest table, or to remove the erased rows that
+    an unfinished or manual restore has brought back.
 
     Args:
         known: A cached log end.
         from_rows: Read the progress from the control rows instead of the commit metadata. Used after a failed attempt.
 
     Raises:
-        StaleMerge: The schema had to be updated first.
+        StaleMerge: One of those writes came first.
         VersionMismatch: The latest table is not at the expected version.
         Refused: The latest table was built with a different ordering rule (RULE_CHANGED).
         LogIncomplete: A rebuild needs records that were removed.
@@ -146,6 +148,8 @@ def plan_merge(
     require_same_log(log, state, end)
     require_no_gap(log, state, end)
     if evolution.reconcile(log, evolution.validate_schema(log)):
+        raise StaleMerge
+    if state.has_open_restore and erased.purge_restored(log, f"version-{state.version}", now=now):
         raise StaleMerge
     if options.span is None:
         positions = _choose_end_positions(log, state, end, options.max_records)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
@@ -103,11 +103,13 @@ class Progress:
         marks: The control row of each partition.
         version: The version of the latest table, if known.
         external: Whether an external RESTORE or write put the table in this state.
+        has_open_restore: Whether the table returned to earlier rows after lakelog last recorded its progress.
     """
 
     marks: dict[int, PartitionProgress]
     version: int | None = None
     external: bool = False
+    has_open_restore: bool = field(default=False, compare=False)
 
     @classmethod
     def start(
@@ -265,7 +267,9 @@ def read_progress(
     commits = silver.history(ROLLBACK_SEARCH_LIMIT) if recorded is None else []
     state = parse_control_rows(log.silver, collect_control_rows(silver.at_version(version)), version)
     external = _was_rolled_back([commit for commit in commits if commit["version"] not in passing_over], state.marks)
-    return validate_progress(log, replace(state, external=external))
+    return validate_progress(
+        log, replace(state, external=external, has_open_restore=external or _was_rewritten(commits))
+    )
 
 
 def open_silver(log: TopicLog) -> TableReader:
@@ -310,6 +314,16 @@ def _was_rolled_back(rows: Sequence[Row], marks: Mapping[int, PartitionProgress]
             return True
         changed = changed or _is_external_change(row)
     return changed
+
+
+def _was_rewritten(rows: Sequence[Row]) -> bool:
+    """Return whether a write follows the last recorded progress, as when a restore copies rows in place of RESTORE."""
+    is_written = False
+    for row in rows:
+        if parse_commit_progress(row) is not None:
+            return is_written
+        is_written = is_written or (row["operation"].upper() == "WRITE" and not preserves_data(row))
+    return False
 
 
 def _is_external_change(row: Row) -> bool:

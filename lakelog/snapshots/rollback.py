@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from lakelog.latest import upsert
+from lakelog.latest.erasure import erased
 from lakelog.metadata.progress import read_progress
 from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import retention
@@ -33,6 +34,8 @@ def confirm_or_roll_back(log: TopicLog, before: int, committed: int | None, *, n
         )
     if not own_versions:
         return True
+    # Purge first: once the restores are marked, no later merge looks for erased rows.
+    erased.purge_restored(log, f"version-{before}", now=now)
     mark_own_restores(log, [*own_versions, committed], now=now)
     return False
 

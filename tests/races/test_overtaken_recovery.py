@@ -6,6 +6,7 @@ import pytest
 
 from lakelog import OffsetOutOfRange
 from lakelog.api.operations.appending import sync
+from lakelog.api.operations.merge import confirm_merged
 from lakelog.erasure import erase, published
 from lakelog.latest import upsert
 from lakelog.latest.erasure import erased
@@ -13,6 +14,7 @@ from lakelog.latest.merge import MergeOptions, commit_merge, plan_merge
 from lakelog.log import state, truncation
 from lakelog.recovery.restore import restore
 from lakelog.recovery.revert import changes, steps
+from lakelog.snapshots.rollback import return_to_version
 from lakelog.storage import tables
 from tests.interleaving import conflict_once, list_retries, run_before_first_call
 from tests.publishing.tables import create_published, put, read_published
@@ -134,6 +136,18 @@ def test_rollback_of_a_slow_restore_keeps_an_erasure(topic, other, monkeypatch):
     assert list_rows(tables.read(topic.log.spark, topic.silver).filter("bucket >= 0")) == ROWS[1:]
     topic.publish()
     assert (read_published(topic), topic.verify().problems) == (ROWS[1:], [])
+
+
+@pytest.mark.parametrize("is_rewrite", [False, True])
+def test_next_run_purges_an_erased_key_that_a_killed_restore_brought_back(topic, is_rewrite):
+    """Another process has finished the restore and erased a key. The slow one still commits, and dies."""
+    version = without_spark(topic).status().silver_version
+    topic.erase({"id": 1})
+    return_to_version(topic.log, version, rewrite=is_rewrite)
+    assert confirm_merged(without_spark(topic).log) is None
+    topic.merge()
+    topic.publish()
+    assert list_rows(tables.read(topic.spark, topic.silver).filter("bucket >= 0")) == read_published(topic) == ROWS[1:]
 
 
 def test_slow_erasure_spares_a_key_that_was_published_again(topic, other, monkeypatch):

@@ -7,6 +7,7 @@ import logging
 from lakelog.api.binding.context import TopicContext
 from lakelog.errors import Conflict, InvalidRequest, NotFound
 from lakelog.latest import derived_views
+from lakelog.latest.erasure import erased
 from lakelog.latest.fresh import read_topic_state
 from lakelog.latest.merge import MergeOptions, StaleMerge, commit_merge, plan_merge, require_no_gap, require_same_log
 from lakelog.maintenance import configure
@@ -120,6 +121,8 @@ def confirm_merged(log: TopicLog) -> Merged | None:
         return None
     require_same_log(log, state, end)
     require_no_gap(log, state, end)
+    if state.has_open_restore and erased.read_erasures(log.spark, log.root, log.uuid):
+        return None
     return Merged(log.name, None, state.next, state.next)
 
 

@@ -189,13 +189,19 @@ def read_purge_times(log: TopicLog, operations: Collection[str]) -> list[int]:
     return [purge.at for purge in purges if purge.digest == ANY_KEY or purge.id.partition(":")[0] in operations]
 
 
-def purge_restored(log: TopicLog, operation: str, *, now: int) -> None:
-    """Remove the erased rows that a restore brought back into the latest table, and restart their file retention."""
-    if delete_erased(log.spark, log.silver, log.uuid, read_erasures(log.spark, log.root, log.uuid)) is not None:
-        record_purge(log, [operation], ANY_KEY, now=now)
-        # The next receipt reports a restriction.
-        with catalog.skip_if_restricted([]):
-            purge_deleted_rows(log.spark, log.silver)
+def purge_restored(log: TopicLog, operation: str, *, now: int) -> bool:
+    """Remove the erased rows that a restore brought back into the latest table, and restart their file retention.
+
+    Returns:
+        Whether there were any.
+    """
+    if delete_erased(log.spark, log.silver, log.uuid, read_erasures(log.spark, log.root, log.uuid)) is None:
+        return False
+    record_purge(log, [operation], ANY_KEY, now=now)
+    # The next receipt reports a restriction.
+    with catalog.skip_if_restricted([]):
+        purge_deleted_rows(log.spark, log.silver)
+    return True
 
 
 def purge_deleted_rows(spark: SparkSession, table: TableRef) -> None:
