@@ -12,6 +12,8 @@ from typing import NamedTuple
 
 from lakelog.model.names import TableRef
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.warning import warn
+from lakelog.publishing.state import Cursor, Pending
 from lakelog.publishing.target import SETTING
 from lakelog.storage import table_properties
 from lakelog.storage.home import Home, Relation, is_same_location
@@ -52,6 +54,22 @@ def compare_origin(log: TopicLog, table: TableRef, origin: Mapping[str, str] | N
     if relation is Relation.MOVED_OR_COPIED and log.spark and {origin["root"], log.root} <= _read_accepted(log):
         return None
     return None if relation is Relation.SAME else OtherLake(origin["root"], relation)
+
+
+def warn_of_other_host(log: TopicLog, table: TableRef, last: Cursor | None, pending: Pending) -> None:
+    """Warn if the last publish came from this root on another host, with a version that this lake never had.
+
+    The host alone says nothing, because a container has a new one in each run.
+    """
+    if last is None or last.origin is None or last.uuid != log.uuid or not pending.is_foreign:
+        return
+    if last.origin["root"] == log.root and last.origin["host"] != Home.at(log.root).host:
+        warn(
+            f"{table} was last published by the host {last.origin['host']}, from a state that this lake never had."
+            " Unless you have restored a backup or recreated the latest table, two copies of the lake overwrite each"
+            f" other's rows there. Stop one, or set its {SETTING} to a table of its own.",
+            subject=log.name,
+        )
 
 
 def accept(log: TopicLog, other: OtherLake) -> None:

@@ -211,6 +211,7 @@ class Pending:
         is_known: Whether the published version is still in the history of the latest table.
         merged: The merge progress at ``cursor``.
         base: The latest table's commit whose live rows the published table has, or None if that is not certain.
+        is_foreign: The published version is not known, although it has not expired from that history.
     """
 
     cursor: Cursor
@@ -220,6 +221,7 @@ class Pending:
     is_known: bool
     merged: Progress
     base: Any
+    is_foreign: bool = False
 
 
 def find_pending(log: TopicLog, state: TableState | None, version: int | None = None) -> Pending | None:
@@ -258,6 +260,7 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
         read_version=changes[-1]["version"] if since is not None and changes else cursor.version,
         commits=changes,
         is_known=is_known,
+        is_foreign=published is not None and not is_known and first["version"] <= published.version,
         merged=merged,
         base=first if is_intact else None,
     )

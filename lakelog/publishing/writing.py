@@ -55,6 +55,7 @@ def commit(attempt: Attempt, predecessor: Predecessor | None, *, force: bool) ->
         alteration.rename_columns(definition, plan.renamed)
         renamed = replace(attempt.state, version=tables.read_latest_version(log.spark, attempt.table))
         return commit(replace(attempt, state=renamed), predecessor, force=force)
+    copies.warn_of_other_host(log, attempt.table, attempt.state.cursor, attempt.pending)
     has_moved = attempt.state.cursor is None or not copies.is_same_origin(attempt.state.cursor.origin, cursor.origin)
     if attempt.pending.since is None or has_moved or cursor.time_column != attempt.last_time_column:
         ownership.record(log, definition.detail["id"], cursor)

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from lakelog import Lake, Refused
+from lakelog import Lake, LakelogWarning, Refused
+from lakelog.model.warning import record_warnings
 from lakelog.publishing.ownership import find_owned
 from lakelog.storage.home import Home, Relation
 from lakelog.storage.session_state import get_state
@@ -109,3 +110,23 @@ def test_a_catalog_table_is_taken_over_only_on_request(spark, tmp_path):
         with pytest.raises(Refused, match="copied or moved"):
             customers.publish()
         assert read_published(customers) == [(1, "copy")]
+
+
+@pytest.mark.long
+def test_a_copy_with_the_same_root_on_another_host_warns(lake, tmp_path, monkeypatch):
+    def publish_as(host, root):
+        # The two folders stand for one path on two machines.
+        monkeypatch.setattr(Home, "at", lambda _: Home(str(copy), host))
+        topic = Lake(lake.spark, root, clock=lake.clock).topic("customers")
+        put(topic, k1=host)
+        topic.publish()
+
+    customers = create_published(lake)
+    customers.configure({"publish.table": str(tmp_path / "shared")})
+    customers.publish()
+    copy = shutil.copytree(lake.root, tmp_path / "copy")
+    with record_warnings(warnings := []):
+        publish_as("production", lake.root)
+    assert warnings == [], "a new container continues the same lake"
+    with pytest.warns(LakelogWarning, match="last published by the host production"):
+        publish_as("laptop", str(copy))
