@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, cast
 
 from lakelog.ingest.columns import FOLDED_NAME_SQL, build_names_sql, fold_name, is_index, is_struct, list_names
+from lakelog.ingest.files import spark_json
 from lakelog.ingest.files.json_layout import classify_objects
 from lakelog.ingest.files.json_shapes import convert_usual_lines
 from lakelog.ingest.files.ndjson import parse_lines
@@ -54,6 +55,8 @@ class JsonLines(RecordSource):
             partial=origin.partial,
             keep_text=self.keep_text,
         )
+        if not (origin.held or self.mapped):
+            rows = spark_json.add_warnings(rows, types)
         return replace(origin, rows=rows, all_columns_expected=origin.all_columns_expected and not origin.held)
 
     def infer_types(self, declared: Types | None = None) -> Types:
