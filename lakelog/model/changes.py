@@ -22,6 +22,8 @@ CONNECTOR_TIME = "connector time"
 REKEYED = "rekeyed"
 # Some changes are inserts from a tool that sends no TRUNCATE. The decoder reports this like `REKEYED`.
 INSERTED = "inserted"
+# Some updates do not say whether they changed their key. The decoder reports this like `REKEYED`.
+MAY_CHANGE_KEY = "may change key"
 # A TRUNCATE has no position, and deletes the rows that arrived before it.
 UNPOSITIONED_TRUNCATE = "unpositioned truncate"
 # Some changes have a placeholder instead of an unchanged large (TOAST) value, and are completed like partial updates.

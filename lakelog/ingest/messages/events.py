@@ -42,6 +42,7 @@ class ChangeEvent:
         document: The message, in which the options ``position.field`` and ``timestamp.field`` name a field.
         partial: The columns that ``row`` lacks are unchanged, and keep their current values.
         is_insert: The key had no row. Set it only if the tool sends no TRUNCATE and may omit columns of an insert.
+        may_change_key: It is an update, and the tool would not name the previous key if that had changed.
         subject: For a message that is skipped, what such messages are, in the plural: ``heartbeats``.
     """
 
@@ -61,3 +62,4 @@ class ChangeEvent:
     partial: bool = False
     subject: str | None = None
     is_insert: bool = False
+    may_change_key: bool = False

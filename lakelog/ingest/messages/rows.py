@@ -17,7 +17,7 @@ from lakelog.ingest.messages.values import (
     UnavailableValue,
 )
 from lakelog.ingest.values.converter import Converter, index_fields
-from lakelog.model.changes import ABSENT_REMEDY, INSERTED, REKEYED
+from lakelog.model.changes import ABSENT_REMEDY, INSERTED, MAY_CHANGE_KEY, REKEYED
 from lakelog.model.records import UNUSED_FIELD
 
 if TYPE_CHECKING:
@@ -76,6 +76,8 @@ class RowConverter:
             self._require_same_key(event, row, key)
         if event.is_insert:
             self._check_insert(absent or ())
+        elif event.may_change_key:
+            self._format.warn(MAY_CHANGE_KEY)
         previous_key = None if event.previous is None else self._convert_previous_key(event, row, key)
         cached = self._converters.get("value")
         convert = cached[1] if cached and cached[0] is event.schema else self._find_converter("value", event)

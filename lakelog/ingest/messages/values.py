@@ -25,6 +25,8 @@ KEY_DIFFERS = (
     " set the decode option key.identifies.row to false"
 )
 ENCODED_KEY_PROBLEM = "key is not plain text; set the decode option key to its format, such as json"
+# A double keeps every number of up to this many digits.
+EXACT_DIGITS = 15
 # The digits of a second that follow the sixth, if any of them is not zero.
 NANOSECONDS = re.compile(r"(?<=:\d\d\.\d{6})0*[1-9]\d*")
 ZONE_NAME = re.compile(r".*:[\d.]+ ?[A-Za-z][\w/]+\s*")
@@ -133,6 +135,23 @@ class ColumnConverters(MessageConverters):
         """Also accept 0 and 1, because MySQL's BOOLEAN is an alias of TINYINT(1)."""
         convert = super().build_boolean(field)
         return lambda value: value in (1, "1") if value in (0, 1, "0", "1") else convert(value)
+
+    def build_float(self, field: Field) -> Converter:
+        """Warn of a number that no double is printed as. Without a schema, a decimal column can look like DOUBLE."""
+        convert = super().build_float(field)
+        warning = (
+            f"{field.path} has more digits than DOUBLE holds, and was rounded. If the source's column is a decimal,"
+            " load it into a DECIMAL column."
+        )
+
+        def convert_double(value: Any) -> Any:
+            number = convert(value)
+            if type(value) in (int, Decimal) and len(str(value)) > EXACT_DIGITS:
+                if value not in (Decimal(repr(number)), Decimal(f"{number:.17g}"), Decimal(number)):
+                    self.warn(warning)
+            return number
+
+        return convert_double if field.data_type.typeName() == "double" and not field.schema else convert
 
     def build_string(self, field: Field) -> Converter:
         """Write other values as JSON: a JSON column, or a number from before the column became text."""

@@ -187,6 +187,13 @@ def test_lossy_value_is_rejected(form, value, shape, problem):
         ("dynamodb", {"N": "1.5"}, "double"),
         ("dynamodb", {"N": "1234567890.12345678"}, "decimal(38,18)"),
         ("dynamodb", {"BS": ["AP8="]}, "array<binary>"),
+        ("dynamodb", {"N": "1.50"}, "decimal(38,18)"),
+        ("dynamodb", {"N": "1.0E-4"}, "double"),
+        ("maxwell", 2.0, "double"),
+        ("maxwell", {"unitPrice": 9.99}, "struct<`unitprice`: decimal(38,18)>"),
+        ("mongodb", {"$numberDecimal": "1.5"}, "decimal(38,18)"),
+        ("mongodb", {"$numberDecimal": "2"}, "decimal(38,18)"),
+        ("mongodb", {"$numberDouble": "1.5"}, "double"),
         ("mongodb", {"$date": 0}, "timestamp_ltz"),
     ],
 )
@@ -418,3 +425,9 @@ def test_formats_run_where_lakelog_is_not_installed():
     program = "import pickle, sys; sys.modules['lakelog'] = None; print(pickle.load(sys.stdin.buffer)())"
     output = subprocess.check_output([sys.executable, "-c", program], input=cloudpickle.dumps(decode_all))
     assert output.decode().strip() == str(decode_all())
+
+
+def test_decimal_that_a_double_column_rounds_is_reported():
+    numbers = ("9.99", "0.30000000000000004", "0.10000000000000001", "12345678901234567.89")
+    records = decode("dynamodb", [WITH_VALUE["dynamodb"]({"N": text}) for text in numbers], {"val": "double"})
+    assert ["was rounded" in (record["warnings"] or "") for record in records] == [False, False, False, True]

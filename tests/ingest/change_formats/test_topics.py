@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from lakelog.checks.key_updates import UNKNOWN_KEYS
 from lakelog.model.changes import POSITION_ORDERING
 from tests.ingest.change_formats import maxwell_server
 
@@ -149,3 +150,15 @@ def test_maxwell_capture_equals_mysql(lake, tmp_path):
             topic.append(tmp_path / f"{number}.ndjson", decode={"value": "maxwell", "table": table})
         topic.merge()
         assert maxwell_server.read_topic(topic, table) == capture["expected"][table]
+
+
+@pytest.mark.long
+def test_dms_update_of_an_unknown_key_warns_unless_it_has_a_before_image(lake, tmp_path):
+    changes = [("load", 1, {}), ("update", 1, {}), ("update", 2, {"before": {"id": 1}}), ("update", 3, {})]
+    messages = [
+        {"data": {"id": key, "name": "Ace"}, "metadata": {"operation": kind}, **rest} for kind, key, rest in changes
+    ]
+    file = tmp_path / "changes.ndjson"
+    file.write_text("\n".join(map(json.dumps, messages)))
+    topic = lake.create_topic("vans", key="id BIGINT", value="name STRING")
+    assert topic.append(str(file), decode="dms").warnings == {UNKNOWN_KEYS: 1}

@@ -118,7 +118,7 @@ class DebeziumConverters(ColumnConverters):
 
     def build_float(self, field: Field) -> Converter:
         """Decode a decimal column."""
-        convert = super().build_float(field)
+        convert = Converters.build_float(self, field)
         unwrap = self._build_number(field)
         return lambda value: convert(value if type(value) is Decimal else unwrap(value))
 

@@ -65,5 +65,6 @@ class DmsFormat(ToolFormat):
         event = ChangeEvent(operation, table, row, timestamp=millis)
         if metadata["operation"] == "update":
             event.previous = previous
+            event.may_change_key = previous is None
             event.partial = self.keeps_absent("null")
         return (event,)

@@ -34,10 +34,16 @@ class MongoDbFormat(ToolFormat):
     has_time_text = False
     reads_keys = True
     position_advice = "Include a change that was streamed after the snapshot."
-    schemaless_warning = "Documents have no fixed types, so decimals look like DOUBLE."
+    schemaless_warning = "Documents have no fixed types, so later ones may differ from the sample."
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        # The Decimal128 values in a sample's current message. As plain JSON, they look like any other number.
+        self._decimals: list[Decimal] = []
 
     def read(self, key: Any, value: Any) -> Sequence[ChangeEvent]:
         """Return the events of a message, which may be a tombstone."""
+        self._decimals.clear()
         value = split_schema(value)[0]
         return (ChangeEvent(TOMBSTONE, key=self._read_key(key)),) if value is None else super().read(key, value)
 
@@ -55,7 +61,7 @@ class MongoDbFormat(ToolFormat):
             event.position = self.parse_position(millis // 1000 << OPERATION_BITS | min(count, 2**OPERATION_BITS - 1))
         side = "before" if operation is DELETE else "after"
         if message.get(side) is not None:
-            event.row = self._name_id(self.require_object(_parse(message[side], side), side))
+            event.row = self._name_id(self.require_object(self._parse(message[side], side), side))
             name = self._find_id_name()
             event.key = {name: event.row[name]} if name in event.row else event.key
         elif operation is not DELETE:
@@ -68,7 +74,9 @@ class MongoDbFormat(ToolFormat):
         return (event,)
 
     def infer_scalar(self, value: Any, shape: str, declared: Any, column: str) -> str | None:
-        """Recognize the text that `_unwrap` writes for a date."""
+        """Recognize a Decimal128, and the text that `_unwrap` writes for a date."""
+        if type(value) is Decimal and any(value is number for number in self._decimals):
+            return self.infer_decimal(value)
         if type(value) is not str or declared == "string" or not ISO_MICROS.fullmatch(value):
             return None
         return str(declared) if declared in ("date", "timestamp_ntz") else "timestamp"
@@ -88,12 +96,14 @@ class MongoDbFormat(ToolFormat):
         key = split_schema(key)[0]
         if type(key) is not dict or "id" not in key:
             return None
-        return {self._find_id_name(): _parse(key["id"], "the id of the key")}
+        return {self._find_id_name(): self._parse(key["id"], "the id of the key")}
 
     def _read_update(self, message: dict[str, Any]) -> dict[str, Any]:
         """Return the changed fields of an update that does not include its document."""
         description = self.require_object(message.get("updateDescription"), "after")
-        fields = self.require_object(_parse(description.get("updatedFields") or "{}", "updatedFields"), "updatedFields")
+        fields = self.require_object(
+            self._parse(description.get("updatedFields") or "{}", "updatedFields"), "updatedFields"
+        )
         removed = description.get("removedFields") or []
         if type(removed) is not list:
             raise self.reject("its removedFields is not an array")
@@ -107,12 +117,18 @@ class MongoDbFormat(ToolFormat):
             )
         return whole
 
+    def _parse(self, text: Any, field: str) -> Any:
+        def unwrap(node: dict[str, Any]) -> Any:
+            value = _unwrap(node)
+            if "$numberDecimal" in node and type(value) in (int, Decimal) and not self.columns:
+                value = Decimal(value)
+                self._decimals.append(value)
+            return value
 
-def _parse(text: Any, field: str) -> Any:
-    try:
-        return json.loads(text, object_hook=_unwrap, parse_float=Decimal, parse_constant=str)
-    except (ValueError, TypeError, KeyError, ArithmeticError):
-        raise InvalidMessage(f"value: {field} is not MongoDB Extended JSON text") from None
+        try:
+            return json.loads(text, object_hook=unwrap, parse_float=Decimal, parse_constant=str)
+        except (ValueError, TypeError, KeyError, ArithmeticError):
+            raise InvalidMessage(f"value: {field} is not MongoDB Extended JSON text") from None
 
 
 def _unwrap(node: dict[str, Any]) -> Any:

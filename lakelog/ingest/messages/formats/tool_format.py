@@ -13,15 +13,18 @@ from lakelog.ingest.messages.events import ChangeEvent, Schema
 from lakelog.ingest.messages.format import MessageFormat
 from lakelog.ingest.messages.options import Choices
 from lakelog.ingest.messages.parsing import JsonParser, read_field
+from lakelog.ingest.messages.shapes import WIDE_DECIMAL
 from lakelog.ingest.messages.values import ColumnConverters, InvalidMessage
 from lakelog.ingest.values.converter import format_json
 from lakelog.ingest.values.scalars import parse_text
 from lakelog.model.changes import SKIPPED
+from lakelog.model.proposals import MONEY_NAME
 
 # Whether a column that an update lacks is unchanged or NULL.
 ABSENT_COLUMNS: Choices = {"absent.columns": ("keep", "null")}
 # A date, and optionally a time and a zone. GoldenGate puts a colon before the time.
 TIME_TEXT = re.compile(r"\d{4}-\d\d-\d\d([ T:]\d\d:\d\d:\d\d(?:\.\d+)?( ?(?:Z|[+-]\d\d:?\d\d))?)?", re.ASCII)
+WORD_BOUNDARY = re.compile(r"\W+|(?<=[a-z0-9])(?=[A-Z])")
 
 
 class ToolFormat(MessageFormat):
@@ -60,15 +63,26 @@ class ToolFormat(MessageFormat):
         return self.converters(self.options, self.warn)
 
     def infer_scalar(self, value: Any, shape: str, declared: Any, column: str) -> str | None:
-        """Recognize dates and times, and leave it to the converters to read any other value as its declared type."""
+        """Recognize decimals, dates and times. The converters read any other value as its declared type."""
         if declared == "boolean" and value in (0, 1):
             return "boolean"
+        if shape == "double":
+            return self.infer_decimal(value) if _looks_exact(value, column) else None
         match = TIME_TEXT.fullmatch(value) if self.has_time_text and type(value) is str else None
         if match is None or declared == "string":
             return None
         if declared in ("date", "timestamp", "timestamp_ntz"):
             return str(declared)
         return "timestamp" if match[2] else "timestamp_ntz" if match[1] else "date"
+
+    def infer_decimal(self, number: int | Decimal) -> str | None:
+        """Return a new topic's type for an exact number. It is wide, because a sample does not show the precision.
+
+        An existing topic gets None, so that its mapping keeps computing with the same types.
+        """
+        exact = Decimal(number)
+        fits = exact.adjusted() < 20 and int(exact.as_tuple().exponent) >= -18
+        return WIDE_DECIMAL if fits and not self.columns else None
 
     def keeps_absent(self, default: str = "keep") -> bool:
         """Return whether the columns that an update lacks are unchanged."""
@@ -92,6 +106,14 @@ class ToolFormat(MessageFormat):
         if type(value) is not dict:
             raise self.reject(f"it has no object in {field}")
         return value
+
+
+def _looks_exact(number: int | Decimal, column: str) -> bool:
+    """Return whether a number is money, or is padded to a scale, like 9.50. No tool prints a double that way."""
+    _, digits, exponent = Decimal(number).as_tuple()
+    # Java prints the double 0.0001 as 1.0E-4.
+    is_padded = digits[-1] == 0 and int(exponent) < -1 and not 0 < abs(Decimal(number)) < Decimal("0.001")
+    return is_padded or MONEY_NAME.search(WORD_BOUNDARY.sub("_", column).lower()) is not None
 
 
 def _unwrap_kinesis(record: Any, parser: JsonParser) -> Any:
