@@ -2,7 +2,7 @@
 
 import pytest
 
-from lakelog.ingest.files.spark_json import ENCODED, ONLY_KEY
+from lakelog.ingest.inputs.spark_json import ENCODED, ONLY_KEY
 
 
 @pytest.mark.long

@@ -7,10 +7,10 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, cast
 
 from lakelog.ingest.columns import FOLDED_NAME_SQL, build_names_sql, fold_name, is_index, is_struct, list_names
-from lakelog.ingest.files import spark_json
 from lakelog.ingest.files.json_layout import classify_objects
 from lakelog.ingest.files.json_shapes import convert_usual_lines
 from lakelog.ingest.files.ndjson import parse_lines
+from lakelog.ingest.inputs import spark_json
 from lakelog.ingest.limits import check_json_schema, drop_if_too_deep
 from lakelog.ingest.request import RecordSource, Request
 from lakelog.ingest.values import serialization as values

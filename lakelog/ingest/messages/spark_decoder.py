@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidConfig
 from lakelog.ingest.files.tasks import ship_modules
-from lakelog.ingest.inputs.tabular import IS_UPDATE
 from lakelog.ingest.messages.decoder import PASSED_COLUMNS, RecordDecoder, decode_batches
 from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.format import MessageFormat
@@ -128,7 +127,8 @@ def decode_messages(
         rows = rows.withColumn("is_insert", F.array_contains(F.split("notices", "\n"), changes.INSERTED))
     if warnings.pop(changes.MAY_CHANGE_KEY, 0):
         is_update = F.array_contains(F.split("notices", "\n"), changes.MAY_CHANGE_KEY).eqNullSafe(True)
-        rows = rows.withColumn(IS_UPDATE, F.when(F.col("event").isin(CHANGE, SNAPSHOT), is_update))
+        # `checks.key_updates` reads this column.
+        rows = rows.withColumn("is_update", F.when(F.col("event").isin(CHANGE, SNAPSHOT), is_update))
     if settings.get("truncate.handling.mode") == "delete":
         events.add(changes.TRUNCATING)
     if not is_mirror and "timestamp.field" not in settings:
