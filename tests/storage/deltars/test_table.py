@@ -10,21 +10,25 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+import deltalake
 import pyarrow
 import pytest
 from deltalake import CommitProperties, DeltaTable, write_deltalake
+from packaging.version import Version
 
 from lakelog import Lake
 from lakelog.errors import UNSUPPORTED_FEATURE, Damaged, NotFound, NotReady
 from lakelog.metadata.extent import count_in_ranges
 from lakelog.model.names import TableRef
 from lakelog.storage import errors
+from lakelog.storage.deltars.opening import open_table
 from lakelog.storage.deltars.rows import Record
 from lakelog.storage.deltars.stores import explain_unreadable
 from lakelog.storage.deltars.table import Table
 from tests.conftest import CliResult
 
 BEGUN = datetime.datetime(2026, 5, 6, tzinfo=datetime.timezone.utc)
+READS_WITHOUT_CHECKPOINT = Version(deltalake.__version__) >= Version("1.8")
 
 
 def commit(path: str, number: int) -> None:
@@ -93,16 +97,22 @@ def test_orphan_checksum_is_not_damage(ref: TableRef) -> None:
 
 
 def test_missing_checkpoint_needs_spark_and_corrupt_one_is_damage(ref: TableRef) -> None:
-    """Spark falls back to an older checkpoint or to the commit files."""
+    """Spark falls back to an older checkpoint or to the commit files. So does deltalake from 1.8."""
     DeltaTable(ref.path or "").create_checkpoint()
     (file,) = Path(ref.path or "", "_delta_log").glob("*.checkpoint.parquet")
     file.write_bytes(file.read_bytes()[:100])
     with pytest.raises(Damaged, match="missing or corrupt"):
         Table(ref)
     file.unlink()
-    with pytest.raises(NotReady, match="_last_checkpoint in its Delta log refers to a missing checkpoint") as refused:
-        Table(ref)
-    assert refused.value.name == UNSUPPORTED_FEATURE
+    if READS_WITHOUT_CHECKPOINT:
+        assert read_commit_metadata(Table(ref), 9) == [(number, f"note {number}") for number in (3, 2, 1, 0)]
+        assert sorted(open_table(ref, None).to_pyarrow_table()["n"].to_pylist()) == [0, 1, 2, 3]
+    else:
+        with pytest.raises(
+            NotReady, match="_last_checkpoint in its Delta log refers to a missing checkpoint"
+        ) as refused:
+            Table(ref)
+        assert refused.value.name == UNSUPPORTED_FEATURE
     get_commit_path(ref, 2).unlink()
     Path(ref.path or "", "_delta_log", "_last_checkpoint").unlink()
     with pytest.raises(Damaged):
@@ -129,8 +139,11 @@ def test_cli_falls_back_to_spark(lake: Lake, cli: Callable[..., CliResult]) -> N
         (file,) = (place / "_delta_log").glob("*.checkpoint.parquet")
         file.unlink()
         assert run_commands() == whole
-    refused = cli(f"--root {lake.root} latest t --engine native")
-    assert (refused.code, UNSUPPORTED_FEATURE in refused.err) == (2, True), refused
+    native = cli(f"--root {lake.root} latest t --json --engine native")
+    if READS_WITHOUT_CHECKPOINT:
+        assert (native.code, native.out) == (0, whole[0])
+    else:
+        assert (native.code, UNSUPPORTED_FEATURE in native.out + native.err) == (2, True), native
     texts = lake.create_topic("texts", key="STRING", value="STRING")
     texts.append([{"key": "a", "value": "A"}])
     # Older versions did not validate strings on append.
