@@ -220,6 +220,11 @@ def follow(cli: Cli, call: str) -> None:
     assert after.code == 0, after
 
 
+def read_rows(here: Path, name: str) -> list[tuple[str, str]]:
+    """Return the live keys and values of a topic's latest table."""
+    return sorted((row["key"], row["value"]) for row in Lake(str(here / "lake")).topic(name).latest().collect())
+
+
 @pytest.fixture
 def here(spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     (tmp_path / "lakelog.toml").write_text('root = "./lake"\n')
@@ -235,7 +240,7 @@ def test_advice_is_followed(here: Path, cli: Cli, spark: SparkSession) -> None:
     lake = Lake(spark, str(here / "lake"))
     for name in ("orders", "prices"):
         topic = lake.create_topic(name, key="STRING", value="STRING")
-        topic.append([{"key": "a", "value": "1"}])
+        topic.append([{"key": "a", "value": name}])
         topic.merge()
 
     changed = cli("topic configure orders --config compaction.strategy=timestamp")
@@ -250,7 +255,7 @@ def test_advice_is_followed(here: Path, cli: Cli, spark: SparkSession) -> None:
     shutil.rmtree(here / "lake" / "orders" / "silver")
     shutil.copytree(here / "lake" / "prices" / "silver", here / "lake" / "orders" / "silver")
     follow(cli, "merge orders")
-
+    assert read_rows(here, "orders") == [("a", "orders")]
     assert cli("verify orders").code == 0
 
     # An interrupted creation: the log exists, but the topic is not registered.
@@ -291,6 +296,7 @@ def test_advice_for_missing_control_rows(here: Path, cli: Cli, spark: SparkSessi
     topic.merge()
     spark.sql(f"DELETE FROM delta.`{here}/lake/orders/silver`")
     follow(cli, "merge orders")
+    assert read_rows(here, "orders") == [("a", "1")]
 
 
 @pytest.mark.long
@@ -303,6 +309,7 @@ def test_advice_for_truncated_log(here: Path, cli: Cli, spark: SparkSession) -> 
     topic.merge()
     spark.sql(f"DELETE FROM delta.`{here}/lake/orders/silver`")
     follow(cli, "merge orders")
+    assert read_rows(here, "orders") == [("a", "1"), ("b", "1")]
 
     topic.append([{"key": "c", "value": "1"}])
     topic.merge()
@@ -321,4 +328,5 @@ def test_advice_for_manually_restored_log(here: Path, cli: Cli, spark: SparkSess
     topic.merge()
     spark.sql(f"RESTORE TABLE delta.`{here}/lake/orders/bronze` TO VERSION AS OF 1").collect()
     follow(cli, "merge orders")
+    assert read_rows(here, "orders") == [("a", "1")], "the RESTORE took b out of the log"
     assert cli("verify orders").code == 0
