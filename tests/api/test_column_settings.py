@@ -28,6 +28,7 @@ def read_rows(topic):
     return {row["id"]: (row["a"], row["b"]) for row in rows}
 
 
+@pytest.mark.long
 def test_updates_keep_columns_and_an_insert_sets_them(lake):
     topic = create_topic(lake, [(key, 1, 1, 1) for key in (1, 2, 3)], keep_columns="a", insert_only_columns="B")
     rows = [(1, 2, None, 2), (2, 2, 2, 2), (3, 3, None, 3), (3, 2), (4, 2, None, 2), (4, 1, 1, 1)]
@@ -101,6 +102,7 @@ def list_periods(history):
     return [tuple(row[name] for name in ("a", "b", "_valid_from", "_valid_to", "_is_current")) for row in rows]
 
 
+@pytest.mark.long
 def test_only_tracked_columns_start_a_period(lake):
     topic = create_topic(lake, REVISIONS, history_columns="a")
     assert list_periods(topic.history(fresh=True)) == PERIODS

@@ -83,11 +83,13 @@ def get_silver_sql(lake: Lake) -> str:
     return f"delta.`{lake.root}/orders/silver`"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", QUERIES)
 def test_queries_run(asked: Lake, text: str) -> None:
     assert asked.sql(text).columns
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", WRITES)
 def test_non_queries_are_rejected(asked: Lake, text: str) -> None:
     before = read_versions(asked.root, "orders")
@@ -108,6 +110,7 @@ def test_misspelled_keyword_gets_suggestion() -> None:
         classify_statement("DELETE FROM x")
 
 
+@pytest.mark.long
 def test_syntax_error_hides_generated_sql(asked: Lake) -> None:
     with pytest.raises(InvalidRequest, match="Invalid query: .*near 'orders'") as refused:
         asked.sql("SELECT key FRM orders WHERE")

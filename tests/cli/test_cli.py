@@ -183,6 +183,7 @@ def test_job_without_root(tmp_path: Path) -> None:
 # ---- with Spark ----
 
 
+@pytest.mark.long
 def test_topic_lifecycle(here: Path, cli: Cli) -> None:
     result = cli("topic create orders --key STRING --value STRING --config compaction.strategy=header --json")
     assert (result.code, result.err) == (0, "")
@@ -265,6 +266,7 @@ def test_input_and_output_formats(here: Path, cli: Cli) -> None:
     assert (state["records"], state["live"], state["unmerged_records"], state["silver_version"]) == (4, 2, 2, 1)
 
 
+@pytest.mark.long
 def test_jobs_print_json_and_exit_code(here: Path, cli: Cli, capsys: pytest.CaptureFixture[str]) -> None:
     (here / "in.ndjson").write_text(LINES)
     (here / "bad.ndjson").write_text(LINES + "{}\n")

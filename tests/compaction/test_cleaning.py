@@ -71,7 +71,8 @@ def test_clean_broadcasts_one_row_for_64_offsets(lake: Lake, clock: Clock, monke
     assert broadcast == [4, 3]
 
 
-@pytest.mark.parametrize("strategy", ["timestamp", pytest.param("offset", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("strategy", ["timestamp", "offset"])
 def test_clean_keeps_only_winners_and_active_segment(lake: Lake, clock: Clock, strategy: str) -> None:
     versioned = strategy == "timestamp"
     topic = lake.create_topic("t", partitions=2, config={**AT_ONCE, "compaction.strategy": strategy})

@@ -100,7 +100,7 @@ def empty_directory(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     "page",
     [
-        pytest.param(page, marks=[] if page in ("README.md", "docs/tutorial.md") else [pytest.mark.long])
+        pytest.param(page, marks=[] if page == "README.md" else [pytest.mark.long])
         for page in PAGES
         if any(block.runnable for block in parse_blocks(read_page(page)))
     ],

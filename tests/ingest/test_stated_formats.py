@@ -20,17 +20,15 @@ CLOCKS = (
 )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "options",
     [
         {"date_format": ["M/d/yyyy", "d-MMM-yy"]},
         {"timestamp_format": ["M/d/yyyy h:mm a", "M/d/yyyy'T'H:mmXXX", "MMMM d, yyyy h:mma", "M/d/yyyy H:mm O"]},
-        pytest.param({"date_format": ["M/d/yyyy", "d/M/yyyy", "MM/dd/yy", "M/d/yy"]}, marks=pytest.mark.long),
-        pytest.param({"date_format": ["yyyyMMdd", "yyyyDDD", "yyyy-dd-MM"]}, marks=pytest.mark.long),
-        pytest.param(
-            {"timestamp_format": ["d.M.yyyy'T'H:mmXX", "d.M.yyyy H:mm VV", "d.M.yyyy[ H:mm:ss.SSSSSSSSS"]},
-            marks=pytest.mark.long,
-        ),
+        {"date_format": ["M/d/yyyy", "d/M/yyyy", "MM/dd/yy", "M/d/yy"]},
+        {"date_format": ["yyyyMMdd", "yyyyDDD", "yyyy-dd-MM"]},
+        {"timestamp_format": ["d.M.yyyy'T'H:mmXX", "d.M.yyyy H:mm VV", "d.M.yyyy[ H:mm:ss.SSSSSSSSS"]},
     ],
 )
 def test_times(spark, options):
@@ -58,6 +56,7 @@ def test_the_shortcut_for_columns_matches_only_valid_times(type_name, pattern):
     assert None not in map(stated.build_time_parser(type_name, formats), itertools.compress(texts, matches))
 
 
+@pytest.mark.long
 def test_numbers(spark):
     digits = ("5", "1,200", "1.219,90", "1,219.90", "1\u202f219,9", "12,34,567", "4,5,6", "1e3", "NaN", "")
     forms = ("{}", " -{} ", "({})", "{}-", "\u2212{}", "(-{})", "${}", "-$ {}", "(${})", "{}\xa0€", "{}- €", "${}$")

@@ -13,7 +13,6 @@ from lakelog.metadata.progress import read_progress
 from lakelog.storage import tables
 from tests.table_sizes import set_table_size
 from tests.tables import read_versions
-from tests.tiers import keep_in_default
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -51,7 +50,8 @@ def generate_history(seed: int, keys: int, records: int) -> list[dict[str, Any]]
     return results
 
 
-@pytest.mark.parametrize("rule", keep_in_default(RULES, "header"))
+@pytest.mark.long
+@pytest.mark.parametrize("rule", RULES)
 def test_fast_path_matches_regular_merge(lake: Lake, monkeypatch: pytest.MonkeyPatch, rule: str) -> None:
     topic = lake.create_topic(
         "t", key="STRING", value="version BIGINT, payload STRING", partitions=2, config=RULES[rule]

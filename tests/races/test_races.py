@@ -97,7 +97,6 @@ def append_batches(lake: Lake, name: str, count: int) -> list[dict[str, Any]]:
     return [{"append": number, "offsets": topic.append(batch).offsets[0]} for number, batch in enumerate(batches)]
 
 
-@pytest.mark.long
 def test_delta_conflicts_serialize_writers_without_lock(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """Catalogs and object stores have no lock, and rely on the append guard and Delta's conflict detection.
 

@@ -39,6 +39,7 @@ def parse(spark, tmp_path):
     return run
 
 
+@pytest.mark.long
 def test_csv_is_filtered_renamed_and_typed(parse):
     text = "Order Id,item,price,shop,gone\n1,a,9.50,x,\n2,b,1.25,x,0\n3,,,x,true\n4,,,y,1\n5,e,much,y,\n"
     select = "`Order Id` AS id, upper(item) AS item, price"
@@ -104,6 +105,7 @@ def test_absent_json_field_is_null_but_a_typo_is_rejected(parse):
         parse([{"id": 1, "is_deleted": True}], delete_when="is_delted")
 
 
+@pytest.mark.long
 def test_messages_are_mapped_and_placeholder_deletes_pass_where(parse, spark):
     changes = [("c", 1, "a"), ("c", 2, "b"), ("d", 1, ""), ("d", 9, "")]
     messages = [
@@ -116,6 +118,7 @@ def test_messages_are_mapped_and_placeholder_deletes_pass_where(parse, spark):
         assert [(key.id, deleted or value.item) for key, value, deleted in mapped] == [(1, "a"), (1, True)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "message"),
     [
@@ -164,6 +167,7 @@ def test_unknown_delete_flag_names_the_mapping_options(parse, spark, flag):
         parse(spark.sql(f"SELECT 1 id, 'D' {flag}"))
 
 
+@pytest.mark.long
 def test_dms_change_file_needs_a_valid_operation(parse):
     missing, invalid = parse("Op,id\n,1\nX,2\n", preset="dms")
     assert "has no Op" in missing and invalid.endswith("Op should be I, U or D but is X")
@@ -205,6 +209,7 @@ def test_ignore_never_drops_key_fields(parse):
         parse(records, policy="ignore", where="id > 0")
 
 
+@pytest.mark.long
 def test_add_infers_types_and_waits_for_a_value(parse):
     record = {"key": {"id": 1}, "value": {"n": 1, "rate": 0.5, "zip": "007", "none": None, "list": [], "object": {}}}
     for source in ([record], "id,n,rate,zip,none\n1,1,0.5,007,\n"):
