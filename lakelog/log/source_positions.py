@@ -46,14 +46,18 @@ class TableVersion(SourcePosition):
 
     Attributes:
         warned: What the source has warned of so far.
+        commit: The fingerprint of that version's commit. Releases up to 0.7.0 did not store it.
+        table_id: The table's id, if it has changed since the first read. The entry's content is the first id.
     """
 
     version: int
     warned: Sequence[str] = ()
+    commit: str | None = None
+    table_id: str | None = None
 
     def encode(self) -> dict[str, Any]:
         """Return the stored form."""
-        optional = {"label": self.label, "warned": list(self.warned)}
+        optional = {"label": self.label, "warned": list(self.warned), "commit": self.commit, "id": self.table_id}
         return {"to": self.version, **{name: value for name, value in optional.items() if value}}
 
     def describe(self, name: str) -> str:
@@ -166,7 +170,13 @@ def parse_position(stored: Mapping[str, Any] | None) -> SourcePosition | None:
     if "offsets" in stored:
         return ChangeStreamOffsets({(topic, index): end for topic, index, end in stored["offsets"]}, label=label)
     if isinstance(stored.get("to"), int):
-        return TableVersion(stored["to"], warned=tuple(stored.get("warned", ())), label=label)
+        return TableVersion(
+            stored["to"],
+            warned=tuple(stored.get("warned", ())),
+            commit=stored.get("commit"),
+            table_id=stored.get("id"),
+            label=label,
+        )
     if "to" in stored:
         return KafkaOffsets(
             ends=_parse_partitions(stored["to"]),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 FEED_COLUMNS = ("_change_type", "_commit_version", "_commit_timestamp")
 NO_FEED = ("DELTA_MISSING_CHANGE_DATA", "DELTA_CHANGE_TABLE_FEED_DISABLED", "DELTA_CHANGE_DATA_FEED_INCOMPATIBLE")
+# The protocol lets a writer leave a removed file's size and partition values out, but Delta's feed needs them.
+INCOMPLETE_FEED = "DELTA_REMOVE_FILE_CDC_MISSING_EXTENDED_METADATA"
 
 
 @dataclass(frozen=True)
@@ -29,8 +31,13 @@ class Changes:
     is_empty: bool = False
 
 
-def read_changes(spark: SparkSession, table: TableRef, version: int) -> Changes | None:
+def read_changes(
+    spark: SparkSession, table: TableRef, version: int, *, compare: Callable[[], Changes]
+) -> Changes | None:
     """Return the changes of one version, or None if the feed was off or a schema change makes it unreadable.
+
+    Args:
+        compare: Finds the changes in another way, if the feed was on and the commit lacks what Delta needs for it.
 
     Cost: One Spark job, because Delta checks for the feed and its files only when a query runs.
     """
@@ -40,6 +47,8 @@ def read_changes(spark: SparkSession, table: TableRef, version: int) -> Changes 
     except Exception as error:
         if has_condition(error, *NO_FEED):
             return None
+        if has_condition(error, INCOMPLETE_FEED):
+            return compare()
         raise
     is_removed = F.col("_change_type").isin("delete", "update_preimage")
     return Changes(
@@ -55,7 +64,7 @@ def read_inserts(spark: SparkSession, table: TableRef, versions: Sequence[int], 
         feed = _read_feed(spark, table, versions[0], versions[-1])
         feed.isEmpty()
     except Exception as error:
-        if has_condition(error, *NO_FEED):
+        if has_condition(error, *NO_FEED, INCOMPLETE_FEED):
             return None
         raise
     inserts = feed.filter(f"_change_type = 'insert' AND _commit_version IN ({format_sql_list(versions)})")

@@ -52,3 +52,45 @@ def test_expired_and_overwritten_rows_stay_in_production_with_one_warning(pipeli
     pipeline.sql("INSERT OVERWRITE {source} VALUES (6, 1)")
     assert pipeline.run() == []
     assert pipeline.read_ids() == [1, 2, 3, 4, 5, 6]
+
+
+def test_a_guessed_delete_warns_of_each_removal_until_it_is_confirmed(pipeline, lake):
+    pipeline.sql("DELETE FROM {source} WHERE id = 1")
+    pipeline.sql("DELETE FROM {table} WHERE id = 1")
+    pipeline.adopt(starting_version=2)
+    assert pipeline.source["removed_rows"] == "delete"
+    pipeline.sql("DELETE FROM {source} WHERE id = 2")
+    pipeline.sql("DELETE FROM {source} WHERE id = 3")
+    _, warning = pipeline.run()
+    assert pipeline.read_ids() == [4, 5]
+    eval(re.search("`(lake.*?)`", warning)[1], {"lake": lake})
+
+    assert "adopt with removed_rows='delete'" in warning
+    pipeline.adopt(starting_version=2, removed_rows="delete")
+    pipeline.sql("DELETE FROM {source} WHERE id = 4")
+    assert pipeline.run() == []
+    assert pipeline.read_ids() == [3, 5]
+
+
+def test_a_comparison_names_the_setting_if_production_follows_a_removal(pipeline, lake):
+    pipeline.adopt(trial=True)
+    pipeline.sql("DELETE FROM {source} WHERE id = 1")
+    pipeline.sql("DELETE FROM {table} WHERE id <= 2")
+    (compared,) = lake.compare(pipeline.configuration, topic="orders", with_table=pipeline.paths["table"])
+    assert re.search("lacks 1 key that .* removed_rows='delete'", compared.warnings[-1])
+    assert compared.warnings[-1] in pipeline.adopt().notes
+    assert pipeline.read_ids() == [3, 4, 5]
+
+
+def test_the_switch_counts_the_rows_that_a_staging_table_would_delete(pipeline):
+    pipeline.adopt(trial=True, removed_rows="delete")
+    pipeline.sql("INSERT OVERWRITE {source} VALUES (6, 1)")
+    pipeline.sql("INSERT INTO {table} VALUES (6, 1)")
+    pipeline.run()
+    notes = " ".join(pipeline.adopt(dry_run=True).notes)
+    assert re.search("still has 5 keys .* removed_rows='ignore'.* will delete 5 rows", notes)
+
+    pipeline.adopt(trial=True, replace=True)
+    assert pipeline.source["removed_rows"] == "ignore"
+    pipeline.adopt(correct=True)
+    assert pipeline.read_ids() == [1, 2, 3, 4, 5, 6]

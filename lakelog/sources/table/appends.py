@@ -22,9 +22,12 @@ from lakelog.ingest.inputs.tabular import INTERNAL
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.spark_functions import F
 from lakelog.sources.files.batches import read_in_few_tasks
-from lakelog.sources.table.added_files import AddedFile, list_added_files
-from lakelog.sources.table.commits import may_redefine_columns
+from lakelog.sources.table.actions import AddedFile, list_added_files
+from lakelog.sources.table.commits import (
+    Commit,
+)
 from lakelog.sources.table.position import TablePosition
+from lakelog.sources.table.versions import compare_files, get_file_metadata
 from lakelog.storage import change_feed, frames, history, tables
 from lakelog.storage.file_reader import create_reader, escape_glob
 
@@ -68,14 +71,14 @@ def read_appends(
         with contextlib.suppress(NotFound), change_feed.translate_missing_files(table):
             rows = change_feed.read_inserts(spark, table, versions, VERSION)
     if rows is None:
-        rows = _read_versions(spark, table, versions, files)
+        rows = _read_versions(spark, table, [position.commits[version] for version in versions], files)
     return extend_columns(rows, current)
 
 
 def find_schema_version(position: TablePosition, version: int) -> int:
     """Return the newest version whose schema has only added to, or widened, the columns of ``version``."""
     later = [number for number in position.commits if number > version]
-    compatible = itertools.takewhile(lambda number: not may_redefine_columns(position.commits[number]), later)
+    compatible = itertools.takewhile(lambda number: not position.commits[number].may_redefine_columns, later)
     return max(compatible, default=version)
 
 
@@ -86,19 +89,13 @@ def extend_columns(rows: DataFrame, current: DataFrame) -> DataFrame:
     return current.limit(0).unionByName(rows, allowMissingColumns=True)
 
 
-def find_appended(current: DataFrame, previous: DataFrame) -> DataFrame | None:
-    """Return the rows that a version added, or None if it removed any, with their file or by a deletion vector."""
-    before = list_file_names(previous)
-    after = list_file_names(current)
-    if not before <= after:
-        return None
-    added = _select_files(current, dict.fromkeys(after - before, 0)).drop(VERSION)
-    return added if previous.count() + added.count() == current.count() else None
-
-
 def list_file_names(rows: DataFrame) -> set[str]:
-    """Return the names of a table's data files. No two commits use the same name."""
-    return {unquote(path.rpartition("/")[2]) for path in rows.inputFiles()}
+    """Return the names of a table's data files, of which Spark may omit some. No two commits use the same name."""
+    return _get_names(rows.inputFiles())
+
+
+def _get_names(paths: Collection[str]) -> set[str]:
+    return {unquote(path.rpartition("/")[2]) for path in paths}
 
 
 def _read_parquet(
@@ -143,27 +140,34 @@ def _read_parquet(
 
 
 def _read_versions(
-    spark: SparkSession, table: TableRef, versions: Sequence[int], files: Sequence[AddedFile] | None
+    spark: SparkSession, table: TableRef, appends: Sequence[Commit], files: Sequence[AddedFile] | None
 ) -> DataFrame:
     """Read each unbroken series of appends from its last version, because the next commit may remove their files.
 
-    Cost: a scan for each series. Without ``files``, also a listing of the table's files for each version.
+    Cost: a scan for each series. Without ``files``, also a listing of the table's files for each version, and
+    `compare_files` if that listing does not have the commit's number of new files.
     """
     read = functools.cache(functools.partial(history.read_pinned, spark, table))
     parts = []
-    for _, numbered in itertools.groupby(enumerate(versions), key=lambda pair: pair[1] - pair[0]):
+    commits = {commit.version: commit for commit in appends}
+    list_names = functools.lru_cache(maxsize=2)(lambda version: list_file_names(read(version)))
+
+    def list_added(version: int) -> set[str]:
+        before = list_names(version - 1)
+        names = list_names(version) - before
+        if len(names) == commits[version].get_metric("numFiles", "numAddedFiles", "numTargetFilesAdded"):
+            return names
+        return _get_names(compare_files(read(version - 1), read(version)).added)
+
+    for _, numbered in itertools.groupby(enumerate(commits), key=lambda pair: pair[1] - pair[0]):
         series = [version for _, version in numbered]
         added = {file.path.rpartition("/")[2]: file.version for file in files or () if file.version in series}
-        if files is None:
+        for version in series if files is None else ():
             try:
-                before = list_file_names(read(series[0] - 1))
+                with change_feed.translate_missing_files(table):
+                    added |= dict.fromkeys(list_added(version), version)
             except NotFound:
-                parts.append(_select_newer_files(read(series[0]), table, series[0]))
-                before = list_file_names(read(series[0]))
-            for version in series:
-                after = list_file_names(read(version))
-                added |= dict.fromkeys(after - before, version)
-                before = after
+                parts.append(_select_newer_files(read(version), table, version))
         parts.append(_select_files(read(series[-1]), added))
     return functools.reduce(lambda left, right: left.unionByName(right, allowMissingColumns=True), parts)
 
@@ -198,8 +202,3 @@ def _select_path_end(rows: DataFrame, depth: int) -> Column:
     """Select the last parts of each row's file path, unescaped."""
     end = F.substring_index(get_file_metadata(rows)["file_path"], "/", -depth)
     return F.url_decode(F.replace(end, F.lit("+"), F.lit("%2B")))
-
-
-def get_file_metadata(rows: DataFrame) -> Column:
-    """Return Spark's file metadata. A bronze table often has a column of that name, about its own input."""
-    return rows.metadataColumn("_metadata") if "_metadata" in map(str.lower, rows.columns) else F.col("_metadata")

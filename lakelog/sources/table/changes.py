@@ -13,10 +13,10 @@ from lakelog.ingest.inputs.tabular import EXTRA
 from lakelog.latest.erasure import erased_keys
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.mapping import RowMapping
-from lakelog.model.names import quote_identifier
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 from lakelog.model.warning import warn
+from lakelog.sources.table.versions import align_columns
 from lakelog.storage import frames
 from lakelog.storage.change_feed import Changes
 
@@ -47,15 +47,38 @@ def find_tombstones(changes: Changes, table: DataFrame, types: Types, mapping: R
     """
     added = changes.added
     flag = "_tombstone" if has_flat_columns(added, types, mapped=mapping.transforms) else "tombstone"
-    removed = _align_columns(changes.removed, added).withColumn(flag, F.lit(True))
+    removed = align_columns(changes.removed, added).withColumn(flag, F.lit(True))
     candidates = _pair_with_keys(removed, types, mapping).join(_pair_with_keys(added, types, mapping), KEY, "left_anti")
     with translate_mapping_errors(mapping):
         if candidates.isEmpty():
             return None
     # In this order the small side of both joins can be broadcast.
-    table_keys = _pair_with_keys(_align_columns(table, added), types, mapping).select(KEY)
+    table_keys = _pair_with_keys(align_columns(table, added), types, mapping).select(KEY)
     remaining = table_keys.join(candidates, KEY, "left_semi")
     return candidates.join(remaining, KEY, "left_anti").select(f"{ROW}.*")
+
+
+def count_outdated_keys(context: TopicContext, changes: Changes, table: DataFrame, mapping: RowMapping) -> int:
+    """Count the keys whose row in the topic is a removed row, and for which the table still has other rows.
+
+    Cost: a scan of the table's keys. If a removed key has rows left, also a join with the topic's rows.
+    """
+    log = context.log
+
+    def parse(rows: DataFrame) -> DataFrame:
+        opened = open_input(rows.sparkSession, align_columns(rows, changes.added), FileOptions(), log.types)
+        return select_content(parse_known_columns(opened, mapping, log.types))
+
+    def select_content(records: DataFrame) -> DataFrame:
+        return records.selectExpr("key", f"{build_comparable_sql('value', log.types.value)} AS content")
+
+    removed = parse(changes.removed).join(parse(changes.added), "key", "left_anti")
+    others = parse(table).join(removed, "key", "left_semi")
+    with translate_mapping_errors(mapping):
+        if others.isEmpty():
+            return 0
+        current = select_content(read_current_rows(context, log, context.read_end()))
+        return current.intersect(removed).subtract(others).join(others, "key", "left_semi").count()
 
 
 def select_new_rows(changes: Changes) -> DataFrame:
@@ -64,7 +87,7 @@ def select_new_rows(changes: Changes) -> DataFrame:
     content = F.expr(build_comparable_sql(ROW, added.schema))
     before, after = (
         rows.select(F.struct("*").alias(ROW)).withColumn(KEY, content)
-        for rows in (_align_columns(changes.removed, added), added)
+        for rows in (align_columns(changes.removed, added), added)
     )
     return after.join(before.select(KEY), KEY, "left_anti").select(f"{ROW}.*")
 
@@ -101,21 +124,3 @@ def _pair_with_keys(rows: DataFrame, types: Types, mapping: RowMapping) -> DataF
     # The append itself applies the topic's unknown.columns setting.
     records = parse_known_columns(source, mapping, types)
     return records.select(F.struct("key", "partition").alias(KEY), ROW)
-
-
-def _align_columns(rows: DataFrame, target: DataFrame) -> DataFrame:
-    """Give rows of an earlier version the columns of ``target``. New and restructured columns become NULL."""
-    from pyspark.sql.types import AtomicType
-
-    if rows.dtypes == target.dtypes:
-        return rows
-    old_types = {field.name: field.dataType for field in rows.schema}
-    columns = []
-    for field in target.schema:
-        old_type = old_types.get(field.name)
-        column = F.col(quote_identifier(field.name))
-        if old_type is None or old_type.simpleString() != field.dataType.simpleString():
-            is_scalar = isinstance(old_type, AtomicType) and isinstance(field.dataType, AtomicType)
-            column = (column.cast("string") if is_scalar else F.lit(None)).try_cast(field.dataType)
-        columns.append(column.alias(field.name))
-    return rows.select(*columns)

@@ -12,7 +12,9 @@ from lakelog.sources.append import try_append, try_record
 from lakelog.sources.files import bad_files
 from lakelog.sources.files.batches import split_batch
 from lakelog.sources.protocol import ProgressCallback, build_batch, ignore_progress
-from lakelog.sources.table.commits import are_due_to_pass
+from lakelog.sources.table.commits import (
+    are_due_to_pass,
+)
 from lakelog.sources.table.guesses import find_due_warning
 from lakelog.sources.table.position import find_position, report_versions
 from lakelog.sources.table.reading import Records, VersionReader
@@ -116,7 +118,7 @@ class _Loader:
     def _commit(self, records: Records) -> Appended | None:
         source = self._source
         warned = self._warned | {records.warns_of} if records.warns_of else self._warned
-        token = build_token(source, self._position.identity, self.consumed, records.versions, warned=warned)
+        token = build_token(source, self._position, self.consumed, records.versions, warned=warned)
         if records.rows is None:
             result = try_record(self._topic, replace(token, paths=(), own_tokens=()), self._position.epoch)
         else:

@@ -9,21 +9,26 @@ from typing import TYPE_CHECKING
 from lakelog.errors import Invalid, NotFound
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
+from lakelog.metadata.commit_metadata import preserves_data
 from lakelog.model.hints import spell_option, spell_source_option
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.results.databases import ERASED
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.publishing.conversion import to_topic_name
-from lakelog.sources.table.commits import changes_rows, is_append
+from lakelog.sources.table.commits import (
+    EXAMINED_COMMITS,
+    Commit,
+    read_commits,
+)
 from lakelog.sources.table.guesses import CONFIRMED, find_origin
 from lakelog.sources.table.remainder import read_records
-from lakelog.sources.table.removals import EXAMINED_COMMITS, Choice, spell_choice
+from lakelog.sources.table.removals import Choice, spell_choice
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
 from lakelog.storage import change_feed, history, tables
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame, Row, SparkSession
+    from pyspark.sql import DataFrame, SparkSession
 
     from lakelog.api.topic import Topic
 
@@ -45,20 +50,20 @@ def choose_for_adoption(
 
     Cost: for up to three removals, a join of the keys of both tables.
     """
-    writes = list(filter(changes_rows, tables.read_history(spark, table, EXAMINED_COMMITS)))
-    commits = tables.read_history(spark, source.ref, EXAMINED_COMMITS)
+    writes = [Commit(row) for row in tables.read_history(spark, table, EXAMINED_COMMITS) if not preserves_data(row)]
+    commits = reversed(read_commits(spark, source.ref).values())
     # The job cannot have seen what the source did after the table's last change.
-    seen = [commit for commit in commits if writes and commit["timestamp"] <= writes[0]["timestamp"]]
-    removals = [commit for commit in seen if _may_remove_rows(commit) and commit["timestamp"] > writes[-1]["timestamp"]]
+    seen = [commit for commit in commits if writes and commit.ms <= writes[0].ms]
+    removals = [commit for commit in seen if commit.may_remove_rows and commit.ms > writes[-1].ms]
     current = _select_keys(tables.read(spark, table), keys)
     left = 0
     kept = 0
     for removal in _select_spread(removals):
-        before = next(write["version"] for write in writes if write["timestamp"] < removal["timestamp"])
+        before = next(write.version for write in writes if write.ms < removal.ms)
         # A version may have expired, or lack a column that the mapping needs.
         with contextlib.suppress(NotFound, Invalid), change_feed.translate_missing_files(source.ref):
-            gone = _cast_like(read_keys(removal["version"] - 1), current)
-            gone = gone.subtract(_cast_like(read_keys(seen[0]["version"]), current))
+            gone = _cast_like(read_keys(removal.version - 1), current)
+            gone = gone.subtract(_cast_like(read_keys(seen[0].version), current))
             gone = gone.intersect(_cast_like(_select_keys(history.read_pinned(spark, table, before), keys), current))
             pairs = gone.join(current.withColumn("is_kept", F.lit(True)), current.columns, "left")
             (counts,) = pairs.selectExpr("count(*) AS gone", "count(is_kept) AS kept").collect()
@@ -78,11 +83,7 @@ def choose_for_adoption(
     )
 
 
-def _may_remove_rows(commit: Row) -> bool:
-    return changes_rows(commit) and not is_append(commit)
-
-
-def _select_spread(commits: Sequence[Row]) -> Sequence[Row]:
+def _select_spread(commits: Sequence[Commit]) -> Sequence[Commit]:
     """Select the newest, the middle and the oldest commit. An older one shows more, but may no longer be readable."""
     return commits if len(commits) <= 3 else [commits[0], commits[len(commits) // 2], commits[-1]]
 
@@ -109,7 +110,7 @@ def explain_removed_keys(topic: Topic, source: TableSettings, table: TableRef, d
         suspects = suspects.filter("NOT is_pending")
     if suspects.isEmpty():
         return []
-    if not any(map(_may_remove_rows, tables.read_history(topic.spark, source.ref, EXAMINED_COMMITS))):
+    if not any(commit.may_remove_rows for commit in read_commits(topic.spark, source.ref).values()):
         return []
     with tables.translate_errors(source.ref), translate_mapping_errors(source.mapping):
         count = suspects.join(read_records(topic, source).select("key"), "key", "left_anti").count()
@@ -124,10 +125,10 @@ def explain_removed_keys(topic: Topic, source: TableSettings, table: TableRef, d
         ]
     if keeps_keys:
         return [
-            f"{table} lacks {removed}. The topic keeps such keys ({spell_source_option('removed_rows', IGNORE)})."
+            f"{table} lacks {removed}. The topic keeps such keys, because removed_rows is {IGNORE}."
             f" If the old job deletes them, {restart} {spell_choice(DELETE)}."
         ]
     return [
-        f"{table} still has {removed}. The topic deletes such keys ({spell_source_option('removed_rows', DELETE)})."
+        f"{table} still has {removed}. The topic deletes such keys, because removed_rows is {DELETE}."
         f" If the old job is right to keep them, {restart} {spell_choice(IGNORE)}."
     ]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import NOTHING_WRITTEN, Refused
@@ -18,20 +18,23 @@ from lakelog.model.hints import spell_option
 from lakelog.model.results import Taken, TakenBatch
 from lakelog.sources.moved import require_unmoved
 from lakelog.sources.protocol import build_result
-from lakelog.sources.table.commits import is_append, is_removal, is_unlabeled, needs_load
+from lakelog.sources.table.commits import (
+    Commit,
+    Kind,
+    judge_commits,
+    needs_load,
+)
 from lakelog.sources.table.guesses import KEPT_KEYS, find_due_warning
+from lakelog.sources.table.lineage import EXTRA_HISTORY, find_earlier_read, get_table_id, is_same_table
 from lakelog.sources.table.settings import TableSettings
 from lakelog.storage import tables
 from lakelog.storage.session_conf import run_foreign_query
 
 if TYPE_CHECKING:
-    from pyspark.sql import Row
-
     from lakelog.api.topic import Topic
 
 # The position before the first load.
 NO_VERSION = -1
-EXTRA_HISTORY = 100
 
 
 @dataclass(frozen=True)
@@ -39,15 +42,15 @@ class TablePosition:
     """The read position in a Delta source.
 
     Attributes:
-        identity: The table's id.
+        identity: The id that the table had at the first read. See `lineage`.
         taken: The last consumed version, or None before the first load.
         versions: The later versions that may have records.
         epoch: The log epoch in which the position is valid. A restore rewinds it.
         rewrites: A description of each of those versions that is not known to be a plain append.
-        unlabeled: Those among ``rewrites`` whose writer did not say whether it appended.
-        commits: The rows of the history after ``taken``, by version.
+        commits: The commits after ``taken`` by version, or before the first load the commit that it reads.
         detail: The result of ``DESCRIBE DETAIL``.
         warned: What the source has warned of so far. See `guesses`.
+        former_version: Before the first load, the last version that was read under a former name of the source.
     """
 
     identity: str
@@ -55,10 +58,10 @@ class TablePosition:
     versions: list[int]
     epoch: int
     rewrites: dict[int, str]
-    unlabeled: Collection[int] = ()
-    commits: Mapping[int, Row] = field(default_factory=dict)
+    commits: Mapping[int, Commit] = field(default_factory=dict)
     detail: Mapping[str, Any] = field(default_factory=dict)
     warned: Collection[str] = ()
+    former_version: int | None = None
 
     def is_whole_read(self, version: int) -> bool:
         """Return whether a pending version is loaded by reading all rows of the table."""
@@ -79,27 +82,47 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
     """
     end = read_log_end(topic.log)
     with run_foreign_query(topic.spark):
-        detail = tables.read_detail(topic.spark, source.ref)
-    identity = str(detail["id"])
+        detail = tables.read_detail(topic.spark, source.ref).asDict()
     last = read_last_entry(topic, source)
+    earlier = None
     if last is None:
+        earlier = find_earlier_read(topic, source, detail, end)
+        identity = str(detail["id"]) if earlier is None else earlier.entry.content
         require_unmoved(
             topic, source, declared=source.declared, end=end, has_entry=lambda entry: entry.content == identity
         )
-    elif last.content != identity:
+    elif is_same_table(topic.spark, source.ref, detail, last):
+        identity = last.content
+    else:
         raise Refused(
             f"{topic.name}: {source} was recreated since it was last read.",
             effect=NOTHING_WRITTEN,
             fix=advise_reload(),
             name="SOURCE_REPLACED",
-            expected=last.content,
-            actual=identity,
+            expected=get_table_id(last),
+            actual=detail["id"],
             source=str(source),
         )
-    newest = tables.read_latest_version(topic.spark, source.ref)
+    position = TablePosition(identity, None, [], end.epoch, {}, detail=detail, warned=_get_warned(last))
     consumed = find_consumed_version(source, last)
     if consumed is None:
-        return TablePosition(identity, None, [newest], end.epoch, {})
+        (commit,) = map(Commit, tables.read_history(topic.spark, source.ref, 1))
+        if earlier is not None and earlier.source not in (None, *source.declared):
+            position = replace(position, former_version=get_version(earlier.entry))
+        return replace(position, versions=[commit.version], commits={commit.version: commit})
+    commits = read_later_commits(topic, source, consumed, detail["location"])
+    versions = select_pending(topic, source, last, commits.values())
+    rewrites = {
+        version: describe_commit(commits[version].row)
+        for version in versions
+        if commits[version].kind is not Kind.APPEND
+    }
+    return replace(position, taken=consumed, versions=versions, rewrites=rewrites, commits=commits)
+
+
+def read_later_commits(topic: Topic, source: TableSettings, consumed: int, location: str) -> dict[int, Commit]:
+    """Return all commits after a version. Raise `Refused` if the history lacks some, or ends before that version."""
+    newest = tables.read_latest_version(topic.spark, source.ref)
     if consumed > newest:
         raise Refused(
             f"{topic.name}: {source} is at version {newest}, but the next version to read is {consumed + 1}.",
@@ -110,7 +133,6 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
             actual=newest,
             source=str(source),
         )
-    # Read extra commits, because concurrent writers push the wanted ones further back in the history.
     commits = {
         int(row["version"]): row
         for row in tables.read_history(topic.spark, source.ref, newest - consumed + EXTRA_HISTORY)
@@ -125,19 +147,15 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
             name="SOURCE_EXPIRED",
             source=str(source),
         )
-    versions = select_pending(topic, source, last, [commits[version] for version in wanted])
-    rewrites = {version: describe_commit(commits[version]) for version in versions if not is_append(commits[version])}
-    unlabeled = [version for version in rewrites if is_unlabeled(commits[version])]
-    later = {version: commits[version] for version in wanted}
-    return TablePosition(
-        identity, consumed, versions, end.epoch, rewrites, unlabeled, later, detail.asDict(), _get_warned(last)
-    )
+    return judge_commits(topic.spark, source.ref, [commits[version] for version in wanted], location)
 
 
-def select_pending(topic: Topic, source: TableSettings, last: LedgerEntry | None, commits: Sequence[Row]) -> list[int]:
+def select_pending(
+    topic: Topic, source: TableSettings, last: LedgerEntry | None, commits: Collection[Commit]
+) -> list[int]:
     """Select the versions that may have records, and the first ignored removal if a warning is due for it."""
-    versions = {commit["version"] for commit in commits if needs_load(source, commit)}
-    removals = [commit["version"] for commit in commits if is_removal(commit)]
+    versions = {commit.version for commit in commits if needs_load(source, commit)}
+    removals = [commit.version for commit in commits if commit.kind is Kind.REMOVAL]
     if removals and find_due_warning(source, topic._context.properties, _get_warned(last)) == KEPT_KEYS:
         versions.add(min(removals))
     return sorted(versions)

@@ -8,30 +8,41 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from lakelog.errors import LakelogError, NotFound, Refused
+from lakelog.errors import Invalid, LakelogError, NotFound, Refused
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.metadata.commit_effects import read_effect
-from lakelog.metadata.commit_metadata import is_restore
 from lakelog.model.hints import locate_source_option
 from lakelog.sources.table.appends import (
+    VERSION,
     extend_columns,
-    find_appended,
     find_schema_version,
     list_file_names,
     read_appends,
 )
 from lakelog.sources.table.changes import (
     build_records,
+    count_outdated_keys,
     drop_erased,
     find_tombstones,
     has_repeated_keys,
     select_new_rows,
 )
-from lakelog.sources.table.commits import is_overwrite, is_removal
+from lakelog.sources.table.commits import (
+    Commit,
+    Kind,
+)
 from lakelog.sources.table.guesses import KEPT_KEYS, REWRITTEN_ROWS
 from lakelog.sources.table.position import TablePosition, advise_reload
-from lakelog.sources.table.removals import check_deletes, describe_current_rows, describe_kept_keys, list_signs
-from lakelog.sources.table.settings import IGNORE, TableSettings
+from lakelog.sources.table.removals import (
+    check_deletes,
+    describe_current_rows,
+    describe_kept_keys,
+    describe_missed_removals,
+    describe_outdated_keys,
+    list_signs,
+)
+from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
+from lakelog.sources.table.versions import compare_rows, read_feed
 from lakelog.storage import change_feed, history, tables
 from lakelog.storage.change_feed import Changes
 from lakelog.storage.errors import find_missing_file
@@ -77,9 +88,11 @@ class VersionReader:
         with contextlib.ExitStack() as settings:
             try:
                 if self.position.is_whole_read(first):
-                    records = Records(self._read_table(first), versions)
+                    records = self._read_whole(first)
                 elif self.position.is_plain_append(first):
                     rows = read_appends(self.topic.spark, self.source.ref, self.position, versions, settings)
+                    if rows is not None and self.position.commits[first].is_overwrite:
+                        rows = self._drop_erased(rows.drop(VERSION))
                     records = Records(rows, versions)
                 else:
                     with change_feed.translate_missing_files(self.source.ref):
@@ -96,9 +109,8 @@ class VersionReader:
             return source.deliver(rows, may_split=True)
         (version,) = versions
         keep_rows = None
-        if version in self.position.rewrites and (
-            source.reload_without_feed or is_overwrite(self.position.commits[version])
-        ):
+        is_reload = version in self.position.rewrites and source.reload_without_feed
+        if not self.position.is_whole_read(version) and (is_reload or self.position.commits[version].is_overwrite):
             keep_rows = functools.partial(drop_erased, self.topic._context, mapping=source.mapping)
         return source.deliver(rows, name=source.name_version(version), keep_rows=keep_rows)
 
@@ -122,26 +134,71 @@ class VersionReader:
         """Drop the erased keys, unless only a transform tells the keys. Then `deliver` drops them from its result."""
         return rows if self.source.transform else drop_erased(self.topic._context, rows, self.source.mapping)
 
-    def _read_rewrite(self, version: int) -> Records:
+    def _read_whole(self, version: int) -> Records:
+        """Read all rows. A renamed source also deletes the keys that have left the table since its last read."""
         source = self.source
+        rows = self._read_table(version)
+        former = self.position.former_version
+        if version in self.position.rewrites:
+            # It is unknown whether the table was created with rows.
+            with change_feed.translate_missing_files(source.ref):
+                return Records(None if rows.isEmpty() else rows, [version])
+        if former is None or former == version or source.removed_rows == IGNORE:
+            return Records(rows, [version])
+        if source.removed_rows == DELETE or not list_signs(source, has_repeated_keys=self.has_repeated_keys(former)):
+            with contextlib.suppress(NotFound, Invalid), change_feed.translate_missing_files(source.ref):
+                changes = Changes(self._read_pinned(former), rows)
+                tombstones = self._find_tombstones(changes, version)
+                # Counting reads all files of the former version, so that the append cannot miss one.
+                deletes = 0 if tombstones is None else tombstones.count()
+                warnings = [check_deletes(self.topic, source, version, [])] if deletes and self.due_warning else []
+                return self._add_warnings(build_records(changes, tombstones), version, warnings)
+        return Records(rows, [version], [describe_missed_removals(source, former)])
+
+    def _pass_removal(self, version: int) -> Records:
+        """Load nothing for a version that only trimmed a table of events."""
+        warnings = [describe_kept_keys(self.topic, self.source, version)] if self.due_warning == KEPT_KEYS else []
+        return self._add_warnings(None, version, warnings)
+
+    def _read_rewrite(self, version: int) -> Records:
+        """Read a version that is not known to be an append: from the feed, by a comparison, or by a reload."""
+        source = self.source
+        spark = self.topic.spark
         commit = self.position.commits[version]
-        if source.removed_rows == IGNORE and is_removal(commit):
-            is_due = self.due_warning == KEPT_KEYS
-            return self._add_warnings(
-                None, version, [describe_kept_keys(self.topic, source, version)] if is_due else []
-            )
-        if version in self.position.unlabeled:
-            if (added := find_appended(self._read_pinned(version), self._read_pinned(version - 1))) is not None:
-                return Records(self._add_later_columns(added, version), [version])
-        changes = change_feed.read_changes(self.topic.spark, source.ref, version)
-        is_silent = changes is None or changes.is_empty
-        if is_silent and read_effect(self.topic.spark, source.ref, commit).is_harmless:
+        keeps_keys = source.removed_rows == IGNORE
+        if keeps_keys and commit.kind is Kind.REMOVAL:
+            return self._pass_removal(version)
+        changes = read_feed(spark, source.ref, version)
+        if (changes is None or changes.is_empty) and read_effect(spark, source.ref, commit.row).is_harmless:
             return Records(None, [version])
-        if changes is not None:
-            added = self._add_later_columns(changes.added, version)
-            added = self._drop_erased(added) if is_overwrite(commit) else added
-            return self._convert(Changes(changes.removed, added), before=version - 1, after=version)
-        if not source.reload_without_feed:
+        if changes is None and commit.kind is Kind.UNKNOWN:
+            compared = compare_rows(spark, source.ref, version)
+            if compared.kind is Kind.UPKEEP:
+                return Records(None, [version])
+            if keeps_keys and compared.kind is Kind.REMOVAL:
+                return self._pass_removal(version)
+            if compared.kind is Kind.APPEND:
+                changes = compared.changes
+        return self._reload(commit) if changes is None else self._read_changes(commit, changes)
+
+    def _read_changes(self, commit: Commit, changes: Changes) -> Records:
+        version = commit.version
+        added = self._add_later_columns(changes.added, version)
+        added = self._drop_erased(added) if commit.is_overwrite else added
+        if commit.kind is Kind.UNKNOWN:
+            if changes.removed.isEmpty():
+                return Records(None if changes.is_empty else added, [version])
+            if self.source.removed_rows == IGNORE and select_new_rows(changes).isEmpty():
+                return self._pass_removal(version)
+        return self._convert(Changes(changes.removed, added), before=version - 1, after=version)
+
+    def _reload(self, commit: Commit) -> Records:
+        """Compare the whole table with the version before a commit."""
+        source = self.source
+        version = commit.version
+        # Each batch may overwrite a staging table. Loading it deletes no key, so that needs no permission.
+        is_batch = source.removed_rows == IGNORE and commit.is_overwrite and not commit.is_restore
+        if not (source.reload_without_feed or is_batch):
             raise self._build_rewritten_error(version)
         # The newest version of a table of events may lack events that were appended and trimmed in between.
         last = version if source.removed_rows == IGNORE else self.position.versions[-1]
@@ -163,7 +220,11 @@ class VersionReader:
             signs = self._list_signs(before)
             if (signs or self.due_warning) and self._has_any(tombstones):
                 warnings = [check_deletes(self.topic, source, after, signs)]
-        return self._add_warnings(build_records(changes, tombstones), after, warnings)
+        records = self._add_warnings(build_records(changes, tombstones), after, warnings)
+        if tombstones is not None:
+            if count := count_outdated_keys(self.topic._context, changes, self._read_pinned(after), source.mapping):
+                return records._replace(warnings=[*warnings, describe_outdated_keys(source, after, count)])
+        return records
 
     def _has_any(self, tombstones: DataFrame | None) -> bool:
         with translate_mapping_errors(self.source.mapping):
@@ -181,7 +242,7 @@ class VersionReader:
         if source.removed_rows is None:
             return list_signs(source, has_repeated_keys=self.has_repeated_keys(before))
         # ``init`` chooses ``delete`` for a young table of events, whose keys do not repeat yet.
-        if is_removal(self.position.commits[before + 1]) and self.has_repeated_keys(before):
+        if self.position.commits[before + 1].kind in (Kind.REMOVAL, Kind.UNKNOWN) and self.has_repeated_keys(before):
             return list_signs(source, has_repeated_keys=True)
         return []
 
@@ -191,7 +252,7 @@ class VersionReader:
         fix = "Set reload_without_feed = true on the source to reload the table"
         if source.removed_rows != IGNORE:
             fix += " and delete the keys it no longer has"
-            if is_removal(commit) or is_restore(commit):
+            if commit.kind in (Kind.REMOVAL, Kind.UNKNOWN) or commit.is_restore:
                 fix += f". If it is a table of events, set {locate_source_option('removed_rows', IGNORE)} instead"
         return Refused(
             f"{self.topic.name}: {source} has a change that is not an append and has no readable change data feed:"

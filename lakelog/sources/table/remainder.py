@@ -10,6 +10,7 @@ from lakelog.ingest.inputs.mapping import parse_known_columns
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import SRC
 from lakelog.ingest.transforms.applying import open_records
+from lakelog.log.ledger import to_entry
 from lakelog.log.loads import Appends
 from lakelog.log.source_positions import (
     TableVersion,
@@ -19,15 +20,21 @@ from lakelog.model.hints import locate_source_option
 from lakelog.model.spark_functions import F
 from lakelog.recovery.restore.removed_inputs import Directories
 from lakelog.sources.remainder import Remainder
-from lakelog.sources.table.added_files import list_added_files
-from lakelog.sources.table.commits import changes_rows, is_append, needs_load
-from lakelog.sources.table.position import EXTRA_HISTORY
+from lakelog.sources.table.actions import list_added_files
+from lakelog.sources.table.commits import (
+    Commit,
+    Kind,
+    judge_commits,
+    needs_load,
+)
+from lakelog.sources.table.lineage import EXTRA_HISTORY, is_same_table
 from lakelog.sources.table.settings import IGNORE, TableSettings
+from lakelog.sources.table.versions import read_feed
 from lakelog.storage import change_feed, tables
 from lakelog.storage.session_conf import run_foreign_query
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame, Row, SparkSession
+    from pyspark.sql import DataFrame, SparkSession
 
     from lakelog.api.topic import Topic
 
@@ -73,11 +80,13 @@ def select_expired_versions(
     """
     with run_foreign_query(spark):
         detail = tables.read_detail(spark, source.ref)
-    if any(entry.checksum != detail["id"] for entry in entries):
+    last = max(entries, key=lambda entry: TableVersion.of(entry).version)
+    if not is_same_table(spark, source.ref, detail.asDict(), to_entry(last)):
         return list(entries)
     oldest = min(int(entry.name) for entry in entries)
     count = tables.read_latest_version(spark, source.ref) - oldest + EXTRA_HISTORY
-    commits = {row["version"]: row for row in tables.read_history(spark, source.ref, count) if row["version"] > oldest}
+    rows = [row for row in tables.read_history(spark, source.ref, count) if row["version"] > oldest]
+    commits = judge_commits(spark, source.ref, rows, detail["location"])
     if oldest < 0 and source.starting_version is None:
         return _select_trimmed(source, entries, commits)
 
@@ -85,9 +94,9 @@ def select_expired_versions(
     versions = sorted({version for span in spans for version in span})
     expired = {version for version in versions if version not in commits}
     # Only a commit other than an append lets VACUUM remove a file.
-    if not all(map(is_append, commits.values())):
+    if any(commit.version and commit.kind is not Kind.APPEND for commit in commits.values()):
         needed = [version for version in versions if version in commits and needs_load(source, commits[version])]
-        appends = [version for version in needed if is_append(commits[version])]
+        appends = [version for version in needed if not version or commits[version].kind is Kind.APPEND]
         files = list_added_files(spark, source.ref, detail["location"], appends)
         listing = Directories()
         if files is None or not all(listing.can_list(file.path) for file in files):
@@ -97,11 +106,13 @@ def select_expired_versions(
     return [entry for entry, span in zip(entries, spans, strict=True) if not expired.isdisjoint(span)]
 
 
-def _select_trimmed(source: TableSettings, entries: Sequence[LedgerRow], commits: Mapping[int, Row]) -> list[LedgerRow]:
+def _select_trimmed(
+    source: TableSettings, entries: Sequence[LedgerRow], commits: Mapping[int, Commit]
+) -> list[LedgerRow]:
     """Without a position, a load reads the table as it is now. Select the loads whose events may be trimmed."""
     if source.removed_rows != IGNORE:
         return []
-    removals = [version for version, commit in commits.items() if changes_rows(commit) and not is_append(commit)]
+    removals = [version for version, commit in commits.items() if commit.may_remove_rows]
     last_removal = max(removals, default=min(commits) - 1)
     return [entry for entry in entries if TableVersion.of(entry).version < last_removal]
 
@@ -112,7 +123,7 @@ def _find_expired_feeds(spark: SparkSession, source: TableSettings, versions: Se
     for version in versions:
         try:
             with change_feed.translate_missing_files(source.ref):
-                change_feed.read_changes(spark, source.ref, version)
+                read_feed(spark, source.ref, version)
         except NotFound:
             expired.add(version)
         else:

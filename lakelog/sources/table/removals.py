@@ -7,20 +7,24 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.errors import Refused
 from lakelog.metadata.adoption import ADOPTED_TABLE
-from lakelog.metadata.commit_metadata import is_restore
 from lakelog.model.hints import locate_source_option, spell_command, spell_option, spell_source_option
-from lakelog.model.text import choose_hint, choose_source_hint
-from lakelog.sources.table.commits import changes_rows, is_append, is_removal
+from lakelog.model.text import choose_hint, choose_source_hint, format_count
+from lakelog.sources.table.commits import (
+    Commit,
+    Kind,
+    read_commits,
+)
 from lakelog.sources.table.guesses import needs_confirmation
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
-from lakelog.storage import tables
+from lakelog.sources.table.versions import settle_kind
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.topic import Topic
 
-EXAMINED_COMMITS = 1000
+# The number of commits of an unknown kind for which a setup compares the versions.
+COMPARED_COMMITS = 3
 
 
 class Choice(NamedTuple):
@@ -43,17 +47,14 @@ def list_signs(source: TableSettings, *, has_repeated_keys: bool) -> list[str]:
 
 
 def choose_removed_rows(spark: SparkSession, source: TableSettings, *, has_repeated_keys: bool) -> Choice:
-    """Choose ``removed_rows`` for a new source. Cost: at most one read of the table's history.
+    """Choose ``removed_rows`` for a new source. Cost: at most `read_commits`, and `compare_rows` for a few commits.
 
     A table with both signs holds events even if someone has once corrected it with an UPDATE.
     """
     signs = list_signs(source, has_repeated_keys=has_repeated_keys)
     objection = None if signs else "no delete condition and no repeated keys"
-    if len(signs) == 1:
-        for commit in tables.read_history(spark, source.ref, EXAMINED_COMMITS):
-            if changes_rows(commit) and not (is_append(commit) or is_removal(commit) or is_restore(commit)):
-                objection = f"rows that version {commit['version']} ({commit['operation']}) rewrote"
-                break
+    if len(signs) == 1 and (rewrite := _find_rewrite(spark, source)):
+        objection = f"rows that version {rewrite.version} ({rewrite.operation or 'unnamed'}) rewrote"
     if objection is None:
         return Choice(
             IGNORE,
@@ -65,6 +66,15 @@ def choose_removed_rows(spark: SparkSession, source: TableSettings, *, has_repea
         f"{source} has {objection}, so it counts as a table of current rows: removing a row from it deletes its key"
         f" ({spell_source_option('removed_rows', DELETE)}).",
     )
+
+
+def _find_rewrite(spark: SparkSession, source: TableSettings) -> Commit | None:
+    """Find a commit that is known to have replaced rows. A mere doubt must not lead to deleted keys."""
+    history = reversed(read_commits(spark, source.ref).values())
+    commits = [commit for commit in history if commit.may_remove_rows and not commit.is_restore]
+    known = [commit for commit in commits if commit.kind is Kind.REWRITE]
+    unknown = [commit for commit in commits if commit.kind is Kind.UNKNOWN][:COMPARED_COMMITS]
+    return next((commit for commit in known or unknown if settle_kind(spark, source.ref, commit) is Kind.REWRITE), None)
 
 
 def check_deletes(topic: Topic, source: TableSettings, version: int, signs: Sequence[str]) -> str:
@@ -103,6 +113,23 @@ def describe_kept_keys(topic: Topic, source: TableSettings, version: int) -> str
         f"Version {version} of {source} removed rows. Their keys stay in the topic, because its setup chose"
         f" {spell_source_option('removed_rows', IGNORE)}. If a removed row is a delete, set"
         f" {locate_choice(topic, DELETE)}, which applies to later versions. This warning is not repeated."
+    )
+
+
+def describe_outdated_keys(source: TableSettings, version: int, count: int) -> str:
+    """Return the warning for a version that removed the winning rows of keys, and left their other rows."""
+    return (
+        f"Version {version} of {source} removed the current row of {format_count(count, 'key')}, but not all rows. The"
+        " topic keeps the removed values. To return to the remaining rows, revert the versions that added the removed"
+        f" ones, or repeat init with {spell_option('replace')}."
+    )
+
+
+def describe_missed_removals(source: TableSettings, version: int) -> str:
+    """Return the warning for the first read of a renamed source that could not look for deleted keys."""
+    return (
+        f"The topic has read {source} under another name up to version {version}. Keys that have left the table since"
+        f" then stay live. If they are deletes, repeat init with {spell_option('replace')}, or use a new topic."
     )
 
 

@@ -20,10 +20,13 @@ from lakelog.metadata.tail import read_log_end
 from lakelog.model.spark_functions import F
 from lakelog.sources.append import try_record
 from lakelog.sources.replay import ONLY_PARTITION, Part, Position, Replay
-from lakelog.sources.table.appends import get_file_metadata
-from lakelog.sources.table.commits import changes_rows, is_append
+from lakelog.sources.table.commits import (
+    Kind,
+    read_commits,
+)
 from lakelog.sources.table.position import NO_VERSION, read_last_entry
 from lakelog.sources.table.settings import IGNORE, TableSettings
+from lakelog.sources.table.versions import get_file_metadata
 from lakelog.storage import history, tables
 from lakelog.storage.session_conf import run_foreign_query
 
@@ -47,8 +50,7 @@ class TableReplay(Replay):
         self._epoch = read_log_end(topic.log).epoch
         with run_foreign_query(topic.spark):
             self._table_id = tables.read_table_id(topic.spark, source.ref)
-        commits = tables.read_history(topic.spark, source.ref, MAX_VERSIONS)
-        self._commits = {int(commit["version"]): commit for commit in reversed(commits)}
+        self._commits = read_commits(topic.spark, source.ref, MAX_VERSIONS)
         newest = max(self._commits)
         stated = source.starting_version
         self.start = {ONLY_PARTITION: 0}
@@ -81,16 +83,16 @@ class TableReplay(Replay):
             return f"{versions[0]}L"
         earlier = versions[: len(versions) // 2]
         later = versions[len(earlier) :]
-        committed_ms = round(self._commits[earlier[-1]]["timestamp"].timestamp() * 1000)
+        committed_ms = self._commits[earlier[-1]].ms
         is_earlier = f"{WRITTEN_MS} <= {committed_ms}"
         return f"if({is_earlier}, {self._build_place_sql(earlier)}, {self._build_place_sql(later)})"
 
     def skip_to(self, position: Position) -> None:
         """Record a first read that ends before the position."""
         if position != self.start:
-            entry = LedgerEntry(
-                str(NO_VERSION), 0, self._table_id, more=TableVersion(position[ONLY_PARTITION] - 1).encode()
-            )
+            version = position[ONLY_PARTITION] - 1
+            commit = self._commits[version].fingerprint if version in self._commits else None
+            entry = LedgerEntry(str(NO_VERSION), 0, self._table_id, more=TableVersion(version, commit=commit).encode())
             try_record(self._topic, SourceToken.of(self._source.identity, [entry]), self._epoch)
 
     def to_option(self, position: Position) -> int:
@@ -99,7 +101,7 @@ class TableReplay(Replay):
 
     def is_rewrite(self, place: int) -> bool:
         """Return whether a version is anything but an append."""
-        return place in self._commits and not is_append(self._commits[place])
+        return place > 0 and place in self._commits and self._commits[place].kind is not Kind.APPEND
 
     def has_removals(self, first: int, before: Position) -> bool:
         """Return whether a version may have removed rows, and that would delete their keys."""
@@ -107,6 +109,6 @@ class TableReplay(Replay):
         if source.removed_rows == IGNORE or (source.removed_rows is None and source.mapping.delete_when):
             return False
         return any(
-            first <= version < before[ONLY_PARTITION] and changes_rows(commit) and not is_append(commit)
+            first <= version < before[ONLY_PARTITION] and commit.may_remove_rows
             for version, commit in self._commits.items()
         )

@@ -22,12 +22,15 @@ from lakelog.model.hints import spell_command, spell_option
 from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.names import parse_table_version
 from lakelog.model.spark_functions import F
-from lakelog.sources.table.appends import list_file_names
-from lakelog.sources.table.commits import changes_rows, is_append, is_removal
+from lakelog.sources.table.commits import (
+    Kind,
+    judge_commits,
+)
 from lakelog.sources.table.position import NO_VERSION, TablePosition, find_consumed_version
 from lakelog.sources.table.removals import spell_revert
 from lakelog.sources.table.settings import IGNORE, TableSettings
-from lakelog.storage import history, tables
+from lakelog.sources.table.versions import compare_files, settle_kind
+from lakelog.storage import change_feed, history, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import Row, SparkSession
@@ -67,7 +70,9 @@ class Restore:
 def find_restores(topic: Topic, source: TableSettings, position: TablePosition) -> Mapping[int, Restore]:
     """Describe each unread RESTORE, by version. Cost: a read of the history and of the loads for each."""
     return {
-        version: _describe(topic, source, commit) for version, commit in position.commits.items() if is_restore(commit)
+        version: _describe(topic, source, commit.row)
+        for version, commit in position.commits.items()
+        if commit.is_restore
     }
 
 
@@ -79,13 +84,21 @@ def _describe(topic: Topic, source: TableSettings, commit: Row) -> Restore:
     with tables.translate_errors(source.ref):
         commits = topic.spark.sql(f"DESCRIBE HISTORY {source.ref.sql()}")
         undone = commits.filter(F.col("version").between(target + 1, version - 1)).collect()
-    rewrites = [row for row in undone if changes_rows(row) and not is_append(row)]
+    rewrites = [
+        item
+        for item in judge_commits(topic.spark, source.ref, undone).values()
+        if item.kind not in (Kind.UPKEEP, Kind.APPEND)
+    ]
     is_complete = len(undone) == version - target - 1
-    only_takes_back = source.removed_rows == IGNORE and is_complete and all(map(is_removal, rewrites))
+    only_takes_back = (
+        source.removed_rows == IGNORE
+        and is_complete
+        and all(settle_kind(topic.spark, source.ref, item) is Kind.REMOVAL for item in rewrites)
+    )
     if only_takes_back and rewrites:
         # Events that were trimmed before the first read return as new ones.
         first = _find_first_read(Appends(topic.log), source)
-        only_takes_back = all(row["version"] > first for row in rewrites)
+        only_takes_back = all(item.version > first for item in rewrites)
     return Restore(version, target, is_nested=any(map(is_restore, undone)), only_takes_back=only_takes_back)
 
 
@@ -94,13 +107,13 @@ def _find_target(spark: SparkSession, source: TableSettings, commit: Row) -> int
     parameters = commit["operationParameters"] or {}
     if str(parameters.get("version")).isdecimal():
         return int(parameters["version"])
-    with contextlib.suppress(NotFound), tables.translate_errors(source.ref):
+    with contextlib.suppress(NotFound), change_feed.translate_missing_files(source.ref):
         commits = spark.sql(f"DESCRIBE HISTORY {source.ref.sql()}").filter(F.col("version") < commit["version"])
         earlier = commits.filter(F.col("timestamp") <= F.lit(parameters.get("timestamp")).try_cast("timestamp_ltz"))
         (candidate,) = earlier.agg(F.max("version")).collect()[0]
         if candidate is not None:
-            restored = list_file_names(history.read_pinned(spark, source.ref, commit["version"]))
-            if restored == list_file_names(history.read_pinned(spark, source.ref, candidate)):
+            restored = history.read_pinned(spark, source.ref, commit["version"])
+            if not any(compare_files(history.read_pinned(spark, source.ref, candidate), restored)):
                 return int(candidate)
     return None
 

@@ -19,7 +19,6 @@ from lakelog.model.spark_functions import F
 from lakelog.sources.files.batches import BatchLimit
 from lakelog.sources.files.listing import File
 from lakelog.sources.table.appends import VERSION
-from lakelog.sources.table.commits import get_metric
 from lakelog.sources.table.position import NO_VERSION, TablePosition
 from lakelog.sources.table.settings import IGNORE, TableSettings
 
@@ -47,16 +46,28 @@ class VersionsToken(SourceToken):
 
 
 def build_token(
-    source: TableSettings, table_id: str, consumed: int | None, versions: Sequence[int], *, warned: Collection[str] = ()
+    source: TableSettings,
+    position: TablePosition,
+    consumed: int | None,
+    versions: Sequence[int],
+    *,
+    warned: Collection[str] = (),
 ) -> VersionsToken:
     """Build the token that moves the position from ``consumed`` to the last of ``versions``."""
+    table_id = position.identity
     steps = itertools.pairwise([NO_VERSION if consumed is None else consumed, *versions])
     singles = [
         LedgerEntry(str(previous), 0, table_id, more=TableVersion(version).encode()) for previous, version in steps
     ]
     label = f"versions {versions[0]} to {versions[-1]}" if len(versions) > 1 else None
-    position = TableVersion(versions[-1], warned=sorted(warned), label=label)
-    entry = LedgerEntry(singles[0].name, 0, table_id, more=position.encode())
+    reached = TableVersion(
+        versions[-1],
+        warned=sorted(warned),
+        commit=position.commits[versions[-1]].fingerprint,
+        table_id=None if position.detail["id"] == table_id else position.detail["id"],
+        label=label,
+    )
+    entry = LedgerEntry(singles[0].name, 0, table_id, more=reached.encode())
     return VersionsToken(
         SourceToken.of(source.identity, singles).text,
         source=source.identity,
@@ -69,14 +80,19 @@ def build_token(
 def group_versions(spark: SparkSession, position: TablePosition, versions: Sequence[int]) -> Iterator[list[int]]:
     """Group consecutive appends up to the size of a batch. Any other version goes alone."""
     limit = BatchLimit(spark)
-    for are_appends, series in itertools.groupby(versions, position.is_plain_append):
+
+    def can_share(version: int) -> bool:
+        # An overwrite that removed nothing may still have changed the schema, or repeat erased keys.
+        return position.is_plain_append(version) and not position.commits[version].is_overwrite
+
+    for are_appends, series in itertools.groupby(versions, can_share):
         if not are_appends:
             yield from ([version] for version in series)
             continue
         group: list[int] = []
         files: list[File] = []
         for version in series:
-            size = get_metric(position.commits[version], "numOutputBytes", "numTargetBytesAdded") or 0
+            size = position.commits[version].get_metric("numOutputBytes", "numTargetBytesAdded") or 0
             file = File(name=str(version), path="", size=size, modified=0)
             if group and (len(group) == MAX_NAMED_FILES or not limit.admits(files, file)):
                 yield group

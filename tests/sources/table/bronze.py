@@ -55,4 +55,4 @@ def deny_commit_files(monkeypatch):
     def deny(*arguments):
         raise PermissionError("access denied")
 
-    monkeypatch.setattr("lakelog.sources.table.added_files._read_add_actions", deny)
+    monkeypatch.setattr("lakelog.sources.table.actions._read_commit_files", deny)
