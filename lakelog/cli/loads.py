@@ -82,6 +82,9 @@ def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.pr
     records = format_count(result.records, "record")
     if result.repeated:
         line(f"{result.topic}: {what} is already reverted, nothing was changed")
+    elif not result.loads:
+        action = "would no longer skip" if result.dry_run else "no longer skips"
+        line(f"{result.topic}: {action} {_join_first(result.files)}")
     elif not result.records and result.version is None and not result.samples:
         action = "would revert" if result.dry_run else "reverted"
         line(f"{result.topic}: {action} {what}, which has no records in the log")

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from lakelog.latest import silver
 from lakelog.log import truncation
+from lakelog.log.loads import Appends
 from lakelog.log.source_positions import find_superseded
 from lakelog.log.stored_rows import LedgerRow, select_entries
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, read_token_rows
@@ -39,6 +40,9 @@ def trim_ledger(log: TopicLog, *, now: int) -> int:
     kept_ms = max(kept_ms, read_required_retention_ms(log, now=now, entries=snapshots))
     restore_points = [read_progress(log).next, *(snapshot.id.ends for snapshot in snapshots)]
     rows = select_unneeded(_read_entries(log, before_ms=now - kept_ms - MARGIN_MS), restore_points)
+    # A replacement of the topic learns from these entries which input to keep out.
+    reverted = {row.batch for row in Appends(log).rows if row.reverts}
+    rows = [row for row in rows if row.batch not in reverted]
     if len(rows) < MIN_ENTRIES:
         return 0
     removed = [(TOKEN_PARTITION, row.segment, row.offset, row.offset, row.batch, True) for row in rows]

@@ -19,11 +19,14 @@ from lakelog.publishing import target
 from lakelog.setup.init import NONE
 from lakelog.setup.topic_setup import SetupRequest
 from lakelog.sources.databases.config import REPLICA_OF
+from lakelog.storage import table_properties
 
 STRATEGY = "compaction.strategy"
 ORDERING = (STRATEGY, "compaction.strategy.column", "compaction.strategy.header", "compaction.header.encoding")
 # What `init` sets only as a starting point. Its other settings follow from the sample or the user's choices.
 STARTING_POINTS = {name: format_setting(value) for name, value in topic_defaults.INIT.items()}
+# The log's property that tells ``input.hazards=fail`` in a setup's options from the same value as a starting point.
+GIVEN_HAZARDS = f"{table_properties.PREFIX}topic.given.hazards"
 LITERAL = r"'(?:[^'\\]|\\.)*'"
 COLUMN_NAME = re.compile(r"`((?:[^`]|``)*)`(?=\s)|(\w+)(?=\s)")
 
@@ -36,11 +39,20 @@ class Kept(NamedTuple):
 
 
 def keep_settings(
-    request: SetupRequest, derived: Mapping[str, Any], existing: Mapping[str, Any], old: Inheritance
+    request: SetupRequest,
+    derived: Mapping[str, Any],
+    existing: Mapping[str, Any],
+    old: Inheritance,
+    *,
+    had_gaps: bool = False,
 ) -> Kept:
     """Add what still applies of a topic and its ``existing`` section to a ``derived`` one.
 
     Where the two disagree, the section wins as in ``apply``, unless it only has what ``init`` once put there.
+
+    Args:
+        had_gaps: The topic has read Kafka or JSON. ``init`` does not choose ``input.hazards=fail`` for those, so that
+            value is the user's. Its own ``fail`` is relaxed if the files have come to differ in their columns.
     """
     declared = {name: _join(value) for name, value in flatten_table(existing.get("settings", {}))}
     earlier = {**old.settings, **declared}
@@ -48,6 +60,10 @@ def keep_settings(
         initial = (start, topic_defaults.HAZARDS_WITH_GAPS) if name == hazards.SETTING else (start,)
         if format_setting(declared.get(name)) in initial and old.settings.get(name, start) != start:
             earlier[name] = old.settings[name]
+    is_given = old.properties.get(GIVEN_HAZARDS) == "fail"
+    if had_gaps and not is_given and declared.get(hazards.SETTING) == topic_defaults.HAZARDS_WITH_GAPS:
+        earlier[hazards.SETTING] = old.settings.get(hazards.SETTING, topic_defaults.HAZARDS_WITH_GAPS)
+    deliberate = [hazards.SETTING] if had_gaps or is_given else []
     settings = dict(derived.get("settings", {}))
     has_new_order = "order_by" in derived or STRATEGY in settings or request.choices.order_by == NONE
     outdated = [INFERRED, REPLICA_OF, ALIASES]
@@ -55,7 +71,7 @@ def keep_settings(
         outdated += ORDERING
     for name, value in earlier.items():
         is_changed = name in STARTING_POINTS and format_setting(value) != STARTING_POINTS[name]
-        if name in settings and is_changed:
+        if name in settings and (is_changed or name in deliberate):
             settings[name] = value
         elif name in declared and name not in outdated:
             settings.setdefault(name, value)
@@ -80,6 +96,11 @@ def keep_settings(
     if aliases:
         stored[ALIASES] = format_aliases(aliases)
     return Kept(section, stored)
+
+
+def record_given(request: SetupRequest) -> dict[str, str]:
+    """Return the properties of the log that `keep_settings` needs from a setup."""
+    return {GIVEN_HAZARDS: "fail"} if request.settings.get(hazards.SETTING) == "fail" else {}
 
 
 def _join(value: Any) -> Any:

@@ -10,14 +10,17 @@ from lakelog.errors import LakelogError
 from lakelog.log import ledger
 from lakelog.log.loads import Appends
 from lakelog.maintenance.transfer import replaced_rows
+from lakelog.metadata import skipped_input
 from lakelog.metadata.tail import scan_log_end
 from lakelog.model.hints import name_option, spell_command, spell_option
+from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.text import format_count
 from lakelog.recovery.restore.removed_inputs import find_lost_files
 from lakelog.setup.lost_rows import LostRows, find_lost_rows, list_gaps
 from lakelog.sources.files import inherited
 from lakelog.sources.files.remainder import list_missing, list_overwritten
 from lakelog.sources.protocol import normalize_location
+from lakelog.sources.table.lineage import pass_on_reads
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
@@ -67,7 +70,7 @@ class LostInput:
         return list(dict.fromkeys([*self._missing_names, *sorted(entry.name for entry in self._overwritten)]))
 
     def hand_over(self) -> dict[str, str]:
-        """Set the lost rows aside. Return the properties that give them, and the reverted files, to the new topic."""
+        """Set the lost rows aside. Return the properties that give them, and the reverted input, to the new topic."""
         properties = inherited.build_property(
             {
                 source.identity: remainder.reverted_files
@@ -75,6 +78,9 @@ class LostInput:
                 if remainder.reverted_files
             }
         )
+        properties |= skipped_input.build_property({source.identity: item.skipped for source, item in self._remainders})
+        if any(source.delta_table for source, _ in self._remainders):
+            properties |= pass_on_reads(self._topic, self._end)
         if self._rows is not None or self._inherited:
             rows = None if self._rows is None else self._rows.rows
             replaced_rows.set_aside(self._topic.log, rows, now=self._topic.clock())
@@ -155,7 +161,6 @@ class LostInput:
             )
 
     def _describe_reverts(self) -> Iterator[str]:
-        loads = self._appends.list_loads()[::-1]
         for source, remainder in self._remainders:
             if remainder.reverted_files:
                 yield (
@@ -163,15 +168,28 @@ class LostInput:
                     f" To load such a file again, revert it with {spell_option('reload')} after the next run."
                 )
             elif remainder.files is None:
-                names = []
-                for load in loads:
-                    if load.source in source.identities or (self._is_mirror and load.source is None):
-                        names += [load.position or f"load {load.id}"] if load.reverted else load.reverted_files
-                if names:
+                if skipped := list(remainder.skipped):
+                    reload = spell_command("revert", self._topic.name, *skipped, reload=True)
+                    yield (
+                        f"What you reverted stays out: {_format_names(skipped)}. To load it again, run `{reload}` after"
+                        " the replacement and before the next run."
+                    )
+                if names := [name for name in self._list_reverted(source) if name not in skipped]:
                     yield (
                         f"What you reverted is loaded again if {source} still has it: {_format_names(names)}. To keep"
                         f" it out, correct the source before the next run, or exclude it with {name_option('where')}."
                     )
+
+    def _list_reverted(self, source: Source) -> list[str]:
+        """List the reverted versions or loads of a source without files, including those of earlier replacements."""
+        names = list(skipped_input.read_skipped(self._topic._context.properties, source.identity))
+        for load in reversed(self._appends.list_loads()):
+            if load.source in source.identities or (self._is_mirror and load.source is None):
+                if load.files and source.delta_table:
+                    names += load.reverted_files
+                elif load.reverted:
+                    names.append(load.id[:SHORT_ID_LENGTH])
+        return names
 
 
 def _list_endings(path: str) -> list[str]:

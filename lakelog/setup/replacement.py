@@ -8,6 +8,7 @@ is not touched. The new topic takes it over in one commit, once it has loaded it
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
@@ -21,6 +22,7 @@ from lakelog.job.config.settings import Settings
 from lakelog.latest.erasure import erased_keys
 from lakelog.latest.erasure.erased_inputs import has_unrecorded_limits, save_reconstructed_limits
 from lakelog.latest.views import find_reader_view
+from lakelog.log import ledger
 from lakelog.metadata.pause import PAUSED, parse_pause
 from lakelog.model import config, topic_defaults
 from lakelog.model.declarations import TopicDeclaration
@@ -32,7 +34,7 @@ from lakelog.publishing import ownership, publish, target
 from lakelog.publishing.copies import ACCEPTED_ROOTS
 from lakelog.publishing.state import read_table_state
 from lakelog.setup import kept_options
-from lakelog.setup.kept_settings import ORDERING, keep_settings
+from lakelog.setup.kept_settings import GIVEN_HAZARDS, ORDERING, keep_settings
 from lakelog.setup.lost_input import LostInput
 from lakelog.setup.topic_setup import Dialog, SetupRequest
 from lakelog.sources.configured import parse_source
@@ -44,6 +46,7 @@ if TYPE_CHECKING:
 
 # The log's property with the result of `kept_options.list_stated`, separated by spaces.
 STATED = f"{table_properties.PREFIX}topic.stated.options"
+JSON_NAME = re.compile(r"\.(nd)?jsonl?(\.\w+)?$", re.IGNORECASE)
 
 
 def has_topic(lake: BaseLake, topic: str) -> bool:
@@ -122,7 +125,7 @@ class Replacement:
         derived = self._settle_limits(derived)
         if not self.old.uuid and not self._existing:
             return derived
-        kept = keep_settings(self._request, derived, self._existing, self.old)
+        kept = keep_settings(self._request, derived, self._existing, self.old, had_gaps=self._has_read_gaps())
         self._stored = kept.stored
         (source,) = derived["sources"]
         if self._source is None:
@@ -132,6 +135,14 @@ class Replacement:
             return kept.section
         kept_options.warn_of_dropped(self._dialog, self._source, source)
         return {**kept.section, "sources": [source if item is self._source else item for item in self._sources]}
+
+    def _has_read_gaps(self) -> bool:
+        """Return whether the topic's source is Kafka, or has delivered only JSON files. Both may omit a column."""
+        source = self._request.source
+        if source.KIND != "directory" or self._topic is None:
+            return source.KIND == "kafka"
+        names = ledger.read_entries(self._topic.log, *source.identities)
+        return bool(names) and all(JSON_NAME.search(name) for name in names)
 
     def _settle_limits(self, derived: dict[str, Any]) -> dict[str, Any]:
         """Fit a new topic's `LIMITS` to the lake's defaults. A replaced topic keeps the limits that it had."""
@@ -245,7 +256,7 @@ def _pass_on(topic: Topic) -> dict[str, str]:
     topic.refresh()
     stored = topic._context.properties
     properties = ownership.build_succession(topic.log, {}) | {
-        name: stored.get(name) for name in (PAUSED, ACCEPTED_ROOTS)
+        name: stored.get(name) for name in (PAUSED, GIVEN_HAZARDS, ACCEPTED_ROOTS)
     }
     if erased_keys.count_erased(topic.log, stored):
         save_reconstructed_limits(topic.log, topic._context.read_end(), erased_keys.list_lineage(topic.log, stored))

@@ -16,7 +16,7 @@ from lakelog.api.operations.topics.declarations import apply_declarations
 from lakelog.errors import InvalidRequest
 from lakelog.job.config.settings import Settings
 from lakelog.model.config import ALL_VECTORS
-from lakelog.setup import kept_options
+from lakelog.setup import kept_options, kept_settings
 from lakelog.setup.replacement import Replacement
 from lakelog.setup.topic_setup import Dialog, SetupRequest, derive_section
 from lakelog.sources.configured import parse_source
@@ -172,6 +172,7 @@ def plan_setup(request: SetupRequest, course: Course) -> SetupPlan:
             raise
         return plan_setup(replace(request, source_table=source_table), course)
     settings = course.store.declare(request, section, is_repeated=course.is_repeated)
+    course.properties |= kept_settings.record_given(request)
     if table := kept_options.find_source(request, kept_options.list_sources(section)):
         source = parse_source(table, "init", request.folder)
         course.properties |= source.record_setup(request.source_table, is_repeated=course.is_repeated)

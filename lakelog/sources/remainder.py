@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
@@ -21,6 +22,7 @@ class Remainder(NamedTuple):
         read_records: Returns the records of a first load, as the rows of a `Request` in the topic's
             types. It raises a `LakelogError` if the source cannot be read in these types.
         warnings: What else the user should know before starting over.
+        skipped: The reverted input, other than files, that a replacement can keep out. See `skipped_input`.
     """
 
     has_all_rows: bool = False
@@ -28,3 +30,4 @@ class Remainder(NamedTuple):
     reverted_files: Sequence[LedgerEntry] = ()
     read_records: Callable[[], DataFrame] | None = None
     warnings: Sequence[str] = ()
+    skipped: Mapping[str, Any] = MappingProxyType({})

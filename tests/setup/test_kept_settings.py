@@ -7,7 +7,7 @@ import pytest
 
 from lakelog.api.operations.topics.inheritance import Inheritance
 from lakelog.setup.init import Choices
-from lakelog.setup.kept_settings import keep_settings
+from lakelog.setup.kept_settings import keep_settings, record_given
 from lakelog.setup.topic_setup import SetupRequest
 
 REQUEST = SetupRequest(
@@ -54,6 +54,24 @@ def test_setting(name, stored, declared, derived, expected):
     assert (kept.stored | kept.section["settings"]).get(name) == expected
     given = keep_settings(replace(REQUEST, settings={name: "given"}), DERIVED, declare(declared), old)
     assert given.section["settings"][name] == "given"
+
+
+@pytest.mark.parametrize(
+    ("is_given", "had_gaps", "declared", "expected"),
+    [
+        (True, False, "fail", "fail"),
+        (False, True, "fail", "fail"),
+        (False, True, "fail_except_missing", "fail"),
+        (False, True, "warn", "warn"),
+        (True, True, "fail_except_missing", "fail_except_missing"),
+    ],
+)
+def test_deliberate_rejection_of_hazards_stays(is_given, had_gaps, declared, expected):
+    strict = {"input.hazards": "fail"}
+    old = Inheritance(settings=strict, properties=record_given(replace(REQUEST, settings=strict if is_given else {})))
+    derived = DERIVED | {"settings": {"input.hazards": "fail_except_missing"}}
+    kept = keep_settings(REQUEST, derived, {"settings": {"input.hazards": declared}}, old, had_gaps=had_gaps)
+    assert kept.section["settings"]["input.hazards"] == expected
 
 
 def test_columns_keep_their_comments_and_aliases():

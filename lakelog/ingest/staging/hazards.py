@@ -69,6 +69,10 @@ class Hazard(str):
         return hazard
 
 
+class Caution(Hazard):
+    """A hazard that only warns under every policy, because topics that reject hazards have always loaded such input."""
+
+
 def locate_hazard(text: str, file: str) -> Hazard:
     """Return a hazard, or its plain text, as the hazard of a file."""
     hazard = copy.copy(text) if isinstance(text, Hazard) else Hazard(text)
@@ -237,6 +241,7 @@ def apply_policy(config: TopicConfig, hazards: Mapping[str, int]) -> dict[str, i
     """Return the hazards to report as warnings, or raise `InvalidRequest` if the topic rejects them."""
     policy = config.text(SETTING)
     rejected = [hazard for hazard in hazards if policy == "fail" or not isinstance(hazard, MissingColumns)]
+    rejected = [hazard for hazard in rejected if not isinstance(hazard, Caution)]
     if rejected and policy.startswith("fail"):
         raise _build_error(rejected)
     return {} if policy == "ignore" else {str(hazard): count for hazard, count in hazards.items()}

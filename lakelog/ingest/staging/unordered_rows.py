@@ -1,4 +1,4 @@
-"""Find the keys whose winner is arbitrary: a table version has different rows for them, and no ordering column."""
+"""Find the keys whose winner is arbitrary: a table version has different rows for them, which nothing orders."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging import screening
-from lakelog.ingest.staging.hazards import SETTING, Hazard
+from lakelog.ingest.staging.hazards import SETTING, Caution, Hazard
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hints import configure_hint, spell_option
 from lakelog.model.input_settings import ALLOWED_HAZARDS, UNORDERED_ROWS
@@ -30,9 +30,9 @@ def check_order(
 ) -> dict[Hazard, int]:
     """Return the hazard, if any, of staged rows that have no order within their file, with its number of rows.
 
-    Cost: one Spark job that groups the keys, unless the ordering rule compares versions.
+    Cost: one Spark job that groups the keys.
     """
-    if not request.is_unordered or log.rule.versioned:
+    if not request.is_unordered or (log.rule.versioned and not log.rule.columns):
         return {}
     allowed = log.config.names(ALLOWED_HAZARDS)
     if log.config.text(SETTING) == "ignore" or UNORDERED_ROWS in allowed:
@@ -47,7 +47,9 @@ def check_order(
     # A hash skips NULL fields, and JSON rounds timestamps, so each covers for the other.
     digest = F.expr(f"if(tombstone, 0L, xxhash64({value}, to_json(named_struct('value', {value}))))")
     accepted = rows.filter(F.col("problem").isNull() if rules is None else screening.is_accepted(rules))
-    keys = accepted.filter("key IS NOT NULL").withColumn("digest", digest).groupBy("src", "partition", "key")
+    # Under an ordering column, only rows with the same value tie, and a delete in a later block wins that tie.
+    rank = [log.rule.version().alias("version"), F.col("block")] if log.rule.columns else []
+    keys = accepted.filter("key IS NOT NULL").withColumn("digest", digest).groupBy("src", "partition", "key", *rank)
     ambiguous = keys.agg(F.expr("min(digest) < max(digest) AS differs"), F.expr("count(*) AS size")).filter("differs")
     with small_statement(rows.sparkSession, sizes.total()):
         found = ambiguous.selectExpr(
@@ -59,6 +61,15 @@ def check_order(
     file = format_file_path(found["first"]["src"])
     others = f" (like {format_count(found['keys'] - 1, 'other key')})" if found["keys"] > 1 else ""
     allow = configure_hint(log.name, ALLOWED_HAZARDS, ",".join([*allowed, UNORDERED_ROWS]))
+    if log.rule.columns:
+        caution = Caution(
+            f"{file} has different rows with the same {', '.join(log.rule.columns)} for the key"
+            f" {format_json_key(found['first']['key'])}{others}. The rows of a table have no order, so any of them may"
+            f" win. Add an ordering column that breaks the tie. To turn this check off, run {allow}.",
+            kind=UNORDERED_ROWS,
+            file=file,
+        )
+        return {caution: found["size"]}
     hazard = Hazard(
         f"{file} has different rows for the key {format_json_key(found['first']['key'])}{others}. The rows of a table"
         " have no order, and the topic has no ordering column, so any of them may win.",

@@ -27,6 +27,7 @@ from lakelog.log.source_positions import (
     KafkaOffsets,
 )
 from lakelog.log.state import change_state, require_writable
+from lakelog.metadata.skipped_input import read_skipped
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.mirroring import MirroredRanges, require_mirror_source
 from lakelog.model.records import build_lookup, build_schema
@@ -42,6 +43,7 @@ from lakelog.sources.kafka.new_columns import describe_new_columns
 from lakelog.sources.kafka.offsets import OffsetBatch
 from lakelog.sources.kafka.reader import Connection
 from lakelog.sources.kafka.resync import Resynced, resync
+from lakelog.sources.kafka.reverted import drop_skipped
 from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.sources.protocol import ProgressCallback, build_batch, build_result, ignore_progress
 from lakelog.storage import tables
@@ -243,6 +245,19 @@ def _plan_step(topic: Topic, source: KafkaSettings, position: KafkaPosition, at:
     return step.stop_at({index: offset for (_, index), offset in stops.items()}) if stops else step
 
 
+def was_recreated(topic: Topic, source: KafkaSettings) -> bool:
+    """Return whether the Kafka topic is known not to be the one that the topic has read. Reads no new message."""
+    is_mirror = any(tail.state.mirror for tail in read_log_end(topic.log).tails.values())
+    if not (is_mirror or ledger.read_entries(topic.log, source.identity)):
+        return False
+    as_read = replace(source, mirror=is_mirror)
+    try:
+        _require_same_topic(topic, as_read, find_position(topic, as_read))
+    except LakelogError as error:
+        return error.name == "SOURCE_REPLACED"
+    return False
+
+
 def _require_same_topic(topic: Topic, source: KafkaSettings, position: KafkaPosition) -> offsets.LastMessages:
     """Detect a recreated topic that has outgrown the read position, by reading the last consumed messages again.
 
@@ -307,6 +322,7 @@ def _append_step(
     try:
         with kafka.translate_errors(position.connection):
             frame = kafka.read_messages(topic.spark, position.connection, span)
+            frame = drop_skipped(frame, read_skipped(topic._context.properties, source.identity))
             records = KafkaRecords(frame, position.decoding, mirrored=mirrored, single_partition=len(span) == 1)
             result = try_append(topic, source.deliver(records), token, position.epoch, **source.mapping.arguments())
     except ExpectedOffsetMismatch:

@@ -12,24 +12,36 @@ from lakelog.log.source_positions import (
     KafkaOffsets,
 )
 from lakelog.log.stored_rows import LedgerRow
+from lakelog.metadata.skipped_input import Skipped
 from lakelog.model.spark_functions import F
 from lakelog.sources.kafka import reader
+from lakelog.sources.kafka.loading import was_recreated
 from lakelog.sources.kafka.resync import decode_messages
+from lakelog.sources.kafka.reverted import drop_skipped, list_reverted_ranges
 from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.sources.kafka.watch import find_client
+from lakelog.sources.remainder import Remainder
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 
-def read_remaining_records(topic: Topic, source: KafkaSettings) -> DataFrame:
+def find_kafka_remainder(topic: Topic, source: KafkaSettings) -> Remainder:
+    """Offer the messages without the reverted ones. In a recreated Kafka topic, their offsets have other messages."""
+    skipped = list_reverted_ranges(topic, source)
+    if skipped and was_recreated(topic, source):
+        skipped = {}
+    return Remainder(read_records=lambda: read_remaining_records(topic, source, skipped), skipped=skipped)
+
+
+def read_remaining_records(topic: Topic, source: KafkaSettings, skipped: Skipped) -> DataFrame:
     """Decode the messages that a first load would read."""
     connection = reader.Connection.of(source)
     decoding = Decoding.of(source.decode, f"{source}: decode")
     ends = reader.fetch_end_offsets(topic.spark, connection)
     spans = {(source.topic, index): (reader.EARLIEST, end) for index, end in ends.items()}
     with reader.translate_errors(connection), translate_mapping_errors(source.mapping):
-        messages = reader.read_remaining(topic.spark, connection, spans)
+        messages = drop_skipped(reader.read_remaining(topic.spark, connection, spans), skipped)
         for index, offset in source.starting_offsets.items():
             messages = messages.filter((F.col("partition") != index) | (F.col("offset") >= offset))
         return decode_messages(topic, messages, decoding, source)

@@ -56,9 +56,9 @@ class KafkaSource(KafkaSettings):
 
     def find_remainder(self, topic: Topic) -> Remainder:
         """Offer the messages that Kafka's retention and compaction have left."""
-        from lakelog.sources.kafka.remainder import read_remaining_records
+        from lakelog.sources.kafka.remainder import find_kafka_remainder
 
-        return Remainder(read_records=lambda: read_remaining_records(topic, self))
+        return find_kafka_remainder(topic, self)
 
     def select_expired(self, log: TopicLog, entries: Sequence[LedgerRow]) -> list[LedgerRow] | None:
         """Select the loads with offsets that Kafka no longer has."""

@@ -74,7 +74,9 @@ class _Loader:
             return self._commit(Records(None, [max(position.commits)])) is not None
         withdrawals = [restore for restore in self._restores.values() if restore.only_takes_back]
         versions = [version for version in position.versions if not any(item.undoes(version) for item in withdrawals)]
-        return all(map(self._load, group_versions(self._topic.spark, position, versions)))
+        is_current = all(map(self._load, group_versions(self._topic.spark, position, versions)))
+        # A first read that stops before a reverted version leaves the later ones to the next position.
+        return is_current and (position.taken is not None or self.consumed == max(position.commits))
 
     def _load(self, versions: Sequence[int]) -> bool:
         """Append a group of versions. If that fails, append smaller groups, until the bad version is alone."""

@@ -13,6 +13,7 @@ from lakelog.log.source_positions import (
     TableVersion,
 )
 from lakelog.metadata.commit_metadata import describe_commit
+from lakelog.metadata.skipped_input import read_skipped
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.hints import spell_option
 from lakelog.model.results import Taken, TakenBatch
@@ -26,7 +27,7 @@ from lakelog.sources.table.commits import (
 )
 from lakelog.sources.table.guesses import KEPT_KEYS, find_due_warning
 from lakelog.sources.table.lineage import EXTRA_HISTORY, find_earlier_read, get_table_id, is_same_table
-from lakelog.sources.table.settings import TableSettings
+from lakelog.sources.table.settings import IGNORE, TableSettings
 from lakelog.storage import tables
 from lakelog.storage.session_conf import run_foreign_query
 
@@ -47,10 +48,11 @@ class TablePosition:
         versions: The later versions that may have records.
         epoch: The log epoch in which the position is valid. A restore rewinds it.
         rewrites: A description of each of those versions that is not known to be a plain append.
-        commits: The commits after ``taken`` by version, or before the first load the commit that it reads.
+        commits: The commits after ``taken`` by version, or before the first load those from the one that it reads.
         detail: The result of ``DESCRIBE DETAIL``.
         warned: What the source has warned of so far. See `guesses`.
         former_version: Before the first load, the last version that was read under a former name of the source.
+        skipped: The versions that were reverted in the topic that this one has replaced. See `reverted`.
     """
 
     identity: str
@@ -62,6 +64,7 @@ class TablePosition:
     detail: Mapping[str, Any] = field(default_factory=dict)
     warned: Collection[str] = ()
     former_version: int | None = None
+    skipped: Collection[int] = ()
 
     def is_whole_read(self, version: int) -> bool:
         """Return whether a pending version is loaded by reading all rows of the table."""
@@ -69,7 +72,7 @@ class TablePosition:
 
     def is_plain_append(self, version: int) -> bool:
         """Return whether a pending version is loaded by reading the files that it added."""
-        return not self.is_whole_read(version) and version not in self.rewrites
+        return not self.is_whole_read(version) and version not in self.rewrites and version not in self.skipped
 
 
 def find_position(topic: Topic, source: TableSettings) -> TablePosition:
@@ -103,8 +106,16 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
             actual=detail["id"],
             source=str(source),
         )
-    position = TablePosition(identity, None, [], end.epoch, {}, detail=detail, warned=_get_warned(last))
+    places = read_skipped(topic._context.properties, source.identity).values()
+    skipped = {place["version"] for place in places if place["table"] == identity}
+    position = TablePosition(
+        identity, None, [], end.epoch, {}, detail=detail, warned=_get_warned(last), skipped=skipped
+    )
     consumed = find_consumed_version(source, last)
+    if consumed is None and skipped and source.removed_rows != IGNORE:
+        before = min(skipped) - 1
+        commits = read_later_commits(topic, source, before - 1, detail["location"])
+        return replace(position, versions=[before], commits=commits)
     if consumed is None:
         (commit,) = map(Commit, tables.read_history(topic.spark, source.ref, 1))
         if earlier is not None and earlier.source not in (None, *source.declared):
@@ -169,7 +180,7 @@ def advise_reload() -> str:
     """Say how to continue if the table cannot be read from the topic's position."""
     return (
         f"If init created the topic, repeat init with {spell_option('replace')}. Otherwise load the table into a new"
-        " topic. Giving the source another name also reloads it, but rows that were deleted from the table then stay"
+        " topic. Giving the source another name also reloads it, but rows that were deleted from the table may stay"
         " live in this topic."
     )
 

@@ -41,6 +41,7 @@ from lakelog.sources.table.removals import (
     describe_outdated_keys,
     list_signs,
 )
+from lakelog.sources.table.reverted import drop_reverted_events
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
 from lakelog.sources.table.versions import compare_rows, read_feed
 from lakelog.storage import change_feed, history, tables
@@ -87,7 +88,9 @@ class VersionReader:
         first = versions[0]
         with contextlib.ExitStack() as settings:
             try:
-                if self.position.is_whole_read(first):
+                if self.position.taken is not None and first in self.position.skipped:
+                    records = Records(None, versions)
+                elif self.position.is_whole_read(first):
                     records = self._read_whole(first)
                 elif self.position.is_plain_append(first):
                     rows = read_appends(self.topic.spark, self.source.ref, self.position, versions, settings)
@@ -138,6 +141,8 @@ class VersionReader:
         """Read all rows. A renamed source also deletes the keys that have left the table since its last read."""
         source = self.source
         rows = self._read_table(version)
+        if self.position.taken is None:
+            rows = drop_reverted_events(self.topic, source, self.position, rows)
         former = self.position.former_version
         if version in self.position.rewrites:
             # It is unknown whether the table was created with rows.

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.errors import NotFound
@@ -16,6 +17,7 @@ from lakelog.log.source_positions import (
     TableVersion,
 )
 from lakelog.log.stored_rows import LedgerRow
+from lakelog.metadata.skipped_input import read_skipped
 from lakelog.model.hints import locate_source_option
 from lakelog.model.spark_functions import F
 from lakelog.recovery.restore.removed_inputs import Directories
@@ -28,6 +30,8 @@ from lakelog.sources.table.commits import (
     needs_load,
 )
 from lakelog.sources.table.lineage import EXTRA_HISTORY, is_same_table
+from lakelog.sources.table.position import find_position
+from lakelog.sources.table.reverted import drop_reverted_events, list_reverted_versions
 from lakelog.sources.table.settings import IGNORE, TableSettings
 from lakelog.sources.table.versions import read_feed
 from lakelog.storage import change_feed, tables
@@ -41,16 +45,20 @@ if TYPE_CHECKING:
 
 def find_table_remainder(topic: Topic, source: TableSettings) -> Remainder:
     """Offer the table's rows. Only a table of events can lose a row without deleting its key."""
+    skipped = list_reverted_versions(topic, source, read_skipped(topic._context.properties, source.identity))
     warnings = []
     if source.starting_version is not None:
         if _can_repeat_from(topic, source, source.starting_version):
-            return Remainder(has_all_rows=True)
+            return Remainder(has_all_rows=True, skipped=skipped)
         warnings.append(
             f"{source} may no longer have all versions from {source.starting_version} on, which would stop the next"
             f" run. To load its current rows instead, remove {locate_source_option('starting_version')}."
         )
     return Remainder(
-        has_all_rows=source.removed_rows != IGNORE, read_records=lambda: read_records(topic, source), warnings=warnings
+        has_all_rows=source.removed_rows != IGNORE,
+        read_records=lambda: read_records(topic, source, {place["version"] for place in skipped.values()}),
+        warnings=warnings,
+        skipped=skipped,
     )
 
 
@@ -64,9 +72,12 @@ def _can_repeat_from(topic: Topic, source: TableSettings, first: int) -> bool:
     return select_expired_versions(topic.spark, source, [whole]) == []
 
 
-def read_records(topic: Topic, source: TableSettings) -> DataFrame:
-    """Return the table's rows as records."""
-    table = tables.read(topic.spark, source.ref).withColumn(SRC, F.lit(str(source)))
+def read_records(topic: Topic, source: TableSettings, skipped: Collection[int] = ()) -> DataFrame:
+    """Return the table's rows as records, without the events of ``skipped`` versions."""
+    table = tables.read(topic.spark, source.ref)
+    if skipped:
+        table = drop_reverted_events(topic, source, replace(find_position(topic, source), skipped=skipped), table)
+    table = table.withColumn(SRC, F.lit(str(source)))
     rows = open_records(topic.spark, source.deliver(table, name=str(source)), FileOptions(), topic.types)
     return parse_known_columns(rows, source.mapping, topic.types)
 

@@ -69,6 +69,8 @@ class Restore:
 
 def find_restores(topic: Topic, source: TableSettings, position: TablePosition) -> Mapping[int, Restore]:
     """Describe each unread RESTORE, by version. Cost: a read of the history and of the loads for each."""
+    if position.taken is None:
+        return {}
     return {
         version: _describe(topic, source, commit.row)
         for version, commit in position.commits.items()
@@ -97,7 +99,7 @@ def _describe(topic: Topic, source: TableSettings, commit: Row) -> Restore:
     )
     if only_takes_back and rewrites:
         # Events that were trimmed before the first read return as new ones.
-        first = _find_first_read(Appends(topic.log), source)
+        first = find_first_read(Appends(topic.log), source)
         only_takes_back = all(item.version > first for item in rewrites)
     return Restore(version, target, is_nested=any(map(is_restore, undone)), only_takes_back=only_takes_back)
 
@@ -118,7 +120,7 @@ def _find_target(spark: SparkSession, source: TableSettings, commit: Row) -> int
     return None
 
 
-def _list_loaded_versions(appends: Appends, source: TableSettings) -> list[LoadedVersion]:
+def list_loaded_versions(appends: Appends, source: TableSettings) -> list[LoadedVersion]:
     """List the source's versions that the log has, oldest first. A load of an earlier release is named by its id."""
     loaded = []
     for load in appends.list_loads():
@@ -133,7 +135,7 @@ def _list_loaded_versions(appends: Appends, source: TableSettings) -> list[Loade
     return sorted(loaded)
 
 
-def _find_first_read(appends: Appends, source: TableSettings) -> int:
+def find_first_read(appends: Appends, source: TableSettings) -> int:
     """Return the version at which the whole table was read, or `NO_VERSION` if the ledger has no such read."""
     if source.starting_version is not None:
         return NO_VERSION
@@ -150,12 +152,12 @@ def explain_restore(topic: Topic, source: TableSettings, restore: Restore) -> li
             " revert them."
         ]
     appends = Appends(topic.log)
-    loaded = _list_loaded_versions(appends, source)
+    loaded = list_loaded_versions(appends, source)
     undone = [item for item in loaded if restore.undoes(item.version) and not item.is_reverted]
     problem = (
         f"{source} was restored to version {restore.target}, but the topic still has the changes of later versions."
     )
-    first = _find_first_read(appends, source)
+    first = find_first_read(appends, source)
     warnings = []
     if Takeover.parse(topic._context.properties) is not None:
         if restore.undoes(find_consumed_version(source, None) or first):

@@ -100,6 +100,17 @@ def count_surplus(rows: DataFrame, others: DataFrame) -> DataFrame:
     return groups.agg(F.first("content").alias("content"), F.sum("weight").alias("surplus"))
 
 
+def subtract_rows(rows: DataFrame, others: DataFrame) -> DataFrame:
+    """Leave out the rows that have no more copies in ``rows`` than in ``others``. Only matching rows are grouped."""
+    comparable = F.expr(build_comparable_sql("content", rows.schema))
+    own, unwanted = (
+        frame.select(F.struct("*").alias("content")).withColumn("comparable", comparable) for frame in (rows, others)
+    )
+    matching = own.join(unwanted, "comparable", "left_semi").select("content.*")
+    gone = count_surplus(matching, others).filter("surplus <= 0").select("comparable")
+    return own.join(gone, "comparable", "left_anti").select("content.*")
+
+
 def _select_path(rows: DataFrame) -> Column:
     return get_file_metadata(rows)["file_path"].alias(PATH)
 

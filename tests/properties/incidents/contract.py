@@ -105,7 +105,10 @@ class Contract:
 
         said = self._init(replace=True, types="qty DOUBLE")
         self._expect("Replacement")
-        if self.source != FOLDER:
+        if self.source == KAFKA:
+            assert "What you reverted stays out" in said
+        elif self.source != FOLDER:
+            # VACUUM has removed the files that tell the reverted rows from the others.
             assert "What you reverted is loaded again" in said
         if self.has_events:
             # The delete of key 3 must survive, because the source still has a late update of that key.

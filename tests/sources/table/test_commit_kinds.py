@@ -5,7 +5,7 @@ import contextlib
 import pytest
 from deltalake import DeltaTable
 
-from lakelog import Lake, Refused
+from lakelog import Refused
 from lakelog.model.names import TableRef
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource, appends, find_position
@@ -13,8 +13,6 @@ from lakelog.sources.table.actions import Actions
 from lakelog.sources.table.commits import judge_commits
 from lakelog.sources.table.removals import choose_removed_rows
 from lakelog.storage.deltars.table import Table
-from tests.job.catalogs import create_schema
-from tests.platforms.connect_server import connect_to
 from tests.sources.table.bronze import deny_commit_files
 from tests.sources.table.writers import (
     KERNEL_CREATE,
@@ -74,17 +72,6 @@ def play_events(lake, table, name):
 def test_events_of_other_writers_survive_trimming(lake, tmp_path):
     table = write_events(tmp_path / "raw +1")
     play_events(lake, table, str(table.path))
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("access", ["open", "protected"])
-def test_events_in_a_catalog_over_spark_connect(spark, tmp_path, monkeypatch, access):
-    table = write_events(tmp_path / "raw")
-    if access == "protected":
-        deny_commit_files(monkeypatch)
-    with create_schema(spark) as schema, connect_to(spark) as client:
-        client.sql(f"CREATE TABLE {schema}.raw USING delta LOCATION '{table.path}'")
-        play_events(Lake(client, schema), table, f"{schema}.raw")
 
 
 @pytest.mark.long

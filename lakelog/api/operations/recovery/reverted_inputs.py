@@ -11,16 +11,21 @@ from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.recovery import revert
 from lakelog.api.operations.recovery.recovery_advice import spell_restore
 from lakelog.errors import Conflict, InvalidRequest
+from lakelog.log import ledger
 from lakelog.log.state import require_writable
 from lakelog.log.stored_rows import LedgerRow
+from lakelog.metadata import skipped_input
 from lakelog.metadata.progress import read_progress
-from lakelog.model.hints import name_invocation
+from lakelog.model.hints import name_invocation, spell_option
 from lakelog.model.loads import Load, Reverted
 from lakelog.model.results import Appended
-from lakelog.model.retry import Attempts
+from lakelog.model.retry import Attempts, retry_on_conflict
+from lakelog.model.warning import warn
 from lakelog.recovery.restore.plan import UndoPoint
 from lakelog.recovery.revert import withdrawn_files
+from lakelog.recovery.revert.target import is_named
 from lakelog.snapshots import retention
+from lakelog.storage import table_properties
 
 
 def revert_inputs(context: TopicContext, loads: Sequence[Any], *, dry_run: bool, reload: bool) -> Reverted:
@@ -36,6 +41,8 @@ def revert_inputs(context: TopicContext, loads: Sequence[Any], *, dry_run: bool,
     version = read_progress(context.log).version or 0
     end = context.prepare_operation(dry_run=dry_run)
     require_writable(context.log, end)
+    skipped = _match_skipped(context, names) if reload else {}
+    names = [name for name in names if name not in skipped]
     removed = withdrawn_files.choose(context.log, end, names)
     result = Reverted(context.name, [], [], 0, end.epoch, dry_run=dry_run, repeated=True)
     if in_log := [name for name in names if name not in removed]:
@@ -46,7 +53,10 @@ def revert_inputs(context: TopicContext, loads: Sequence[Any], *, dry_run: bool,
         result = replace(_add_files(result, files), reloads=[*result.reloads, *(file.name for file in files)])
     elif removed:
         result = _revert_removed(context, list(removed), result)
-    if dry_run or result.repeated:
+    is_log_unchanged = dry_run or result.repeated
+    if skipped:
+        result = _stop_skipping(context, list(skipped.values()), result)
+    if is_log_unchanged:
         return result
     return replace(result, undo=spell_restore(context.name, UndoPoint(version, end.version)))
 
@@ -68,6 +78,31 @@ def _parse_names(loads: Sequence[Any]) -> list[str]:
             "No load was given.", effect="Nothing was changed.", fix="Give the id of a load, or the name of a file."
         )
     return names
+
+
+def _match_skipped(context: TopicContext, names: Sequence[str]) -> dict[str, str]:
+    """Return the full name for each of the names that means input which a replaced topic had reverted."""
+    known = [full for skipped in skipped_input.read_all(context.properties).values() for full in skipped]
+    return {name: full for name in names for full in known if name == full or is_named(full, name)}
+
+
+def _stop_skipping(context: TopicContext, names: Sequence[str], result: Reverted) -> Reverted:
+    """Let the sources load input that a replaced topic had reverted, and add it to the result."""
+    by_source = skipped_input.read_all(context.properties)
+    if not result.dry_run:
+        changes = {skipped_input.SKIPPED_INPUT: None, **skipped_input.build_property(by_source, without=names)}
+        retry_on_conflict(context.name, lambda: table_properties.change(context.spark, context.bronze, changes))
+        context.refresh()
+    result = replace(result, files=[*result.files, *names], repeated=False)
+    started = {*ledger.list_sources(context.log), context.read_end().tails[0].state.mirror}
+    if any(name in by_source[source] for source in started & by_source.keys() if source for name in names):
+        warn(
+            f"A run may have passed over {', '.join(names)} already. To load that input in its place, repeat init with"
+            f" {spell_option('replace')}.",
+            subject=context.name,
+        )
+        return result
+    return replace(result, reloads=[*result.reloads, *names])
 
 
 def _revert_removed(context: TopicContext, names: Sequence[str], result: Reverted) -> Reverted:

@@ -1,0 +1,115 @@
+"""Keep reverted versions out of a topic that ``init --replace`` has set up again.
+
+A source that reads version by version passes over them. A read of the whole table would include their rows. From a
+table of events, those rows are subtracted. A table of current rows has lost the rows that they replaced, so it is read
+as it was before the first reverted version, and version by version from there.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Collection
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from lakelog.errors import LakelogError, NotFound
+from lakelog.log.loads import Appends
+from lakelog.metadata.skipped_input import Skipped
+from lakelog.sources.table.appends import read_appends
+from lakelog.sources.table.changes import select_new_rows
+from lakelog.sources.table.commits import Kind
+from lakelog.sources.table.position import TablePosition, find_position, read_later_commits
+from lakelog.sources.table.restores import find_first_read, list_loaded_versions
+from lakelog.sources.table.settings import IGNORE, TableSettings
+from lakelog.sources.table.versions import align_columns, compare_files, compare_rows, read_feed, subtract_rows
+from lakelog.storage import change_feed, history, tables
+from lakelog.storage.change_feed import Changes
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+    from lakelog.api.topic import Topic
+
+
+def list_reverted_versions(topic: Topic, source: TableSettings, inherited: Skipped) -> Skipped:
+    """Return the table's first id and the number of each reverted version that a replacement can keep out, by name.
+
+    The older half is given up as long as the table no longer has what it takes to tell their changes apart.
+    """
+    appends = Appends(topic.log)
+    first_read = find_first_read(appends, source)
+    versions = {name: place["version"] for name, place in inherited.items()}
+    for item in list_loaded_versions(appends, source):
+        if item.is_reverted and item.version != first_read:
+            versions[item.name] = item.version
+    while versions:
+        with contextlib.suppress(LakelogError), change_feed.translate_missing_files(source.ref):
+            position = replace(find_position(topic, source), skipped=set(versions.values()))
+            if source.starting_version is not None or _can_separate(topic, source, position):
+                return {name: {"table": position.identity, "version": number} for name, number in versions.items()}
+        newest_first = sorted(versions, key=versions.__getitem__, reverse=True)
+        versions = {name: versions[name] for name in newest_first[: len(versions) // 2]}
+    return {}
+
+
+def _can_separate(topic: Topic, source: TableSettings, position: TablePosition) -> bool:
+    """Read what the replacement will need, and return whether it is all there. A missing file raises an error."""
+    spark = topic.spark
+    if source.removed_rows == IGNORE:
+        rows = tables.read(spark, source.ref)
+        _read_reverted_events(topic, source, position, rows).count()
+        return True
+    before = min(position.skipped) - 1
+    commits = read_later_commits(topic, source, before - 1, position.detail["location"])
+    del commits[before]
+    earlier = history.read_pinned(spark, source.ref, before)
+    current = tables.read(spark, source.ref)
+    if not set(earlier.dtypes) <= set(current.dtypes):
+        return False
+    compare_files(earlier, current)
+    rewrites = [version for version, commit in commits.items() if commit.kind not in (Kind.APPEND, Kind.UPKEEP)]
+    needed = [version for version in rewrites if version not in position.skipped]
+    # The topic has read the other rewrites before, and VACUUM goes by age.
+    doubtful = {*needed[:1], *(version for version in needed if version in position.versions)}
+    return all(read_feed(spark, source.ref, version) or source.reload_without_feed for version in doubtful)
+
+
+def drop_reverted_events(topic: Topic, source: TableSettings, position: TablePosition, rows: DataFrame) -> DataFrame:
+    """Subtract the events of the skipped versions from all rows of a table of events.
+
+    Raises:
+        NotFound: Those events can no longer be told from the others.
+    """
+    if source.removed_rows != IGNORE or not position.skipped:
+        return rows
+    with change_feed.translate_missing_files(source.ref):
+        return subtract_rows(rows, _read_reverted_events(topic, source, position, rows))
+
+
+def _read_reverted_events(topic: Topic, source: TableSettings, position: TablePosition, table: DataFrame) -> DataFrame:
+    """Return the rows that the skipped versions added, except those that may have been removed and delivered again."""
+    first = min(position.skipped)
+    commits = read_later_commits(topic, source, first - 1, position.detail["location"])
+    later = [commit for version, commit in commits.items() if version > first]
+    if any(commit.may_redefine_columns for commit in later):
+        raise NotFound(f"{source} has been written again since version {first}.")
+
+    def read_added(versions: Collection[int]) -> DataFrame:
+        with contextlib.ExitStack() as settings:
+            rows = read_appends(topic.spark, source.ref, replace(position, commits=commits), sorted(versions), settings)
+        return align_columns(rows, table) if rows is not None else table.limit(0)
+
+    appends = {version for version in position.skipped if commits[version].kind is Kind.APPEND}
+    parts = [read_added(appends)]
+    for version in set(position.skipped) - appends:
+        parts.append(align_columns(compare_rows(topic.spark, source.ref, version).changes.added, table))
+    reverted = functools.reduce(lambda left, right: left.union(right), parts)
+
+    # A corrected batch repeats most rows of the bad batch that it replaces.
+    removal = min((commit.version for commit in later if commit.may_remove_rows), default=None)
+    if removal is None:
+        return reverted
+    deliveries = {commit.version for commit in later if commit.kind is Kind.APPEND or commit.is_overwrite}
+    repeated = read_added({version for version in deliveries if version >= removal} - set(position.skipped))
+    return select_new_rows(Changes(removed=repeated, added=reverted))
