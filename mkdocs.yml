@@ -72,6 +72,7 @@ nav:
       - reference/lakelog-toml.md
       - reference/sources.md
       - reference/folders.md
+      - reference/delta-sources.md
       - reference/runs.md
       - reference/reverts.md
       - reference/records.md
